@@ -1,5 +1,6 @@
 """The members as processes, of miniraft or of the real etcd, and waiting for them."""
 
+import asyncio
 import contextlib
 import re
 import shutil
@@ -12,6 +13,7 @@ import grpc
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.local.fork_server import ForkServer
+from miniraft.server.peers.questions import describe_peer
 from miniraft.testing.flags import member_flags
 from tests.lifecycle.security import PASSWORD, ROOT, with_token
 from tests.support.free_ports import free_port
@@ -167,6 +169,11 @@ class Member:
     def catch_up(self):
         """Returns once this voter has applied all that was acknowledged, with the revision."""
         return self.call(rpcs.RANGE, pb.RangeRequest(key=b"any")).header.revision
+
+    def held_index_of(self, other):
+        """Returns the index in the last report of another member that this one has applied."""
+        question = describe_peer(self.peer_url, self._cluster.keys.as_peer, _CALL_TIMEOUT_SECONDS * 1000)
+        return next((one.held_index for one in asyncio.run(question).members if one.id == other.id), 0)
 
     def close(self):
         self._channel.close()

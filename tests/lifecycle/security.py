@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import grpc
 
+from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import Authority
 
 ROOT, PASSWORD = "root", "secret"
@@ -42,10 +43,14 @@ class Keys:
         self.scheme = "https" if security.has_tls else "http"
         self.has_tokens = security.login in (SIMPLE_TOKENS, JWT)
         self.flags = []
+        self.as_peer = TlsOptions()
         self._authority = Authority(folder)
         self._credentials = {}
         if security.has_tls:
             own, trusted = self._authority.issue("member"), self._authority.cert_file
+            self.as_peer = TlsOptions(
+                trusted_ca_file=trusted, client_cert_file=own.cert_file, client_key_file=own.key_file
+            )
             for kind in ("", "peer-"):
                 self.flags += [f"--{kind}cert-file={own.cert_file}", f"--{kind}key-file={own.key_file}"]
                 if kind or not self.has_tokens:

@@ -14,19 +14,32 @@ _MINORITY, _MAJORITY, _ALL = "a minority", "a majority", "all"
 
 
 def take_copy(operator, member, number=signal.SIGTERM):
-    """Copies a member's directory, and lets the member run on. Returns what the copy may hold."""
+    """Copies a member's directory, and lets the member run on until the others would recognise the copy.
+
+    Returns what the copy may hold.
+    """
     cluster, mark = operator.cluster, operator.model.mark()
     if not member.is_learner:
         cluster.until(member.catch_up, f"{member.name} to serve")
     cluster.stop([member], number)
     shutil.copytree(member.data, member.disk.path / "copy")
     contents = operator.model.copy(mark)
-    for _ in range(2):  # at each start, a member tells the cluster how far its log has reached
-        cluster.stop([member], signal.SIGTERM)
-        member.start()
-        operator.wait_until_serving(member)
-        operator.write(10)
+    _start_and_write(operator, member)
+    end_of_copy = cluster.until(member.status, f"the status of {member.name}").raftAppliedIndex  # or beyond
+    cluster.stop([member], signal.SIGTERM)
+    _start_and_write(operator, member)  # after a start, a member reports how far its log has reached
+    witnesses = [other for other in cluster.running() if other is not member]
+    cluster.until(
+        lambda: all(witness.held_index_of(member) > end_of_copy for witness in witnesses),
+        f"the others to apply a report of {member.name} that is newer than its copy",
+    )
     return contents
+
+
+def _start_and_write(operator, member):
+    member.start()
+    operator.wait_until_serving(member)
+    operator.write(10)
 
 
 def put_back_copy(member):
