@@ -173,8 +173,9 @@ def trace(path, mode):
     """
     require(shutil.which("strace") is not None, "strace", "install the package strace")
     calls = "trace=pwrite64,pwritev,writev,write,fdatasync,fsync,msync,openat,rename"
+    options = ("-f", "-y", "-s", "0", "-qq")  # without -qq, a thread's exit splits the line of another's call
     finished = subprocess.run(
-        ["strace", "-f", "-y", "-s", "0", "-e", calls, sys.executable, "-c", TRACED, str(path), mode],
+        ["strace", *options, "-e", calls, sys.executable, "-c", TRACED, str(path), mode],
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
