@@ -87,7 +87,7 @@ class RollBack(Action):
             newest = take_copy(operator, member)
         mark = model.mark()
         for member in cluster.running_voters():
-            cluster.until(member.catch_up, f"{member.name} to apply the last report")
+            cluster.until(member.catch_up, f"{member.name} to hold every acknowledged write")
         operator.let_keyspaces_commit()
         operator.traffic.hurry(20)
         cluster.stop(stopped)
