@@ -213,7 +213,7 @@ def test_changing_the_size_requires_confirmation(tmp_path):
 
 
 def test_members_that_cannot_run_end_the_cluster_with_their_reason(tmp_path):
-    base = free_ports(2)[0]
+    base = free_ports(3)[0] + 1  # the page takes the port below
     (tmp_path / "d").mkdir()
     with running(
         tmp_path, "--nodes", "1", "--no-tls", "--base-port", str(base), "--data-dir", "d"
@@ -312,7 +312,7 @@ def test_the_hint_for_a_port_in_use_does_not_delete_existing_data(tmp_path):
 @pytest.mark.programs
 def test_etcdctl_connects_with_the_printed_environment(tmp_path):
     etcdctl = real_binary("etcdctl")
-    with running(tmp_path, "--base-port", str(free_ports(6)[0])) as cluster:
+    with running(tmp_path, "--base-port", str(free_ports(7)[0] + 1)) as cluster:
         cluster.wait_for("^ready ")
         output = shell(tmp_path, f"{etcdctl} put greeting hello && {etcdctl} get greeting")
         assert output.splitlines() == ["OK", "greeting", "hello"]

@@ -97,11 +97,12 @@ def cluster(tmp_path_factory):
     # A stale image under our name, as another clone may leave it: `up` must build a new one.
     build = ["docker", "build", "--quiet", "--tag", "miniraft", "-"]
     subprocess.run(build, input=b"FROM scratch\nLABEL of=others\n", check=True, timeout=PATIENCE_SECONDS)
+    page_port, *ports = free_ports(6)
     cluster = ComposeCluster(
         "miniraft-test",
         ["docker-compose.yml", "docker-compose.five.yml"],
-        {f"n{number}": 12390 + number for number in range(1, 6)},
-        12390,
+        {f"n{number}": port for number, port in enumerate(ports, 1)},
+        page_port,
         tmp_path_factory.mktemp("certs"),
     )
     cluster.destroy()
