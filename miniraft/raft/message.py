@@ -227,3 +227,8 @@ class TransferLeadership(Message):
     """A follower forwards a request to transfer leadership to `target`."""
 
     target: int
+
+
+# The messages that carry entries, and the notice that is useless if it arrives before them. A transport keeps
+# them in order, and lets all other messages overtake them. Order affects only speed, never safety.
+BULK_MESSAGES = frozenset({AppendEntries, ForwardProposals, CommitNotice})

@@ -14,7 +14,7 @@ from miniraft.raft import read_index
 from miniraft.raft.entry import Entry, EntryKind, new_entry
 from miniraft.raft.message import AppendEntries, CommitNotice, Heartbeat, InstallSnapshot
 from miniraft.raft.observation import SnapshotNeeded
-from miniraft.raft.progress import Progress
+from miniraft.raft.progress import Progress, ProgressState
 from miniraft.raft.quorum import majority_index
 
 if TYPE_CHECKING:
@@ -162,20 +162,30 @@ def _send_append(raft: Raft, follower: Progress) -> None:
     if previous_term is None:
         _send_snapshot(raft, follower)
         return
-    last, entries, size = previous, (), 0  # type: int, Sequence[Entry], int
-    if previous < log.last_index and not follower.window_full:
-        last = log.last_index
-        size = log.size_bytes(previous, last)
-        if size > raft.settings.max_append_bytes:
-            last = log.last_within(previous + 1, raft.settings.max_append_bytes)
-            size = log.size_bytes(previous, last)
-        entries = log.slice(previous + 1, last)
+    last = _last_to_send(raft, follower)
+    entries = log.slice(previous + 1, last) if last > previous else ()
     raft.messages.append(
         AppendEntries(
             raft.member_id, follower.member_id, raft.term, previous, previous_term, log.committed, entries
         )
     )
-    follower.sent_append(last, size, log.committed)
+    follower.sent_append(last, log.size_bytes(previous, last), log.committed)
+
+
+def _last_to_send(raft: Raft, follower: Progress) -> int:
+    """Returns the index at which the follower's next AppendEntries ends."""
+    log = raft.log
+    previous = follower.next - 1
+    if follower.window_full:
+        return previous
+    missing_bytes = log.size_bytes(previous, log.last_index)
+    if missing_bytes > raft.settings.max_probe_bytes and follower.state is ProgressState.PROBE:
+        # A probe is repeated with every heartbeat. If a megabyte took two seconds to arrive, twenty copies
+        # would be queued behind it by then. An empty probe finds the matching entry just as well.
+        return previous
+    if missing_bytes > raft.settings.max_append_bytes:
+        return log.last_within(previous + 1, raft.settings.max_append_bytes)
+    return log.last_index
 
 
 def _send_commit(raft: Raft, follower: Progress) -> None:

@@ -91,6 +91,7 @@ class RaftConfig:
     pre_vote: bool = True
     check_quorum: bool = True
     max_append_bytes: int = 1024 * 1024  # entries in one AppendEntries, which always holds at least one
+    max_probe_bytes: int = 8 * 1024  # a follower that may lack more is probed without entries
     max_inflight_appends: int = 256  # unacknowledged AppendEntries per follower
     max_uncommitted_bytes: int = 256 * 1024 * 1024  # proposals that would exceed it are dropped
     # After a snapshot was sent, the entries that follow it are kept for the follower within these limits.

@@ -22,6 +22,7 @@ class Options:
     delay_us: tuple[int, int] = (200, 3_000)  # minimum and maximum delay of a message
     slow_share: float = 0.02  # messages that take ten times as long, and so are reordered
     late_share: float = 0.001  # messages that arrive up to several seconds late
+    link_bytes_per_second: int = 0  # of each connection between two members; 0: unlimited
     drop_share: float = 0.01
     duplicate_share: float = 0.01
     probe_interval_us: tuple[int, int] = (200_000, 500_000)  # between two checks of which peers are reachable
@@ -39,6 +40,7 @@ class Options:
     check_quorum: bool = True
     max_append_bytes: int = 4_096
     max_inflight_appends: int = 8
+    max_probe_bytes: int = 8_192
     quota_bytes: int = 0  # 0: etcd's default, which no run comes near
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
     quick_start: bool = False  # as in `server/`, a start does not wait for ticks and timeouts
@@ -405,4 +407,6 @@ def _draw_sizes_and_clients(random: Random) -> Options:
         strict_share=random.choice((0.0, 0.5, 1.0)),
         accept_removed_peers=random.random() < 0.5,
         fault_ms=(50, random.choice((1_000, 4_000))),
+        link_bytes_per_second=random.choice((2_000, 8_000, 30_000)) if random.random() < 0.25 else 0,
+        max_probe_bytes=random.choice((0, 8_192, 8_192)),
     )

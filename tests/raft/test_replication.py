@@ -124,6 +124,17 @@ def test_appends_are_split_at_max_append_bytes():
     assert [message.previous_index for message in sent] == [1, 4, 7]
 
 
+def test_large_entries_are_sent_once_however_often_the_probe_is_repeated():
+    raft = lead(member())
+    raft.propose([bytes(100_000)])
+    for _ in range(3):
+        raft.tick()
+        (probe,) = of_type(AppendEntries, step(raft, HeartbeatReply, term=raft.term))
+        assert not probe.entries
+    sent = of_type(AppendEntries, ack(raft, 2, 0) + ack(raft, 2, 0))
+    assert [entry.index for message in sent for entry in message.entries] == [1, 2]
+
+
 def test_a_silent_follower_is_probed_again_only_after_a_heartbeat_reply():
     raft = lead(member())
     ack(raft, 2, 1)

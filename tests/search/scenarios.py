@@ -17,6 +17,7 @@ class Scenario(NamedTuple):
     voters: str = "abc"
     learners: str = ""
     keeps: tuple = ()  # the kinds of messages that may arrive late, and repeatedly
+    is_overtaken: bool = False  # whether waves leave out the kept messages, so that all others overtake them
     has_waves: bool = True  # otherwise, each step delivers one kept message at most
     max_requests: int = 99
     settings: object = MappingProxyType({})  # of RaftConfig
@@ -55,6 +56,7 @@ LONG_TAIL = (
     "b sends heartbeats; all in abc",
 )
 TWO_AND_A_LEARNER = {"voters": "ab", "learners": "c"}
+SLOW_ENTRIES = {"keeps": tuple(rpc.BULK_MESSAGES), "is_overtaken": True}
 
 SCENARIOS = {
     # Raft itself
@@ -72,6 +74,14 @@ SCENARIOS = {
     "late reads": Scenario("c takes a read|[ab] times out", led("abc"), keeps=(rpc.ReadIndex,)),
     "transfers": Scenario(USUAL + "|hands over", led("abc"), keeps=(rpc.TimeoutNow,)),
     "five voters": Scenario("[ab] times out|a takes a write", led("abcde"), voters="abcde"),
+    # Control messages overtake entries
+    "overtaken entries": Scenario(
+        "b times out|heartbeats|[ab] takes a|hands over to b", led("abc"), **SLOW_ENTRIES
+    ),
+    "overtaken entries and an old copy": Scenario(
+        "b times out|heartbeats|a takes a write|rolled back", COPY_OF_C, **SLOW_ENTRIES
+    ),
+    "probes without entries": Scenario(USUAL, led("ab"), settings={"max_probe_bytes": 0}),
     # Changes of members
     "two voters to three": Scenario(
         "times out|heartbeats|a promotes|crashes", led("abc"), **TWO_AND_A_LEARNER

@@ -90,14 +90,22 @@ class Cluster:
                 caused += more
         return state, caused
 
-    def waves(self, state, sent, group):
+    def waves(self, state, sent, group, *, may_overtake=False):
         """Yields the state after each wave, until none is left."""
         for _ in range(_MAX_WAVES):
+            if may_overtake:
+                sent = self._in_time(sent)
             if not sent:
                 return
             state, sent = self.wave(state, sent, group)
             yield state
         raise Violation("the members never stop sending")
+
+    def _in_time(self, sent):
+        """Returns the messages that the next wave delivers."""
+        if not self.scenario.is_overtaken:
+            return sent
+        return [number for number in sent if not isinstance(self.messages[number][0], self.scenario.keeps)]
 
     # Actions ------------------------------------------------------------------------------------
     def actions(self, state, *, is_drawn=True):
@@ -187,7 +195,7 @@ class Cluster:
                 yield step, progress.note_answers(self, begun)
                 for group in _groups(self.ids, own) if sent and self.scenario.has_waves else ():
                     step = (words, group, 1)
-                    for after in self.waves(begun, sent, group):
+                    for after in self.waves(begun, sent, group, may_overtake=True):
                         yield step, progress.note_answers(self, after)
                         step = (words, group, step[2] + 1)
             except Violation as violation:
@@ -196,13 +204,15 @@ class Cluster:
     def replay(self, lines):
         """Returns the state after these steps, in words. Raises Violation."""
         state = self.first
-        for line in lines:
+        for position, line in enumerate(lines):
             words, waves, group = re.fullmatch(r"(.*?)(?:; (\d+|all)(?: waves?)? in (\w+))?", line).groups()
             possible = {words: action for words, *action in self.actions(state, is_drawn=False)}
             if words not in possible:
                 raise ValueError(f"{line!r} is not possible here, only {[*possible]}")
             state, sent = self.act(state, *possible[words])
             for _ in range(_MAX_WAVES if waves == "all" else int(waves or 0)):
+                if position >= len(self.scenario.beginning):
+                    sent = self._in_time(sent)
                 state, sent = self.wave(state, sent, ids_of(group))
             state = progress.note_answers(self, state)
         return state

@@ -4,6 +4,9 @@ A message arrives only if its receiver listens at one of the URLs that it is sen
 transport, a member uses the URLs in its member list and those advertised by connecting peers, which it may
 not know yet. It ignores messages from a removed member, and tells that member of its removal when it
 connects. No message passes between members whose introductions differ (`member/identity/recognition.py`).
+
+With limited bandwidth, a member has two queues to each peer, like the real transport's two connections: one
+for `BULK_MESSAGES`, and one for all other messages and RPCs. So a heartbeat can overtake seconds of entries.
 """
 
 from __future__ import annotations
@@ -16,7 +19,8 @@ from typing import TYPE_CHECKING, Any
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.introduction import Difference, compare
 from miniraft.member.position import load_position
-from miniraft.raft.message import InstallSnapshot
+from miniraft.raft.message import BULK_MESSAGES, InstallSnapshot
+from miniraft.sim.cluster.send_queue import SendQueue, message_bytes
 from miniraft.sim.world import Violation
 from miniraft.storage.store import StoreDamaged
 from miniraft.tasks import Future
@@ -57,6 +61,7 @@ class Network:
         self._listening: dict[str, int] = {}  # URL -> member id
         self._servers: dict[int, SimServer] = {}  # by member id
         self._cut: set[tuple[int, int]] = set()  # (sender, receiver)
+        self._queues: dict[tuple[int, int, bool], SendQueue] = {}  # by sender, receiver, and whether for bulk
 
     # Listeners and links ----------------------------------------------------------------------
     def listen(self, server: SimServer) -> bool:
@@ -107,6 +112,10 @@ class Network:
     # Messages ---------------------------------------------------------------------------------
     def send(self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
         """Sends a message; `lost` is called if the sender's transport notices that it is lost."""
+        queue = self._queue(message.sender, message.receiver, is_bulk=type(message) in BULK_MESSAGES)
+        if queue is not None and queue.is_full(self._scheduler.now_us):
+            self._notice(lost)
+            return
         if not self.is_healed:
             if self._options.echo_share:
                 echo = (self._scheduler.now_us, partial(self._deliver, sender, message, urls))
@@ -117,7 +126,8 @@ class Network:
                 return
             if self._random.random() < self._options.duplicate_share:
                 self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls))
-        self._scheduler.after(self._delay(), partial(self._deliver, sender, message, urls, lost))
+        delay_us = self._delay() if queue is None else self._delay_in(queue, message_bytes(message))
+        self._scheduler.after(delay_us, partial(self._deliver, sender, message, urls, lost))
 
     def echo(self, receiver: int) -> None:
         """Delivers late duplicates of messages that were sent to a member in the last few seconds."""
@@ -143,7 +153,11 @@ class Network:
             ended(process is not None)
 
         is_lost = self._is_lost()
-        self._scheduler.after(self._delay(_SNAPSHOT_FACTOR), arrive)
+        delay_us = self._delay(_SNAPSHOT_FACTOR)
+        if self._is_limited:  # a snapshot has a connection of its own
+            transmission_us = data.size_bytes() * 1_000_000 // self._options.link_bytes_per_second
+            delay_us += min(transmission_us, MAX_LATE_DELAY_US)
+        self._scheduler.after(delay_us, arrive)
 
     def ask(
         self, route: tuple[Connections, int, Urls], rpc: tuple[str, bytes], answered: Callable[[bytes], None]
@@ -157,7 +171,7 @@ class Network:
 
         def answer(result: bytes, error: BaseException | None) -> None:
             if error is None and not self._is_lost() and (receiver, sender) not in self._cut:
-                self._scheduler.after(self._delay(), partial(answered, result))
+                self._scheduler.after(self._rpc_delay(receiver, sender, result), partial(answered, result))
 
         def arrive() -> None:
             server = self.reach(sender, receiver, urls)
@@ -169,7 +183,7 @@ class Network:
                 server.process.run(partial(server.process.answer_peer, rpc, answer))
 
         if not self._is_lost():
-            self._scheduler.after(self._delay(), arrive)
+            self._scheduler.after(self._rpc_delay(sender, receiver, rpc[1]), arrive)
 
     def _deliver(
         self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None] | None = None
@@ -197,9 +211,38 @@ class Network:
         if self._random.random() < _LOSS_NOTICED_SHARE:
             self._scheduler.after(self._random.randrange(1, _LOSS_NOTICED_US), lost)
 
+    # Delays -----------------------------------------------------------------------------------
+    @property
+    def _is_limited(self) -> bool:
+        return self._options.link_bytes_per_second > 0 and not self.is_healed
+
+    def _queue(self, sender: int, receiver: int, *, is_bulk: bool) -> SendQueue | None:
+        """Returns the queue of a connection, or None while bandwidth is unlimited."""
+        if not self._is_limited:
+            return None
+        connection = (sender, receiver, is_bulk)
+        if connection not in self._queues:
+            self._queues[connection] = SendQueue(self._options.link_bytes_per_second)
+        return self._queues[connection]
+
+    def _rpc_delay(self, sender: int, receiver: int, payload: bytes) -> int:
+        queue = self._queue(sender, receiver, is_bulk=False)
+        return self._delay() if queue is None else self._delay_in(queue, len(payload))
+
+    def _delay_in(self, queue: SendQueue, size_bytes: int) -> int:
+        """Queues a message. One that is slow or late does not hold up those behind it."""
+        latency_us = self._latency()
+        fault_us = self._with_faults(latency_us) - latency_us
+        return queue.add(size_bytes, self._scheduler.now_us, latency_us) + fault_us
+
     def _delay(self, factor: int = 1) -> int:
+        return self._with_faults(factor * self._latency())
+
+    def _latency(self) -> int:
         shortest_us, longest_us = self._options.delay_us
-        delay_us = factor * (shortest_us + int(self._random.random() * (longest_us - shortest_us)))
+        return shortest_us + int(self._random.random() * (longest_us - shortest_us))
+
+    def _with_faults(self, delay_us: int) -> int:
         if not self.is_healed:
             if self._random.random() < self._options.slow_share:
                 delay_us *= _SLOW_FACTOR

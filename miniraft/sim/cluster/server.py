@@ -349,6 +349,7 @@ def _config(options: Options, setup: ServerSetup, directory: DirectoryIdentity) 
         check_quorum=options.check_quorum,
         max_append_bytes=options.max_append_bytes,
         max_inflight_appends=options.max_inflight_appends,
+        max_probe_bytes=options.max_probe_bytes,
     )
     return MemberConfig(
         cluster_id=setup.cluster_id,
