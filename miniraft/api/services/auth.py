@@ -7,7 +7,6 @@ threads, since hashing takes a tenth of a second by design. No plaintext passwor
 from __future__ import annotations
 
 import base64
-import binascii
 from typing import TYPE_CHECKING
 
 from miniraft.api.current_rules import confirm_root
@@ -111,7 +110,7 @@ def _decode_hash(text: str) -> bytes:
     """Decodes a bcrypt hash from a log entry. Raises NoPasswordUser if it is not valid base64."""
     try:
         return base64.b64decode(text, validate=True)
-    except binascii.Error:
+    except ValueError:
         raise NoPasswordUser from None
 
 
@@ -136,7 +135,11 @@ def user_add(state: StateMachine, request: rpc.AuthUserAddRequest) -> None:
 
 async def _serve_change_password(call: Call, request: rpc.AuthUserChangePasswordRequest) -> bytes:
     await call.require_root()
-    request.hashedPassword = await _hash(call, request.password) if request.password else ""
+    if request.password:
+        request.hashedPassword = await _hash(call, request.password)
+    # Go's decoder skips line breaks, which `base64` adds to a hash.
+    request.hashedPassword = request.hashedPassword.replace("\r", "").replace("\n", "")
+    _decode_hash(request.hashedPassword)  # text that is not ASCII would stop members of releases up to 0.8.0
     request.password = ""
     await confirm_root(call)
     await call.propose(RequestKind.USER_CHANGE_PASSWORD, request.SerializeToString())
