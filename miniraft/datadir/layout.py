@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-FORMAT = "miniraft 5\n"
+FORMAT = "miniraft 6\n"
 INCOMING_PREFIX = "incoming-"
 OUTGOING_PREFIX = "outgoing-"
 TRANSFER_SUFFIX = ".snapshot.tmp"

@@ -41,6 +41,7 @@ def _keep_all(_root: Path, _wal: Path, _log: Log) -> None:
     """For a format that only allows something new, which an earlier release would misread.
 
     In format 4 the identity may say `catching_up`. In format 5 the keyspace may hold packed values.
+    In format 6 the log entry that adds a learner carries the limit on learners.
     """
 
 
@@ -53,6 +54,7 @@ STEPS: dict[str, tuple[Step, str]] = {
     "miniraft 2 to 3, identity added\n": (_remove_marker, "miniraft 3\n"),
     "miniraft 3\n": (_keep_all, "miniraft 4\n"),
     "miniraft 4\n": (_keep_all, "miniraft 5\n"),
+    "miniraft 5\n": (_keep_all, "miniraft 6\n"),
 }
 
 

@@ -7,6 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS, Thresholds
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -90,6 +91,7 @@ class MemberConfig:
     token_ttl_ms: int = 300_000  # idle time after which a simple token expires
     max_buffered_bytes: int = 256 * 1024 * 1024  # size of all unanswered proposals
     limits: Limits = field(default_factory=Limits)
+    thresholds: Thresholds = field(default_factory=lambda: DEFAULT_THRESHOLDS)
     commands: Sequence[Command] = ()  # those that clients may send; must be the same on every member
 
     def __post_init__(self) -> None:

@@ -21,6 +21,7 @@ from miniraft.member.membership.member_list import RemovalGracePeriod
 from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.requests import Requests
+from miniraft.raft.message import HeartbeatReply
 from miniraft.raft.state import InvariantViolation, OtherHistory, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
@@ -106,9 +107,9 @@ class Member:
             cluster,
             self.authorization,
             config.commands,
-            config.limits,
             self.figures.operations,
         )
+        keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(keyspace)
         self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
         self.own_proposals = OwnProposals(config, self.requests.writes, raft.committed)
@@ -194,6 +195,8 @@ class Member:
         try:
             for message in messages:
                 step(message)
+                if type(message) is HeartbeatReply:
+                    self.requests.lessor.heartbeat_answered(message.sender)
         except OtherHistory as conflict:
             self._stop_because(self.recognition.explain_other_history(str(conflict)))
         except InvariantViolation as violation:
@@ -235,6 +238,7 @@ class Member:
         if position != metadata:
             raise ValueError(f"the snapshot is at {metadata} by its metadata, but at {position} by its data")
         self._installing = None
+        keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self._machine.replace(store, keyspace)
         self.watches.replace_keyspace(keyspace)
         self.cluster.reload(store)
@@ -376,8 +380,8 @@ class Member:
         if machine.lease_changes:
             changes, machine.lease_changes = machine.lease_changes, []
             self.requests.lessor.changed(changes, machine.keyspace.leases, self.requests.now_ms)
-        if machine.out_of_space:
-            machine.out_of_space = False
+        if self._applied.is_out_of_space:
+            self._applied.is_out_of_space = False
             self.own_proposals.raise_alarm(NOSPACE)
         if machine.notes:
             self.own_proposals.applied(machine.notes)

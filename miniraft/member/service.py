@@ -81,6 +81,8 @@ class Service:
         self.changes = MembershipChanges(self, is_strict=settings.strict_reconfig_check)
         # Called each time there has been no leader for three election timeouts
         self.when_leaderless: list[Callable[[], None]] = []
+        self.at_each_tick: list[Callable[[], None]] = []
+        self._lease_calls: dict[Future[bytes], int] = {}  # unanswered, with the leader that was asked
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
         self._wanted_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
@@ -226,6 +228,14 @@ class Service:
         await confirmed
         return requests.lessor.settle(draft, requests.now_ms)
 
+    def extend_leases(self, lease_ids: Sequence[int]) -> None:
+        """Asks the leader, if there is one, to restart the TTL of leases. The request may get lost."""
+        if self.leads:
+            self.member.requests.lessor.extend(lease_ids, self.host.now_ms())
+        elif leader := self.member.raft.leader:
+            question = peer_pb2.LeaseQuestion(lease_ids=lease_ids, renew=True, at_once=True, only_extend=True)
+            self.host.call_peer(leader, ASK_LEASES, question.SerializeToString(), _PEER_TIMEOUT_MS)
+
     async def lease_time_to_live(self, lease_id: int) -> LeaseTimes | None:
         """Returns a lease's remaining time from the leader, None if it does not exist.
 
@@ -263,8 +273,12 @@ class Service:
         if not leader:
             raise NotPrimaryLessor
         question = peer_pb2.LeaseQuestion(lease_ids=lease_ids, **what).SerializeToString()
-        encoded = await self.host.call_peer(leader, ASK_LEASES, question, _PEER_TIMEOUT_MS)
-        answer = peer_pb2.LeaseAnswer.FromString(encoded)
+        call = self.host.call_peer(leader, ASK_LEASES, question, _PEER_TIMEOUT_MS)
+        self._lease_calls[call] = leader
+        try:
+            answer = peer_pb2.LeaseAnswer.FromString(await call)
+        finally:
+            del self._lease_calls[call]
         if answer.error_code:
             raise error_from(answer.error_code, answer.error)
         return [_read_times(lease) for lease in answer.leases]
@@ -275,6 +289,9 @@ class Service:
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
         """Answers a peer's LeaseQuestion. It is not forwarded: a follower answers NotPrimaryLessor."""
         question = peer_pb2.LeaseQuestion.FromString(encoded)
+        if question.only_extend:
+            self.member.requests.lessor.extend(question.lease_ids, self.host.now_ms())
+            return b""
         what: LeaseFlags = {"renew": question.renew, "at_once": question.at_once}
         try:
             leases = map(_write_times, await self._ask_here(question.lease_ids, **what))
@@ -313,8 +330,13 @@ class Service:
         self.on_cut(self.cut_off)
 
     def tick(self, election_ticks: int) -> None:
-        """Called once per heartbeat interval; detects a missing leader."""
+        """Called once per heartbeat interval; detects a missing or replaced leader."""
         self.history.ticked_ms = self.host.now_ms()
+        for call, asked in [*self._lease_calls.items()]:
+            if asked != self.member.raft.leader:  # one that has lost power closes no connection
+                call.fail(LeaderReplaced())
+        for callback in self.at_each_tick:
+            callback()
         if self.member.raft.leader:
             self.ticks_without_leader = 0
             return

@@ -19,7 +19,7 @@ class ProposalHeader(_message.Message):
     def __init__(self, username: _Optional[str] = ..., auth_revision: _Optional[int] = ..., leader_term: _Optional[int] = ...) -> None: ...
 
 class ConfigChange(_message.Message):
-    __slots__ = ("kind", "member_id", "request_id", "name", "peer_urls", "client_urls")
+    __slots__ = ("kind", "member_id", "request_id", "name", "peer_urls", "client_urls", "max_learners")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ADD_VOTER: _ClassVar[ConfigChange.Kind]
@@ -38,13 +38,15 @@ class ConfigChange(_message.Message):
     NAME_FIELD_NUMBER: _ClassVar[int]
     PEER_URLS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
+    MAX_LEARNERS_FIELD_NUMBER: _ClassVar[int]
     kind: ConfigChange.Kind
     member_id: int
     request_id: int
     name: str
     peer_urls: _containers.RepeatedScalarFieldContainer[str]
     client_urls: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, kind: _Optional[_Union[ConfigChange.Kind, str]] = ..., member_id: _Optional[int] = ..., request_id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+    max_learners: int
+    def __init__(self, kind: _Optional[_Union[ConfigChange.Kind, str]] = ..., member_id: _Optional[int] = ..., request_id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., max_learners: _Optional[int] = ...) -> None: ...
 
 class PublishMember(_message.Message):
     __slots__ = ("member_id", "name", "client_urls", "incarnation", "held_index")

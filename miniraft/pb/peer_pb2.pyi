@@ -230,14 +230,16 @@ class ProveReply(_message.Message):
     def __init__(self, signature: _Optional[bytes] = ...) -> None: ...
 
 class LeaseQuestion(_message.Message):
-    __slots__ = ("lease_ids", "renew", "at_once")
+    __slots__ = ("lease_ids", "renew", "at_once", "only_extend")
     LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
     RENEW_FIELD_NUMBER: _ClassVar[int]
     AT_ONCE_FIELD_NUMBER: _ClassVar[int]
+    ONLY_EXTEND_FIELD_NUMBER: _ClassVar[int]
     lease_ids: _containers.RepeatedScalarFieldContainer[int]
     renew: bool
     at_once: bool
-    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., at_once: _Optional[bool] = ...) -> None: ...
+    only_extend: bool
+    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., at_once: _Optional[bool] = ..., only_extend: _Optional[bool] = ...) -> None: ...
 
 class LeaseTimes(_message.Message):
     __slots__ = ("granted_ttl", "remaining_ttl", "awaits_entry")

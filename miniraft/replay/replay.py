@@ -15,7 +15,6 @@ from miniraft.errors import (
 )
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
-from miniraft.member.config import Limits
 from miniraft.member.membership.member_list import Cluster
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import revision_key
@@ -53,18 +52,15 @@ class Replay:
         self._last_revision = last_revision
         self._at_last: dict[Bucket, list[tuple[bytes, bytes]]] = {}
         self._revoked_after_last: list[Lease] = []
-        limits = Limits(quota_backend_bytes=-1)  # a write that exceeds the quota is kept
         self.machine = StateMachine(
             store,
             self.keyspace,
             Cluster(store),
             Authorization(store, 1),
             commands,
-            limits,
             OperationCounters(),
         )
         self.machine.awaits = lambda _request_id: False
-        self.machine.begin_batch()
 
     def apply(self, entry: Entry) -> Applied:
         """Applies a request in miniraft's encoding. Raises ApplyError."""

@@ -32,6 +32,7 @@ class Options:
     segment_bytes: int = 4_096
     # Time
     clock_drift: float = 0.05  # maximum relative error in the length of a tick
+    apply_step_us: int = 0  # at most, for each step of a long write
     turn_us: int = 0  # between two steps of a long read or response
     # Members
     snapshot_count: int = 200
@@ -43,6 +44,7 @@ class Options:
     max_probe_bytes: int = 8_192
     quota_bytes: int = 0  # 0: etcd's default, which no run comes near
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
+    varies_members: bool = False  # see `cluster/variation.py`
     quick_start: bool = False  # as in `server/`, a start does not wait for ticks and timeouts
     # Clients
     clients: int = 6
@@ -409,4 +411,7 @@ def _draw_sizes_and_clients(random: Random) -> Options:
         fault_ms=(50, random.choice((1_000, 4_000))),
         link_bytes_per_second=random.choice((2_000, 8_000, 30_000)) if random.random() < 0.25 else 0,
         max_probe_bytes=random.choice((0, 8_192, 8_192)),
+        varies_members=True,
+        apply_step_us=random.choice((0, 2_000, 10_000)),
+        turn_us=random.choice((0, 0, 2_000)),
     )

@@ -14,6 +14,7 @@ from miniraft.sim.checkers.membership import MembershipChecker, MembershipModel,
 from miniraft.sim.checkers.message_rules import MessageRules
 from miniraft.sim.checkers.model import Model
 from miniraft.sim.checkers.raft_checker import RaftChecker
+from miniraft.sim.checkers.replicas import ReplicaChecker
 from miniraft.sim.clients.administrators import Administrators
 from miniraft.sim.clients.client import Clients
 from miniraft.sim.clients.leases import LeaseChecker, LeaseClients
@@ -60,6 +61,7 @@ class Simulation:
         self.membership = MembershipModel(self.servers.first)
         self.membership.on_added = self.servers.add
         self.raft = RaftChecker(self.world.all_servers, self.membership, self.model)
+        self.replicas = ReplicaChecker(self.model)
         self.access = AccessChecker(self.model)
         self.answers = AnswerChecker(self.world, self.model, self.membership, self.access)
         self.leases = LeaseChecker(self.world, self.model)
@@ -74,6 +76,7 @@ class Simulation:
         self.faults = Faults(self.world, self._random("faults"), self.clients, self.operators)
         members = MembershipChecker(self.membership, self.raft)
         self.world.observers += [self.raft, MessageRules(), members, self.access, self.leases, self.clients]
+        self.world.observers.append(self.replicas)
 
     def _random(self, purpose: str) -> Random:
         return Random(f"{self.seed} {purpose}")
@@ -172,6 +175,7 @@ class Simulation:
         """Compares the whole keyspace with the model, including keys that no client has read."""
         if server.member is None:
             raise Violation(f"{server.name} is down at the end")
+        self.replicas.check(server, server.member)
         everything = RangeRequest(key=b"\0", range_end=b"\0")
         found = server.member.keyspace.range(everything)
         pairs = [KeyValue.FromString(pair) for pair in found.kvs]

@@ -54,22 +54,28 @@ def begin(steps: Steps[Result]) -> Result | Steps[Result]:
 class Pace:
     """Divides work that comes in parts of different sizes into steps."""
 
-    _keys = _size_bytes = 0  # handled in the current step
+    __slots__ = ("_keys", "_size_bytes", "_step_bytes", "_step_keys")
+
+    def __init__(self, step_keys: int = 0, step_bytes: int = 0) -> None:
+        """0: the default."""
+        self._step_keys = step_keys or STEP_KEYS
+        self._step_bytes = step_bytes or STEP_BYTES
+        self._keys = self._size_bytes = 0  # handled in the current step
 
     def ends_step(self, keys: int, size_bytes: int = 0) -> bool:
         """Counts work that has been done; returns whether the caller has to yield now."""
         self._keys += keys
         self._size_bytes += size_bytes
-        if self._keys < STEP_KEYS and self._size_bytes < STEP_BYTES:
+        if self._keys < self._step_keys and self._size_bytes < self._step_bytes:
             return False
         self._keys = self._size_bytes = 0
         return True
 
 
-def batches(values: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """Yields the values in batches that end at STEP_KEYS, or with the value that reaches STEP_BYTES."""
+def batches(values: Sequence[bytes], step_keys: int = 0) -> Iterator[Sequence[bytes]]:
+    """Yields the values in batches of a step's keys, or up to the value that reaches STEP_BYTES."""
     first = 0
-    while batch := values[first : first + STEP_KEYS]:
+    while batch := values[first : first + (step_keys or STEP_KEYS)]:
         if sum(map(len, batch)) > STEP_BYTES:
             batch = batch[: bisect_left([*accumulate(map(len, batch))], STEP_BYTES) + 1]
         yield batch

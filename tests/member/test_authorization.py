@@ -11,7 +11,6 @@ from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.users import ANONYMOUS, Caller
 from miniraft.member.commands import RequestKind
-from miniraft.member.config import Limits
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.proposals import encode_proposal
 from miniraft.pb import rpc_pb2 as rpc
@@ -59,10 +58,9 @@ class Applier:
     def __init__(self, authorization, store):
         leases = authorization.leases
         self.state = StateMachine(
-            store, Keyspace(store), Cluster(store), authorization, COMMANDS, Limits(), OperationCounters()
+            store, Keyspace(store), Cluster(store), authorization, COMMANDS, OperationCounters()
         )
         authorization.leases = leases
-        self.state.begin_batch()
 
     def __call__(self, kind, header=b"", request=None, index=5):
         raw = b"" if request is None else request.SerializeToString()

@@ -53,6 +53,17 @@ def test_membership_change_is_answered_with_the_members():
     assert load_position(leader.store).config.learners == (77,)
 
 
+@pytest.mark.parametrize(("limit", "learners"), [({}, (77,)), ({"max_learners": 2}, (77, 78))])
+def test_the_own_limit_on_learners_applies_only_to_entries_of_earlier_releases(limit, learners):
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    for member_id in (77, 78):
+        change = ConfigChange(kind="ADD_LEARNER", member_id=member_id, peer_urls=[str(member_id)], **limit)
+        leader.member.raft.propose_config_change(change.SerializeToString())
+        cluster.pump()
+    assert leader.member.raft.config.learners == learners
+
+
 def test_refused_membership_change_does_not_block_the_next():
     cluster = MemoryCluster(3)
     leader = cluster.elect()

@@ -1,14 +1,17 @@
 """The checkers find bugs planted in leases within a few seeds."""
 
+from dataclasses import replace
+
 import pytest
 
 from miniraft.errors import LeaseNotFound
 from miniraft.member.apply import StateMachine
 from miniraft.member.commands import RequestKind
+from miniraft.member.leases.clock import LeaseClock
 from miniraft.member.leases.deadlines import LeaseDeadlines
 from miniraft.member.leases.primary_lessor import PrimaryLessor
 from miniraft.pb.log_pb2 import ProposalHeader
-from miniraft.sim.options import Options
+from miniraft.sim.options import CALM, Options
 from tests.sim.planted import expect_violation, plant_command
 from tests.storage.keyspace.helpers import delete_keys
 
@@ -74,7 +77,7 @@ def test_applying_lease_proposals_of_a_deposed_leader(monkeypatch):
 
 def test_leases_that_never_expire(monkeypatch):
     monkeypatch.setattr(LeaseDeadlines, "take_ended", lambda self, now_ms, limit: [])
-    expect_violation("leases that have not ended: [")
+    expect_violation("of disuse")
 
 
 def test_deleting_the_keys_of_a_lease_in_separate_revisions(monkeypatch):
@@ -91,3 +94,17 @@ def test_deleting_the_keys_of_a_lease_in_separate_revisions(monkeypatch):
 
     plant_command(monkeypatch, RequestKind.LEASE_REVOKE, apply=revoke)
     expect_violation("is at revision")
+
+
+def test_renewals_that_do_not_keep_a_lease_alive_while_they_wait(monkeypatch):
+    monkeypatch.setattr(PrimaryLessor, "extend", lambda self, lease_ids, now_ms: None)
+    expect_violation(
+        "while its renewal waits", replace(CALM, lease_clients=10, disk_hang_rate=0.5, drop_share=0.04)
+    )
+
+
+def test_a_lease_clock_that_runs_without_a_quorum(monkeypatch):
+    init = LeaseClock.__init__
+    monkeypatch.setattr(LeaseClock, "__init__", lambda self, max_silence_ms: init(self, 60_000))
+    partitioned = replace(CALM, nodes=2, lease_clients=10, check_quorum=False, isolated_leader_rate=0.5)
+    expect_violation("while its renewal waits", partitioned)

@@ -214,9 +214,9 @@ def test_removed_members_that_disrupt_the_leader(monkeypatch):
 def test_acknowledging_a_change_that_was_not_made(monkeypatch):
     apply_config_change = StateMachine.apply_config_change
 
-    def ignore_error(self, entry):
-        change, applied = apply_config_change(self, entry)
-        return change, replace(applied, error=None, result=self.cluster.members())
+    def ignore_error(self, entry, change):
+        applied = apply_config_change(self, entry, change)
+        return replace(applied, error=None, result=self.cluster.members())
 
     monkeypatch.setattr(StateMachine, "apply_config_change", ignore_error)
     expect_violation("acknowledges the change", BUSY)

@@ -167,9 +167,9 @@ class MemoryMember:
             Cluster(store),
             self.authorization,
             commands,
-            self.limits,
             self.figures.operations,
         )
+        self.keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(self.machine.keyspace)
         self.raft = SimpleNamespace(leader=MEMBER_ID, term=3)
         self.is_learner = False
@@ -267,7 +267,6 @@ class MemoryService(Service):
         member = self.member
         member.applied_index += 1
         entry = Entry(member.raft.term, member.applied_index, 0, encode_proposal(1, kind, request, header))
-        member.machine.begin_batch()
         self._finish(future, member.machine.apply(entry))
 
     def _finish(self, future, applied):

@@ -2,8 +2,8 @@
 
 import sys
 
-from miniraft.storage.keyspace import earlier_keys, pairs, transaction
-from miniraft.storage.watch import hub
+from miniraft.storage.keyspace import earlier_keys, pairs
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 
 
 def shorten_steps(monkeypatch, keys):
@@ -13,6 +13,7 @@ def shorten_steps(monkeypatch, keys):
             monkeypatch.setattr(module, "STEP_KEYS", keys)
     monkeypatch.setattr(earlier_keys, "_SEGMENT_CHANGES", keys + 1)
     monkeypatch.setattr(pairs, "_RESTORED_AT_ONCE", keys)  # must fit into a segment
-    monkeypatch.setattr(transaction, "MAX_CHANGES", 4 * keys)
-    monkeypatch.setattr(hub, "_MAX_EVENTS", 4 * keys)
-    monkeypatch.setattr(hub, "_MAX_STEPS_AT_ONCE", 2)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "kept_changes", 4 * keys)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 4 * keys)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "steps_at_once", 2)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_keys", keys)

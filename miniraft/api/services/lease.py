@@ -108,13 +108,17 @@ async def keep_alive(call: StreamCall) -> None:
         if not requests:
             return
         lease_ids = [request.ID for request in requests]
+        user = None
         if authorization.enabled:
             caller = await call.caller()
+            user = caller.username
             authorization.check_user(caller)
             for lease_id in lease_ids:
                 authorization.check_lease_write(caller, lease_id)
         header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
-        call.send_all_now(renewals(header, lease_ids, await service.renew_leases(lease_ids)))
+        with call.context.renewals.delayed.waiting(lease_ids, (call,), user):
+            answers = await service.renew_leases(lease_ids)
+        call.send_all_now(renewals(header, lease_ids, answers))
 
 
 @unary(_LEASE + "LeaseTimeToLive", json=("lease/timetolive", "kv/lease/timetolive"))

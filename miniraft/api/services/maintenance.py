@@ -112,7 +112,6 @@ def alarm(state: StateMachine, request: rpc.AlarmRequest) -> Sequence[Alarm]:
     answer = state.alarms.apply(state.store, request)
     for changed in sorted(before ^ set(state.alarms.all())):
         state.notes.append(AlarmChanged(changed, is_raised=changed not in before))
-    state.restrict()
     return answer
 
 

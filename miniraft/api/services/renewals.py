@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from miniraft.api.call import client_error
+from miniraft.api.services.delayed_renewals import DelayedRenewals
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
 from miniraft.tasks import Future, Task
@@ -71,6 +72,7 @@ class SharedRenewals:
     """
 
     def __init__(self, service: Service, headers: HeaderWriter) -> None:
+        self.delayed = DelayedRenewals(service)
         self._service = service
         self._headers = headers
         self._served: dict[StreamCall, Future[None]] = {}  # resolved to resume the stream's coroutine
@@ -132,10 +134,13 @@ class SharedRenewals:
             asked = []
         if asked:
             batch = _Batch(header, lease_ids)
-            renewing = self._service.renew_leases_at_once(lease_ids, batch.responses)
-            Task(renewing, partial(self._answer, asked, batch))
+            Task(self._renew(batch), partial(self._answer, asked, batch))
         else:
             self._schedule_batch()
+
+    async def _renew(self, batch: _Batch) -> LeaseAnswers:
+        with self.delayed.waiting((), self._served):  # the batch's own requests are still queued, too
+            return await self._service.renew_leases_at_once(batch.lease_ids, batch.responses)
 
     def _answer(
         self,

@@ -120,10 +120,9 @@ def after(before: Membership, entries: Iterable[Entry], max_learners: int, store
     for entry in entries:
         if entry.kind == EntryKind.CONFIG_CHANGE:
             change = change_in(entry)
+            change.max_learners = sys.maxsize if change.member_id in accepted else max_learners
             with suppress(EtcdError):  # etcd refused it too
-                Cluster(store, sys.maxsize if change.member_id in accepted else max_learners).apply(
-                    store, change
-                )
+                Cluster(store).apply(store, change)
         elif (published := publication_in(entry)) is not None:
             Cluster(store).publish(store, published)
     return from_buckets(

@@ -18,6 +18,10 @@ Why a lease never expires early, and is never renewed after its revocation:
 - If a lease has a checkpoint in the log, its renewal has to clear that checkpoint, and is answered only
   once this is applied. Otherwise the next leader would expire the lease earlier than its client expects.
 
+A lease does not expire while its renewal waits, either. Its TTL restarts when the renewal arrives, and again
+whenever the member that holds the renewal asks for it (`api/services/delayed_renewals.py`). While no renewal
+can arrive, the clock stops (`clock.py`).
+
 If ten thousand leases expire at once, other requests are not delayed: every half second, at most
 `_MAX_EXPIRIES_PER_PASS` leases are handled, and at most `_MAX_REVOKES_IN_FLIGHT` revocations are pending.
 Each grant raises both limits for a moment, so that leases end at least as fast as clients create them.
@@ -33,6 +37,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Required, TypedDict, Unpack
 from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
 from miniraft.histogram import Histogram, exponential
 from miniraft.member.commands import RequestKind
+from miniraft.member.leases.clock import LeaseClock
 from miniraft.member.leases.deadlines import LeaseDeadlines, LeaseTimes
 from miniraft.member.leases.successors import revoked_ahead
 from miniraft.member.reads import ReadRequests
@@ -123,7 +128,8 @@ class PrimaryLessor:
         self._raft = raft
         self._writes = writes
         self._replies = replies
-        self._clock = LeaseClock(config.election_timeout_ms)
+        self._clock = LeaseClock(config.election_timeout_ms // 2)
+        self.heartbeat_answered = self._clock.responders.add  # takes the follower's id
         self._asked: list[LeaseQuestion] = []  # since the last drain
         # Questions waiting for a majority to confirm the leader. Each waiter is the list from one drain.
         self._questions: ReadRequests[list[LeaseQuestion]] = ReadRequests(
@@ -156,6 +162,15 @@ class PrimaryLessor:
     ) -> None:
         """Adds a question; `what` are the flags of LeaseQuestion."""
         self._asked.append(LeaseQuestion(future, lease_ids, now_ms + self._timeout_ms, **what))
+        if what["renew"]:
+            self.extend(lease_ids, now_ms)
+
+    def extend(self, lease_ids: Iterable[int], now_ms: int) -> None:
+        """Restarts the TTL of those leases that have not expired. Does nothing on a follower."""
+        clock_ms = self._clock.read(now_ms)
+        for timed in map(self._deadlines.find, lease_ids):
+            if timed is not None and not timed.has_ended(clock_ms):
+                timed.begin(clock_ms)
 
     def ask_raft(self, raft: Raft, now_ms: int) -> None:
         """If there are questions, has Raft confirm that this member is still the leader."""
@@ -253,7 +268,7 @@ class PrimaryLessor:
         if leading_term:
             self._term = leading_term
             self._epoch += 1
-            clock_ms = self._clock.read(now_ms)
+            clock_ms = self._clock.start(now_ms)
             self._next_pass_ms = clock_ms + _PASS_INTERVAL_MS
             self._deadlines = LeaseDeadlines(
                 lessor, clock_ms, self._extension_ms, checkpoints=self._makes_checkpoints
@@ -310,12 +325,12 @@ class PrimaryLessor:
     # Time -------------------------------------------------------------------------------------
     def tick(self, now_ms: int) -> None:
         """Fails questions that have timed out; every half second, collects the expired leases."""
-        if self._questions or self._until_revoked or self._logged_renewals:
+        if self._raft.leader == self._raft.member_id:
             self._expire(now_ms)
         if not self._term:
             return
         self._epoch += 1  # a TTL must not begin before its renewal is answered
-        clock_ms = self._clock.read(now_ms)
+        clock_ms = self._clock.tick(self._raft, now_ms)
         self._restart_ttls(clock_ms)
         if clock_ms >= self._next_pass_ms:
             self._next_pass_ms = clock_ms + _PASS_INTERVAL_MS
@@ -419,29 +434,6 @@ def _checkpoint_request(checkpoints: Iterable[tuple[int, int]]) -> bytes:
     for lease_id, seconds in checkpoints:
         request.checkpoints.add(ID=lease_id, remaining_TTL=seconds)
     return request.SerializeToString()
-
-
-class LeaseClock:
-    """A clock that does not advance while the process is paused.
-
-    A leader that was paused, or whose machine was suspended, could not handle renewals in the meantime. They
-    may still be waiting in its sockets when it resumes. Of the time between two readings, therefore, at most
-    `max_step_ms` is counted. This can only make leases expire later, never earlier.
-    """
-
-    __slots__ = ("_last_ms", "_max_step_ms", "_now_ms")
-
-    def __init__(self, max_step_ms: int) -> None:
-        self._max_step_ms = max_step_ms
-        self._now_ms = 0
-        self._last_ms: int | None = None
-
-    def read(self, now_ms: int) -> int:
-        """Returns the time in milliseconds since the first reading; `now_ms` is monotonic."""
-        if self._last_ms is not None:
-            self._now_ms += min(max(now_ms - self._last_ms, 0), self._max_step_ms)
-        self._last_ms = now_ms
-        return self._now_ms
 
 
 @dataclass(slots=True)

@@ -40,11 +40,6 @@ class Alarms:
         """Raises ValueError if an alarm in the store is malformed."""
         self._keep(_decode(key) for key, _ in store.scan(Bucket.ALARM))
 
-    @property
-    def any(self) -> bool:
-        """Whether there is an active alarm."""
-        return bool(self._raised)
-
     def all(self, alarm: int = 0) -> Sequence[Alarm]:
         """Returns the alarms of a type, or all if it is 0, sorted by member and type."""
         return tuple(raised for raised in self._raised if alarm in (0, raised.type))
@@ -85,6 +80,7 @@ class Alarms:
 
     def _keep(self, raised: Iterable[Alarm]) -> None:
         self._raised = tuple(sorted(raised))
+        self.any = bool(self._raised)
         self._no_space = self.has(NOSPACE)
         self._corrupt = self.has(CORRUPT)
 

@@ -20,17 +20,17 @@ from miniraft.errors import (
     TooManyLearners,
 )
 from miniraft.member.identity.ids import directory_id_in, format_id
+from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.state import ConfigChangeKind, ConfigState
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from miniraft.pb.log_pb2 import ConfigChange, PublishMember
+    from miniraft.pb.log_pb2 import PublishMember
     from miniraft.storage.store import Store
 
 
-DEFAULT_MAX_LEARNERS = 1
 _VERSION_KEY = b"clusterVersion"
 _REMOVED_VALUE = b"removed"
 _MIN_GRACE_TICKS = 10
@@ -65,9 +65,8 @@ class Cluster:
     Invariants: no id is both a member's and removed; no peer URL belongs to two members.
     """
 
-    def __init__(self, store: Store, max_learners: int = DEFAULT_MAX_LEARNERS) -> None:
+    def __init__(self, store: Store) -> None:
         """Raises ValueError if a member in the store is malformed."""
-        self._max_learners = max_learners
         self.reload(store)
 
     def reload(self, store: Store) -> None:
@@ -176,7 +175,7 @@ class Cluster:
         self._check_peer_urls(change)
         if change.kind == ConfigChangeKind.ADD_LEARNER:
             learners = sum(member.is_learner for member in self._members.values())
-            if learners >= self._max_learners:
+            if learners >= change.max_learners:
                 raise TooManyLearners
 
     def _is_last_voter(self, member: MemberInfo) -> bool:
@@ -198,6 +197,18 @@ class Cluster:
         store.put(Bucket.MEMBERS_REMOVED, key, _REMOVED_VALUE)
         del self._members[member_id]
         self._removed.add(member_id)
+
+
+def decode_change(data: bytes, max_learners: int) -> ConfigChange:
+    """Decodes a membership change, and gives it this limit if it needs one and has none. Raises DecodeError.
+
+    A new change gets the limit before it is proposed. One that is in the log without a limit was written by
+    etcd or by a release up to 0.8.0, where each member used its own flag, so it is replayed in that way.
+    """
+    change = ConfigChange.FromString(data)
+    if change.kind == ConfigChange.ADD_LEARNER and not change.HasField("max_learners"):
+        change.max_learners = max_learners
+    return change
 
 
 def voters_of(members: Iterable[MemberInfo]) -> list[MemberInfo]:

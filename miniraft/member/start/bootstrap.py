@@ -24,7 +24,7 @@ from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id, format_id
 from miniraft.member.identity.introduction import Introduction
 from miniraft.member.identity.recognition import objection
-from miniraft.member.membership.member_list import Cluster, MemberInfo, config_of, write_member
+from miniraft.member.membership.member_list import Cluster, MemberInfo, config_of, decode_change, write_member
 from miniraft.member.position import FIRST_TERM, load_position, store_config, store_position
 from miniraft.member.start.restore import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
@@ -217,12 +217,12 @@ def _cluster_at_the_end(
     for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):
         for key, value in store.scan(bucket):
             scratch.put(bucket, key, value)
-    cluster = Cluster(scratch, max_learners)
+    cluster = Cluster(scratch)
     for entry in entries:
         if entry.kind != EntryKind.CONFIG_CHANGE or entry.index <= applied_index:
             continue
         try:
-            cluster.apply(scratch, ConfigChange.FromString(entry.data))
+            cluster.apply(scratch, decode_change(entry.data, max_learners))
         except EtcdError:
             continue  # apply will reject it in the same way, so it changes nothing
     return cluster

@@ -82,8 +82,9 @@ def restore_member(
         start_id=first_request_id,
     )
     raft.snapshot_available(position)
-    cluster = Cluster(store, config.max_learners)
-    member = Member(config, raft, Keyspace(store), cluster, store, first_request_id, figures, store_identity)
+    cluster = Cluster(store)
+    keyspace = Keyspace(store, config.thresholds)
+    member = Member(config, raft, keyspace, cluster, store, first_request_id, figures, store_identity)
     member.start(now_ms)
     return member
 

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from miniraft.errors import EtcdError
 from miniraft.etcd_files import FilesError
 from miniraft.etcd_files.snapshot.contents import MAX_REVISION
-from miniraft.member.apply import ApplyError
+from miniraft.member.apply import ApplyError, change_of
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal
 from miniraft.pb.kv_pb2 import KeyValue
@@ -123,7 +123,7 @@ class Replaying:
             self.doubts.append(Doubt(Kind.USERS, "Those entries may have changed users and roles."))
         try:
             if entry.kind == EntryKind.CONFIG_CHANGE:
-                self.replay.machine.apply_config_change(entry)
+                self.replay.machine.apply_config_change(entry, change_of(entry, max_learners=1))
             elif entry.data:
                 self._apply(logged, member_id)
         except (ApplyError, DecodeError, FilesError) as error:

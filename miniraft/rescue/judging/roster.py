@@ -16,9 +16,9 @@ from google.protobuf.message import DecodeError
 from miniraft.errors import EtcdError
 from miniraft.etcd_files import UnusableError
 from miniraft.etcd_files.log.membership import Membership, from_buckets
-from miniraft.member.membership.member_list import Cluster, voters_of
+from miniraft.member.membership.member_list import Cluster, decode_change, voters_of
 from miniraft.member.proposals import split_proposal
-from miniraft.pb.log_pb2 import ConfigChange, PublishMember
+from miniraft.pb.log_pb2 import PublishMember
 from miniraft.raft.entry import EntryKind
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
@@ -117,13 +117,13 @@ def _after(start: _Start, changes: Sequence[Entry], known: dict[int, MemberInfo]
     """Applies the later changes, and notes in `known` every member on the way."""
     store = MemoryStore()
     start.membership.write(store)
-    cluster = Cluster(store, sys.maxsize)
+    cluster = Cluster(store)
     for entry in changes:
         with suppress(EtcdError, DecodeError, ValueError):  # the members have refused it too
             if entry.index <= start.after_index:
                 continue
             if entry.kind == EntryKind.CONFIG_CHANGE:
-                cluster.apply(store, ConfigChange.FromString(entry.data))
+                cluster.apply(store, decode_change(entry.data, sys.maxsize))
             else:
                 cluster.publish(store, PublishMember.FromString(split_proposal(entry.data)[3]))
             known.update((one.id, one) for one in cluster.members())

@@ -160,6 +160,8 @@ class AnswerChecker:
             return True
         if isinstance(error, NoSpace) and self._world.options.quota_bytes:
             return True  # the write may still take effect: other members may have had space
+        if "--max-response-bytes" in error.message:
+            return self._world.options.varies_members
         if isinstance(error, InvalidAuthToken):
             return bool(invocation.user)  # tokens are kept in memory and lost in a restart
         if isinstance(error, LearnerUnsupported):

@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from miniraft.sim.checkers.raft_checker import RaftChecker
     from miniraft.sim.cluster.server import SimServer
 
-_MAX_LEARNERS = 1
 _ADDITIONS = (ConfigChange.ADD_VOTER, ConfigChange.ADD_LEARNER)
 _MAX_GRACE_PERIOD_TICKS = 60
 _READY_SHARE = 0.9  # share of the leader's log that a learner needs for promotion
@@ -146,7 +145,7 @@ class MembershipModel:
             return True
         if change.kind in _ADDITIONS:
             learners = sum(listed.is_learner for listed in others)
-            is_full = change.kind == ConfigChange.ADD_LEARNER and learners >= _MAX_LEARNERS
+            is_full = change.kind == ConfigChange.ADD_LEARNER and learners >= change.max_learners
             return member is not None or is_full or not taken.isdisjoint(change.peer_urls)
         if member is None:
             return True

@@ -135,10 +135,10 @@ class Model:
             users.check_request(caller, request)
         elif kind not in _COMMANDS and kind != RequestKind.AUTHENTICATE:
             users.check_root(caller)
-        lease = {int(RequestKind.PUT): "lease", int(RequestKind.LEASE_REVOKE): "ID"}.get(kind)
-        if lease is not None and not users.is_root(caller):
-            for key in self.leases.get(getattr(request, lease), ()):
-                users.check_write(caller, key)
+        if users.enabled and not users.is_root(caller):
+            for lease in _leases_in(request):
+                for key in self.leases.get(lease, ()):
+                    users.check_write(caller, key)
 
     def _execute(self, kind: int, request: Any) -> Message | None:
         if kind in _COMMANDS:
@@ -214,6 +214,7 @@ class Model:
         response = rpc.RangeResponse(header=_header(current), count=len(pairs))
         if request.count_only:
             return response
+        pairs = [pair for pair in pairs if _is_within_bounds(request, pair)]
         if request.sort_order != rpc.RangeRequest.NONE:
             is_descending = request.sort_order == rpc.RangeRequest.DESCEND
             pairs.sort(key=operator.attrgetter(_SORT_FIELDS[request.sort_target]), reverse=is_descending)
@@ -256,7 +257,7 @@ class Model:
     def _check_put(self, put: rpc.PutRequest) -> None:
         if put.lease and put.lease not in self.leases:
             raise LeaseNotFound
-        if put.ignore_value and self.pair(put.key, self._read_revision) is None:
+        if (put.ignore_value or put.ignore_lease) and self.pair(put.key, self._read_revision) is None:
             raise KeyNotFound
 
     def _put(self, put: rpc.PutRequest) -> rpc.PutResponse:
@@ -268,6 +269,8 @@ class Model:
         pair.version = 1 if before is None else before.version + 1
         if put.ignore_value and before is not None:
             pair.value = before.value
+        if put.ignore_lease and before is not None:
+            pair.lease = before.lease
         self._write(put.key, pair)
         return rpc.PutResponse(header=_header(revision), prev_kv=before if put.prev_kv else None)
 
@@ -366,6 +369,25 @@ def _check_revision(revision: int, current: int, compacted: int) -> None:
         raise FutureRevision
     if 0 < revision < compacted:
         raise Compacted
+
+
+def _is_within_bounds(request: rpc.RangeRequest, pair: KeyValue) -> bool:
+    bounds = (
+        (request.min_mod_revision, pair.mod_revision, request.max_mod_revision),
+        (request.min_create_revision, pair.create_revision, request.max_create_revision),
+    )
+    return all(lowest <= revision <= (highest or revision) for lowest, revision, highest in bounds)
+
+
+def _leases_in(request: Any) -> Iterator[int]:
+    """Yields the leases that a request may revoke, or attach a key to."""
+    if isinstance(request, rpc.LeaseRevokeRequest):
+        yield request.ID
+    elif isinstance(request, rpc.PutRequest):
+        yield request.lease
+    elif isinstance(request, rpc.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            yield from _leases_in(getattr(operation, str(operation.WhichOneof("request"))))
 
 
 def _has_put(txn: rpc.TxnRequest) -> bool:

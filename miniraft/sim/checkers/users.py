@@ -55,6 +55,8 @@ class Users(NamedTuple):
             return self._replace(enabled=True)
         if kind == RequestKind.AUTH_DISABLE:
             return self._replace(enabled=False, revision=self.revision + self.enabled)
+        if kind == RequestKind.ROLE_DELETE:
+            return self._without_role(request.role)
         changes_role = kind in (
             RequestKind.ROLE_ADD,
             RequestKind.ROLE_GRANT_PERMISSION,
@@ -85,6 +87,15 @@ class Users(NamedTuple):
         if roles is not None:
             roles_of[name] = roles
         return self._replace(roles_of=roles_of, revision=self.revision + 1)
+
+    def _without_role(self, name: str) -> Users:
+        _refuse(InvalidAuthManagement, when=self.enabled and name == ROOT)
+        _refuse(RoleNotFound, when=name not in self.permissions_of)
+        return self._replace(
+            roles_of={user: roles - {name} for user, roles in self.roles_of.items()},
+            permissions_of={role: ranges for role, ranges in self.permissions_of.items() if role != name},
+            revision=self.revision + 1,
+        )
 
     def _role_after(self, kind: int, request: Any) -> Users:
         name = request.role if kind == RequestKind.ROLE_REVOKE_PERMISSION else request.name

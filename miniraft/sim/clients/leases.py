@@ -7,7 +7,7 @@
 - the members have the leases and checkpoints of the log, without what deposed leaders proposed;
 - a lease is reported as not found only if it does not exist;
 - a lease that was granted with the id of a revoked one lasts for its own TTL;
-- a lease that is no longer renewed eventually expires.
+- a lease expires neither while its renewal waits, nor too late (`checkers/lease_times.py`).
 
 The model checks that exactly the keys of a lease are deleted with it, in one revision.
 """
@@ -17,6 +17,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from miniraft.member.auth.simple_tokens import index_of
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import decode_proposal
 from miniraft.pb.log_pb2 import ProposalHeader
@@ -30,6 +31,7 @@ from miniraft.pb.rpc_pb2 import (
     PutRequest,
 )
 from miniraft.raft.entry import EntryKind
+from miniraft.sim.checkers.lease_times import LeaseTimeChecker
 from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
@@ -42,10 +44,10 @@ if TYPE_CHECKING:
     from miniraft.sim.world import World
 
 _PAUSE_US = (20_000, 400_000)  # between two leases of one client
-_TIMEOUT_US = 1_500_000  # of a renewal at one server
+_TIMEOUTS_US = (1_500_000, 10_000_000)  # of a renewal at one server
 _RETRY_US = (1, 50_000)
 _REVOKED_SHARE = 0.2  # share of leases that their client revokes
-_REUSED_IDS = range(-4, 0)
+REUSED_IDS = range(-4, 0)
 _REUSED_TTL_US = 2_000_000
 _KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 
@@ -68,6 +70,7 @@ class LeaseChecker(Observer):
 
     def __init__(self, world: World, model: Model) -> None:
         self.expired_count = 0
+        self.times = LeaseTimeChecker(world)
         self._world = world
         self._model = model
         self._leases: dict[int, _Lease] = {}
@@ -90,6 +93,11 @@ class LeaseChecker(Observer):
                 f" {lease.checkpoint_seconds} s"
             )
         self._check_end(lease_id, lease)
+
+    def promised_until_us(self, lease_id: int) -> int:
+        """Returns the earliest time at which a lease may expire, by the fastest clock; 0 if unknown."""
+        lease = self._leases.get(lease_id, _Lease(0))
+        return lease.until_us - int(lease.ttl_us * self._world.options.clock_drift)
 
     def deposed_term(self, server: SimServer) -> int:
         """Returns the term that a server believes to lead, if a later one has begun. Otherwise 0."""
@@ -122,8 +130,9 @@ class LeaseChecker(Observer):
             self._follow_reused(is_expiry=bool(ProposalHeader.FromString(header).leader_term))
         if kind == RequestKind.LEASE_GRANT:
             lease_id = LeaseGrantRequest.FromString(request).ID
-            if lease_id in self._leases:  # others belong to a program under test
-                self._leases[lease_id].exists = lease_id in self._model.leases
+            if lease_id in self._leases and lease_id in self._model.leases:  # not of a program under test
+                self._leases[lease_id].exists = True
+                self.times.granted(lease_id, self._leases[lease_id].ttl_us)
         elif kind == RequestKind.LEASE_REVOKE:
             lease_id = LeaseRevokeRequest.FromString(request).ID
             lease = self._leases.get(lease_id)
@@ -131,8 +140,10 @@ class LeaseChecker(Observer):
             if lease is not None and lease.exists and lease_id not in self._model.leases:
                 lease.exists = False
                 lease.ended_us = self._world.scheduler.now_us
-                self.expired_count += bool(ProposalHeader.FromString(header).leader_term)
+                has_expired = bool(ProposalHeader.FromString(header).leader_term)
+                self.expired_count += has_expired
                 self._check_end(lease_id, lease)
+                self.times.ended(lease_id, has_expired=has_expired)
         elif kind == RequestKind.LEASE_CHECKPOINT:
             is_valid = ProposalHeader.FromString(header).leader_term == entry.term
             for checkpoint in LeaseCheckpointRequest.FromString(request).checkpoints:
@@ -143,7 +154,7 @@ class LeaseChecker(Observer):
 
     def _follow_reused(self, *, is_expiry: bool) -> None:
         now_us = self._world.scheduler.now_us
-        for lease_id in _REUSED_IDS:
+        for lease_id in REUSED_IDS:
             if lease_id in self._model.leases:
                 self._reused_us.setdefault(lease_id, now_us)
             elif (granted_us := self._reused_us.pop(lease_id, None)) is not None:
@@ -166,7 +177,7 @@ class LeaseChecker(Observer):
     def _check_end(self, lease_id: int, lease: _Lease) -> None:
         if lease.ended_us is None or lease.may_be_revoked:
             return
-        earliest_us = lease.until_us - int(lease.ttl_us * self._world.options.clock_drift)
+        earliest_us = self.promised_until_us(lease_id)
         if lease.ended_us < earliest_us:
             raise Violation(
                 f"lease {lease_id} ends early: at {lease.ended_us / 1e6:.3f} s, acknowledged until"
@@ -185,9 +196,11 @@ class LeaseClients:
 
     def start(self) -> None:
         """Starts the clients."""
+        if self._clients.world.options.lease_clients:
+            self._checker.times.start()
         for _ in range(self._clients.world.options.lease_clients):
             self._clients.start(self._hold_leases())
-        for lease_id in _REUSED_IDS[: self._clients.world.options.lease_clients]:
+        for lease_id in REUSED_IDS[: self._clients.world.options.lease_clients]:
             self._clients.start(self._reuse(lease_id))
 
     async def _reuse(self, lease_id: int) -> None:
@@ -247,8 +260,13 @@ class LeaseClients:
         deposed_term = self._checker.deposed_term(server)
         stream = self._clients.open(_KEEP_ALIVE, server)
         stream.send(LeaseKeepAliveRequest(ID=lease_id))
-        self._clients.world.scheduler.after(_TIMEOUT_US, stream.close)
-        response: LeaseKeepAliveResponse | None = await stream.read()
+        self._clients.world.scheduler.after(self._random.choice(_TIMEOUTS_US), stream.close)
+        # A member does nothing for a client before it has applied that client's login.
+        login_index = index_of(self._clients.metadata("root").get(b"token", b"").decode()) or 0
+        deadline_us = self._checker.promised_until_us(lease_id) if login_index <= server.applied_index else 0
+        with self._checker.times.renewing(lease_id, server, deadline_us) as renewal:
+            response: LeaseKeepAliveResponse | None = await stream.read()
+            renewal.is_acknowledged = response is not None and response.TTL > 0
         stream.close()
         if response is not None and deposed_term and self._checker.deposed_term(server) == deposed_term:
             raise Violation(f"{server.name} answers the renewal of lease {lease_id} as a deposed leader")

@@ -18,6 +18,7 @@ from miniraft.pb.rpc_pb2 import (
     RequestOp,
     TxnRequest,
 )
+from miniraft.sim.clients.leases import REUSED_IDS
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -28,6 +29,7 @@ _INVALID_SHARE = 0.02
 _MAX_OPERATIONS = 4  # in one branch of a transaction; more if there are many keys
 _PREFIX, _PREFIX_END = b"key", b"kez"
 _SORT_TARGETS = ("KEY", "VERSION", "CREATE", "MOD", "VALUE")
+_BOUNDS = ("min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
 _RESULTS = ("EQUAL", "GREATER", "LESS", "NOT_EQUAL")
 
 
@@ -63,9 +65,13 @@ class Workload:
     def _put(self, key: bytes = b"") -> PutRequest:
         random = self._random
         put = PutRequest(key=key or self._key(), prev_kv=random.random() < 0.2)
-        if not key and random.random() < 0.05:
+        if random.random() < 0.05:
             put.ignore_value = True
             return put
+        if self._options.lease_clients and random.random() < 0.15:
+            put.lease = random.choice(REUSED_IDS[: self._options.lease_clients])
+        else:
+            put.ignore_lease = random.random() < 0.02
         self._number += 1
         put.value = b"value %d" % self._number
         if random.random() < 0.1:
@@ -83,9 +89,12 @@ class Workload:
     def _list(self) -> RangeRequest:
         random = self._random
         shape: dict[str, Any] = {"keys_only": random.random() < 0.1}
+        if random.random() < 0.15:
+            shape[random.choice(_BOUNDS)] = self._past_revision()
         if random.random() < 0.3:
             target, order = random.choice(_SORT_TARGETS), random.choice(("ASCEND", "DESCEND"))
-            shape = {"sort_target": target, "sort_order": order}
+            shape |= {"sort_target": target, "sort_order": order}
+            shape["keys_only"] &= target != "VALUE"
         key, range_end = self._range()
         return RangeRequest(
             key=key,
@@ -102,6 +111,9 @@ class Workload:
         keys = [b"key%d" % number for number in range(self._options.keys)]
         self._random.shuffle(keys)
         limit = max(_MAX_OPERATIONS, len(keys) // 8)
+        if self._random.random() < 0.15:
+            puts = [PutRequest(key=key, value=self._put().value) for key in keys[:limit]]
+            return TxnRequest(success=[RequestOp(request_put=put) for put in puts])
         compare = [self._compare() for _ in range(self._random.randrange(4))]
         txn = TxnRequest(
             compare=compare, success=self._operations(keys, limit), failure=self._operations(keys)
@@ -110,6 +122,10 @@ class Workload:
             inner = TxnRequest(compare=[self._compare()], success=self._operations(keys))
             inner.failure.append(RequestOp(request_range=self._get()))
             txn.success.append(RequestOp(request_txn=inner))
+        elif self._random.random() < 0.1:
+            txn.ClearField("failure")
+            txn.failure.add(request_delete_range=self._delete())  # maybe of a range
+            txn.failure.add(request_range=self._list())
         return txn
 
     def _operations(self, keys: list[bytes], limit: int = _MAX_OPERATIONS) -> list[RequestOp]:

@@ -278,7 +278,7 @@ class Process(Host):
         """Reports that a leader's snapshot has replaced the log and the store."""
         for observer in self._world.observers:
             observer.installed(self._server, snapshot)
-        self.member.snapshot_installed(snapshot, Keyspace(store), store)
+        self.member.snapshot_installed(snapshot, Keyspace(store, self.member.config.thresholds), store)
         self.wake()
 
     # Host -------------------------------------------------------------------------------------
@@ -293,7 +293,8 @@ class Process(Host):
     def wake(self) -> None:
         if not (self._is_drain_scheduled or self._has_ended):
             self._is_drain_scheduled = True
-            self.later(int(self.random.random() * _DRAIN_DELAY_US), self._drain)
+            step_us = self._world.options.apply_step_us if self.member.store.is_changing else 0
+            self.later(int(self.random.random() * (_DRAIN_DELAY_US + step_us)), self._drain)
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self.later(delay_ms * self._tick_us // TICK_MS or self._world.options.turn_us, callback)

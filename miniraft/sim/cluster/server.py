@@ -22,6 +22,7 @@ from miniraft.raft.state import InvariantViolation, RaftConfig, Role
 from miniraft.sim.cluster.network import Handshake
 from miniraft.sim.cluster.persistence import Persistence
 from miniraft.sim.cluster.process import TICK_MS, Process
+from miniraft.sim.cluster.variation import vary
 from miniraft.sim.world import Violation
 from miniraft.storage.log.records import WalError, WalMetadata
 from miniraft.storage.log.write_ahead_log import log_exists
@@ -189,6 +190,9 @@ class SimServer:
         if not load_position(persistence.store).index and not peers:
             peers = self._fetch_members()
         config = _config(self._world.options, setup, persistence.identity)
+        if self._world.options.varies_members:
+            config = vary(config, self._world.options, self.random)
+            self.trace(f"has --max-learners={config.max_learners}, {config.thresholds}")
         member = restore_member(
             config,
             recovered,

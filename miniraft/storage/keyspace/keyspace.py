@@ -29,8 +29,9 @@ from miniraft.storage.keyspace.results import Change, CompactionResult, PutResul
 from miniraft.storage.keyspace.sizes import Sizes
 from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
-from miniraft.storage.steps import PAUSE, STEP_BYTES, STEP_KEYS, run
+from miniraft.storage.steps import PAUSE, STEP_KEYS, run
 from miniraft.storage.store import Bucket
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS, Thresholds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -73,17 +74,18 @@ class Keyspace:
     Invariants: `compact_revision <= revision`; revisions never decrease, even after a restart.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> None:
         """Loads the leases and keys from the store, and completes a compaction that was interrupted.
 
         If the store needs commits to drop the revisions, that part is left to `compact_step`.
         """
         self._store = store
+        self.thresholds = thresholds
         self.leases = Lessor(store)
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
         self.max_response_bytes = sys.maxsize  # a result that would have more `is_too_large`
-        self._pairs = Pairs(store, self.leases)
+        self._pairs = Pairs(store, self.leases, thresholds)
         self._sizes = Sizes(self._pairs)
         self._writing: Transaction | None = None  # the write in steps that is in progress
         self._pins: dict[int, int] = {}  # compact revision when a read started -> number of such reads
@@ -129,7 +131,8 @@ class Keyspace:
         keys = self._pairs.keys_of(request)
         if self._writing is not None:  # the index has its changes already, and a read has to undo them
             keys += self._writing.change_count
-        return keys <= 1 or (keys <= STEP_KEYS and keys * self._pairs.largest_bytes <= STEP_BYTES)
+        size_bytes = keys * self._pairs.largest_bytes
+        return keys <= 1 or (keys <= self.thresholds.step_keys and size_bytes <= self.thresholds.step_bytes)
 
     # Reading ----------------------------------------------------------------------------------
     def get(self, key: bytes) -> bytes | None:
@@ -191,14 +194,23 @@ class Keyspace:
 
     def pinned(self, read: Callable[[], Steps[Result]]) -> Steps[Result]:
         """Runs a read in steps, and prevents compactions from removing what existed when it started."""
-        compacted = self.compact_revision
-        self._pins[compacted] = self._pins.get(compacted, 0) + 1
+        pin = self.pin()
         try:
             return (yield from read())
         finally:
-            self._pins[compacted] -= 1
-            if not self._pins[compacted]:
-                del self._pins[compacted]
+            self.unpin(pin)
+
+    def pin(self) -> int:
+        """Prevents later compactions from removing anything, until `unpin` is called with the result."""
+        compacted = self.compact_revision
+        self._pins[compacted] = self._pins.get(compacted, 0) + 1
+        return compacted
+
+    def unpin(self, pin: int) -> None:
+        """Undoes one `pin`."""
+        self._pins[pin] -= 1
+        if not self._pins[pin]:
+            del self._pins[pin]
 
     def pair_before(self, key: bytes, revision: int) -> bytes | None:
         """Returns the key's serialized pair just before `revision`.

@@ -28,7 +28,6 @@ from miniraft.storage.keyspace.ranges import (
     keys_needed,
 )
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
-from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from miniraft.storage.leases import Lessor
     from miniraft.storage.steps import Steps
     from miniraft.storage.store import Store
+    from miniraft.storage.thresholds import Thresholds
 
 _OF_ONE_KEY: Final = ("request_put", None)  # operations on one key; None: an empty RequestOp
 _RESTORED_AT_ONCE: Final = 128
@@ -49,10 +49,6 @@ _BY_VALUE: Final = RangeRequest.VALUE
 _KEY: Final = Bucket.KEY  # a constant, because access to an enum member is slow
 
 
-def _fit_a_step(entries: list[Entry]) -> bool:
-    return sum(column(entries, SIZE)) <= STEP_BYTES
-
-
 class Pairs:
     """Reads and writes single pairs, and reads ranges of them.
 
@@ -60,7 +56,8 @@ class Pairs:
     has removed from the index but not yet from the store.
     """
 
-    def __init__(self, store: Store, leases: Lessor) -> None:
+    def __init__(self, store: Store, leases: Lessor, thresholds: Thresholds) -> None:
+        self.thresholds = thresholds
         self.index = KeyIndex()
         self.store = store
         self.leases = leases
@@ -129,10 +126,10 @@ class Pairs:
         if is_current and request.count_only:
             return RangeResult(current, (), False, index.count(key, end))
         needed = keys_needed(request) if limit else 0
-        if is_current and 0 < needed <= STEP_KEYS + 1:  # a page of a range of any length
+        if is_current and 0 < needed <= self.thresholds.step_keys + 1:  # a page of a range of any length
             keys = index.keys(key, end, needed)
             count = index.count(key, end) if len(keys) == needed else len(keys)
-        elif (found := index.all_keys(key, end, revision, STEP_KEYS)) is None:
+        elif (found := index.all_keys(key, end, revision, self.thresholds.step_keys)) is None:
             return None
         else:
             keys, count = found[: needed or None], len(found)
@@ -148,11 +145,13 @@ class Pairs:
 
     def _read_in_one_step(self, entries: list[Entry]) -> list[bytes] | None:
         places = places_of(entries)
-        if len(places) <= 1 or len(places) * self.largest_bytes <= STEP_BYTES:
+        step_bytes = self.thresholds.step_bytes
+        if len(places) <= 1 or len(places) * self.largest_bytes <= step_bytes:
             return self.store.get_all(_KEY, places)
         if not only_places(entries):
-            return self.store.get_all(_KEY, places) if _fit_a_step(entries) else None
-        pairs = self.store.get_many(_KEY, places, STEP_BYTES)  # the index has no sizes of old pairs
+            fits_a_step = sum(column(entries, SIZE)) <= step_bytes
+            return self.store.get_all(_KEY, places) if fits_a_step else None
+        pairs = self.store.get_many(_KEY, places, step_bytes)  # the index has no sizes of old pairs
         return pairs if len(pairs) == len(places) else None
 
     def _select_one(self, request: RangeRequest, entry: Entry) -> Sequence[bytes]:
@@ -192,7 +191,7 @@ class Pairs:
             return 1, size_bytes
         if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns
             size_bytes = count * self.largest_bytes
-        return min(count, STEP_KEYS) or 1, size_bytes
+        return min(count, self.thresholds.step_keys) or 1, size_bytes
 
     def range(self, request: RangeRequest, revision: int, current: int) -> Steps[RangeResult]:
         """Reads a range as of `revision`. Yields the pairs; the result has the revision `current`."""
@@ -213,7 +212,7 @@ class Pairs:
             return self._keys_of_txn(request)
         if isinstance(request, RangeRequest):
             if 0 < request.revision < self.index.revision and request.range_end:
-                return STEP_KEYS + 1  # finding the keys of an earlier revision may take long
+                return self.thresholds.step_keys + 1  # finding the keys of an earlier revision may take long
             if request.count_only:
                 return 1
         return self._keys_in(request)
@@ -263,7 +262,7 @@ class Pairs:
         return pairs
 
     def put_all(self, puts: Sequence[PlainPut], main: int, sub: int) -> list[bytes]:
-        """Writes up to STEP_KEYS pairs of one revision, the first at (main, sub); returns them serialized."""
+        """Writes up to a step's pairs of one revision, the first at (main, sub); returns them serialized."""
         sizes = [len(head) + len(value) for _, head, value in puts]
         places, updated = self.index.put_all([key for key, _, _ in puts], sizes, main, sub)
         numbers = encode_numbers(main, main, 1)

@@ -6,7 +6,7 @@ All conditions, including those of nested transactions, are evaluated before the
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
 from miniraft.pb.kv_pb2 import KeyValue
@@ -23,7 +23,7 @@ from miniraft.storage.keyspace.key_ranges import upper_bound
 from miniraft.storage.keyspace.plain_puts import plain_puts
 from miniraft.storage.keyspace.ranges import read_pairs, with_pairs
 from miniraft.storage.keyspace.results import Change, DeleteRangeResult, PutResult, RangeResult, TxnResult
-from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, batches
+from miniraft.storage.steps import PAUSE, Pace, batches
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.pairs import Pairs
     from miniraft.storage.keyspace.plain_puts import PlainPut
     from miniraft.storage.steps import Steps
-
-MAX_CHANGES: Final = 2000  # kept for the listener; if there are more, it reads them from the history
-_BATCH_PUTS: Final = 4  # from so many operations on, it pays to look for a batch of plain puts
 
 # The name of the field that is set in a RequestOp, and its message. A nested transaction has its Branch
 # instead, and a batch its plain puts. Validation refuses a RequestOp without a field.
@@ -66,13 +63,14 @@ class Transaction:
         """
         self.revision = revision
         self.change_count = 0
-        self.changes: list[Change] | None = [] if is_watched else None  # also None beyond MAX_CHANGES
+        self.changes: list[Change] | None = [] if is_watched else None  # also None if there are too many
         self._pairs = pairs
         self._compact_revision = compact_revision
         self._is_awaited = is_awaited
         self._max_bytes = max_response_bytes
         self._returned_bytes = 0
-        self._pace = Pace()
+        self._thresholds = pairs.thresholds
+        self._pace = Pace(pairs.thresholds.step_keys, pairs.thresholds.step_bytes)
 
     @property
     def seen_revision(self) -> int:
@@ -137,7 +135,9 @@ class Transaction:
                 succeeded = False
                 break
         unions = (request.success if succeeded else request.failure)[:]
-        may_be_batch = succeeded and len(unions) >= _BATCH_PUTS and unions[0].HasField("request_put")
+        may_be_batch = (
+            succeeded and len(unions) >= self._thresholds.batch_puts and unions[0].HasField("request_put")
+        )
         if may_be_batch and (puts := plain_puts(request)):
             return True, [("batch", puts)]
         operations: list[Operation] = []
@@ -153,7 +153,7 @@ class Transaction:
         """Returns whether a condition holds for every pair of a range."""
         pairs, key = self._pairs, compare.key
         keys = KeyCursor(pairs.index, key, upper_bound(key, compare.range_end), self.revision - 1)
-        _, entries = yield from keys.take(STEP_KEYS)
+        _, entries = yield from keys.take(self._thresholds.step_keys)
         if not entries:
             return holds_for_missing(compare)
         while entries:
@@ -168,7 +168,7 @@ class Transaction:
                         return False
                     if self._pace.ends_step(len(batch), sum(map(len, batch))):
                         yield PAUSE
-            _, entries = yield from keys.take(STEP_KEYS)
+            _, entries = yield from keys.take(self._thresholds.step_keys)
         return True
 
     def _check(self, operations: list[Operation]) -> None:
@@ -268,11 +268,11 @@ class Transaction:
         return previous
 
     def _put_all(self, puts: Sequence[PlainPut]) -> Steps[None]:
-        for first in range(0, len(puts), STEP_KEYS):
-            batch = puts[first : first + STEP_KEYS]
+        for first in range(0, len(puts), self._thresholds.step_keys):
+            batch = puts[first : first + self._thresholds.step_keys]
             pairs = self._pairs.put_all(batch, self.revision, self.change_count)
             self.change_count += len(batch)
-            if self.change_count > MAX_CHANGES:
+            if self.change_count > self._thresholds.kept_changes:
                 self.changes = None
             if self.changes is not None:
                 self.changes += [Change(put[0], pair, False) for put, pair in zip(batch, pairs, strict=True)]
@@ -289,7 +289,11 @@ class Transaction:
         pairs.counters.ranges += request.prev_kv
         before = self.change_count
         keys = (
-            pairs.index.keys(key, end, STEP_KEYS) if range_end else [key] if find(key, self.revision) else []
+            pairs.index.keys(key, end, self._thresholds.step_keys)
+            if range_end
+            else [key]
+            if find(key, self.revision)
+            else []
         )
         while keys:
             if request.prev_kv and self._is_awaited:
@@ -305,7 +309,11 @@ class Transaction:
             self._delete(keys)
             if range_end:
                 yield PAUSE
-            keys = pairs.index.keys(key, end, STEP_KEYS) if len(keys) == STEP_KEYS else []
+            keys = (
+                pairs.index.keys(key, end, self._thresholds.step_keys)
+                if len(keys) == self._thresholds.step_keys
+                else []
+            )
         pairs.counters.deletes += 1
         return DeleteRangeResult(
             self.seen_revision,
@@ -317,7 +325,8 @@ class Transaction:
     def delete_keys(self, keys: Iterable[bytes]) -> Steps[DeleteRangeResult]:
         """Deletes the given keys in their order. Keys that do not exist are ignored."""
         find = self._pairs.index.find
-        for batch in batches(list(keys)):  # a copy, because a deleted key is removed from those of its lease
+        # A copy, because a deleted key is removed from those of its lease
+        for batch in batches(list(keys), self._thresholds.step_keys):
             self._delete([key for key in batch if find(key, self.revision)])
             if self._pace.ends_step(len(batch)):
                 yield PAUSE
@@ -333,5 +342,5 @@ class Transaction:
         self.change_count += 1
         if self.changes is not None:
             self.changes.append(Change(key, pair, is_delete))
-            if self.change_count > MAX_CHANGES:
+            if self.change_count > self._thresholds.kept_changes:
                 self.changes = None

@@ -5,13 +5,16 @@ watcher is behind if it requested an earlier revision, or if its stream had no r
 reads the history in small steps until it has caught up. For a slow client only its position is kept in
 memory, because the missed events are in the store. If a compaction removes them, the watch is cancelled
 instead of skipping events. So it is if its events of one revision are too large for a response.
+
+Synced watchers also read a very large write from the history. They are not behind through their clients'
+fault, so they pin the history: a compaction neither cancels them nor removes anything before they are done.
 """
 
 from __future__ import annotations
 
 from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.steps import PAUSE
@@ -31,16 +34,20 @@ if TYPE_CHECKING:
 MAX_REVISIONS: Final = 1000  # in one step, and so in one message
 _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member takes ten times as long
 
-# Limits for one step. A large revision takes several steps, because it is never split between messages.
+_MAX_PINNED_REVISIONS = 100_000  # so that a watcher that never catches up cannot prevent compaction
+
+# Limits for one step, beside `Thresholds`. A large revision takes several steps, but only one message.
 _MAX_WATCHERS = 256
-_MAX_EVENTS = 2000  # that are read, or sent
 _WATCHERS_PER_EVENT = 16  # assigning an event to so many watchers takes about as long as reading one
-_MAX_BYTES = 1024 * 1024
-_MAX_STEPS_AT_ONCE = 64  # if a write causes more work than this many steps, its watchers replay it instead
 
 _EVENT_OVERHEAD_BYTES = 32
 _size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previous")
 _keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
+
+
+class _Pin(NamedTuple):
+    pin: int  # from `Keyspace.pin`
+    until_revision: int
 
 
 class WatchHub:
@@ -66,6 +73,7 @@ class WatchHub:
         self._synced = WatcherIndex()
         self._synced_count = 0
         self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
+        self._pinning: dict[Watcher, _Pin] = {}  # some of the replaying watchers
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
         self._last_message = EventsMessage(0, 0, (), False, False, 0)
 
@@ -101,6 +109,7 @@ class WatchHub:
         self._keyspace.on_changes = None
         self._keyspace = keyspace
         self._end_reading()
+        self._pinning.clear()
         self._replay_from(old_revision + 1)
         if self._synced_count:
             keyspace.on_changes = self._on_changes
@@ -115,7 +124,16 @@ class WatchHub:
                 watcher.next_revision = max(watcher.next_revision, revision)
                 if watcher.next_revision <= self.revision:
                     self._leave_synced(watcher)
+                    self._pin(watcher)
                     self.join_replay(watcher)
+
+    def _pin(self, watcher: Watcher) -> None:
+        if watcher.next_revision >= self._keyspace.compact_revision:  # a snapshot may lack its events
+            self._pinning[watcher] = _Pin(self._keyspace.pin(), self.revision + _MAX_PINNED_REVISIONS)
+
+    def _unpin(self, watcher: Watcher) -> None:
+        if (held := self._pinning.pop(watcher, None)) is not None:
+            self._keyspace.unpin(held.pin)
 
     # Watchers ---------------------------------------------------------------------------------
     def add(self, watcher: Watcher) -> None:
@@ -133,6 +151,7 @@ class WatchHub:
             self._leave_synced(watcher)
         elif watcher.state is WatcherState.REPLAYING:
             del self._replaying[watcher]
+        self._unpin(watcher)
         watcher.state = WatcherState.ENDED
         if watcher.gathered:
             watcher.gathered = []
@@ -142,6 +161,7 @@ class WatchHub:
         del self._streams[stream]
 
     def _join_synced(self, watcher: Watcher) -> None:
+        self._unpin(watcher)
         watcher.state = WatcherState.SYNCED
         self._synced.add(watcher)
         self._synced_count += 1
@@ -161,6 +181,7 @@ class WatchHub:
             self.on_replay_due()
 
     def _join_slow(self, watcher: Watcher) -> None:
+        self._unpin(watcher)
         watcher.state = WatcherState.SLOW
         watcher.stream.wait_for_room(watcher)
 
@@ -188,7 +209,9 @@ class WatchHub:
         self, revision: int, changes: Sequence[Change]
     ) -> dict[Watcher, list[WatchEvent]] | None:
         """Returns the events of one revision for each synced watcher, or None if they are too many."""
-        events_left, bytes_left = _MAX_STEPS_AT_ONCE * _MAX_EVENTS, _MAX_STEPS_AT_ONCE * _MAX_BYTES
+        thresholds = self._keyspace.thresholds
+        events_left = thresholds.steps_at_once * thresholds.step_events
+        bytes_left = thresholds.steps_at_once * thresholds.step_bytes
         found: dict[Watcher, list[WatchEvent]] = {}
         for change in changes:
             watchers = self._synced.wanting(change)
@@ -305,7 +328,7 @@ class WatchHub:
             return
         sent = 0
         for watcher in group:
-            if sent > _MAX_EVENTS:
+            if sent > self._keyspace.thresholds.step_events:
                 sent = 0
                 yield PAUSE
             if watcher in self._replaying and watcher.next_revision <= reading.last_revision:
@@ -319,7 +342,9 @@ class WatchHub:
         for watcher in list(islice(self._replaying, _MAX_WATCHERS)):
             if watcher.state is WatcherState.ENDED:
                 continue  # a callback has cancelled it when the previous watcher was ended
-            if watcher.next_revision < compact_revision:
+            if watcher in self._pinning and self._pinning[watcher].until_revision < self.revision:
+                self._unpin(watcher)
+            if watcher.next_revision < compact_revision and watcher not in self._pinning:
                 watcher.stream.end_compacted(watcher, compact_revision)
             elif not group or 0 <= watcher.next_revision - group[0].next_revision < MAX_REVISIONS:
                 group.append(watcher)
@@ -426,9 +451,10 @@ class _Reading:
         If that is within a revision, returns the place where the next step must continue.
         """
         reading = main_of(start)
+        thresholds = self._keyspace.thresholds
         for place, change in self._keyspace.history(start, last):
             revision = main_of(place)
-            if self._events >= _MAX_EVENTS or self._bytes >= _MAX_BYTES:
+            if self._events >= thresholds.step_events or self._bytes >= thresholds.step_bytes:
                 if revision == reading:
                     return place
                 last = revision - 1

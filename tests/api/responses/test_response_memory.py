@@ -177,9 +177,9 @@ class Json(Client):
 @pytest.fixture(autouse=True)
 def _scaled_down(monkeypatch):
     monkeypatch.setattr(memory_module, "MEDIUM_BYTES", MEDIUM_BYTES)
-    for module in ("steps", "keyspace.ranges", "keyspace.keyspace", "watch.stream"):
+    for module in ("steps", "keyspace.ranges", "watch.stream"):
         monkeypatch.setattr(f"miniraft.storage.{module}.STEP_BYTES", VALUE_BYTES)
-    monkeypatch.setattr("miniraft.storage.watch.hub._MAX_BYTES", VALUE_BYTES)
+    monkeypatch.setattr("miniraft.storage.thresholds.DEFAULT_THRESHOLDS.step_bytes", VALUE_BYTES)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from miniraft.api.operations import OPERATIONS
 from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
-from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest
 from miniraft.tasks import Future
 from tests.support.memory_service import MemoryService, VirtualHost
 
@@ -33,6 +33,13 @@ class Lessor(MemoryService):
         self.separate.append((lease_ids, Future()))
         return self.separate[-1][1]
 
+    def extended_at_a_tick(self):
+        extended = []
+        self.extend_leases = extended.extend
+        self.tick(10)
+        self.host.pass_time(100)
+        return sorted(extended)
+
     def take(self, batches):
         """Removes and returns the only pending batch: (lease ids, future)."""
         self.host.pass_time(0)
@@ -50,7 +57,7 @@ class Lessor(MemoryService):
 class Client:
     """A keep-alive stream and its responses."""
 
-    def __init__(self, context, *lease_ids, max_unread=16):
+    def __init__(self, context, *lease_ids, max_unread=16, metadata=None):
         self.ttls = []  # (lease, its TTL)
         self.ends = []
         self.call = DirectStreamCall(
@@ -58,6 +65,7 @@ class Client:
             "/etcdserverpb.Lease/LeaseKeepAlive",
             self._responded,
             self.ends.append,
+            metadata or {},
             max_unread=max_unread,
         )
         self.send(*lease_ids)
@@ -100,6 +108,32 @@ def test_renewals_that_arrive_during_a_batch_form_the_next_batch(lessor, context
     assert (first.ttls[2:], second.ttls[1:]) == ([(5, TTL)], [(4, TTL)])
     endpoint = context.endpoints["/etcdserverpb.Lease/LeaseKeepAlive"]
     assert (endpoint.messages_received, endpoint.messages_sent) == (5, 5)
+
+
+def test_leases_are_extended_for_as_long_as_their_renewals_wait(lessor, context):
+    first = Client(context, 1)
+    _, batch = lessor.take(lessor.shared)
+    Client(context, 2)  # behind that batch
+    assert [lessor.extended_at_a_tick() for _ in range(3)] == [[], [1, 2], [1, 2]]
+    batch.resolve([AWAITS_ENTRY])
+    lessor.renew(2)
+    first.send(3)  # behind a renewal of the same stream
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1, 3]]
+    first.call.cancel()
+    assert lessor.extended_at_a_tick() == []
+
+
+def test_a_waiting_renewal_extends_no_lease_without_permission(lessor, context):
+    lessor.member.keyspace.leases.grant(3, TTL)
+    lessor.member.keyspace.put(PutRequest(key=b"secret", lease=3))
+    authorization = lessor.authorization
+    for name in ("root", "ann"):
+        authorization.users.add_user(name, b"", no_password=True)
+    authorization.users.grant_role("root", "root")
+    authorization.enable()
+    token = authorization.tokens.create("letters", 1, "ann")
+    Client(context, 1, metadata={b"token": token.encode()}).send(2, 3)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1, 2]]
 
 
 def test_a_lease_that_has_to_wait_blocks_only_its_stream(lessor, context):

@@ -52,6 +52,19 @@ class Network(VirtualHost):
         return outcome
 
 
+def test_a_renewal_does_not_wait_for_a_silent_leader_that_was_replaced(monkeypatch):
+    network, outcomes = Network(), []
+    network.answers[7] = [LeaseTimes(30, 30)]
+    network.follower.member.raft.leader = 3
+    with monkeypatch.context() as silent:
+        silent.setattr(network, "call_peer", lambda *_call: Future())
+        Task(network.follower.renew_leases([7]), lambda result, _error: outcomes.append(result))
+    network.follower.member.raft.leader = LEADER
+    network.follower.tick(10)
+    network.pass_time(100)
+    assert outcomes == [[LeaseTimes(30, 30)]]
+
+
 def test_flags_and_answers_are_forwarded():
     network = Network()
     ask, service = network.ask, network.follower

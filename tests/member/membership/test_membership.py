@@ -15,15 +15,15 @@ TWO = MemberInfo(2, "two", ("http://two:2380",), (), False)
 LEARNER = MemberInfo(3, "", ("http://three:2380",), (), True)
 
 
-def cluster_of(*members, max_learners=1):
+def cluster_of(*members):
     store = MemoryStore()
     for member in members:
         write_member(store, member)
-    return Cluster(store, max_learners), store
+    return Cluster(store), store
 
 
-def change(kind, member_id, *urls):
-    return ConfigChange(kind=kind, member_id=member_id, peer_urls=urls)
+def change(kind, member_id, *urls, max_learners=1):
+    return ConfigChange(kind=kind, member_id=member_id, peer_urls=urls, max_learners=max_learners)
 
 
 def test_members_are_stored_as_etcd_stores_them():
@@ -114,8 +114,8 @@ def test_an_update_may_keep_the_members_own_urls():
 
 
 def test_max_learners_allows_more_learners():
-    cluster, store = cluster_of(ONE, LEARNER, max_learners=2)
-    cluster.apply(store, change(ConfigChange.ADD_LEARNER, 7, "http://x:1"))
+    cluster, store = cluster_of(ONE, LEARNER)
+    cluster.apply(store, change(ConfigChange.ADD_LEARNER, 7, "http://x:1", max_learners=2))
     assert config_of(cluster.members()) == ((1,), (3, 7))
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
-from miniraft.storage.keyspace.transaction import MAX_CHANGES
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import stream as stream_module
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
@@ -363,7 +363,7 @@ def test_a_slow_watcher_that_is_cancelled_is_not_resumed(monkeypatch):
 
 def test_a_large_delete_is_read_in_bounded_steps_and_sent_in_one_message():
     keyspace, hub = new_hub()
-    many = 3 * MAX_CHANGES
+    many = 3 * DEFAULT_THRESHOLDS.kept_changes
     for number in range(many):
         put(keyspace, b"%05d" % number)
     client, other = Client(hub), Client(hub)
@@ -385,6 +385,51 @@ def test_a_large_delete_is_read_in_bounded_steps_and_sent_in_one_message():
     assert [kind for kind, _, _, _ in other.seen()] == ["delete", "put"]
     put(keyspace, b"%05d" % 7)
     assert len(client.read()) == len(other.read()) == 1
+
+
+@pytest.fixture
+def compacted_after_a_large_delete(monkeypatch):
+    """Keyspace, hub, and a client that watches an unrelated key and one of the deleted ones."""
+    shorten_steps(monkeypatch, 1)
+    monkeypatch.setattr("miniraft.storage.watch.hub._MAX_PINNED_REVISIONS", 3)
+    keyspace, hub = new_hub()
+    for number in range(10):
+        put(keyspace, b"big/%d" % number)
+    client = Client(hub)
+    client.watch(b"config")
+    client.watch(b"big/7")
+    delete(keyspace, b"big/", b"big0")
+    for _ in range(2):
+        put(keyspace, b"other")
+        compact(keyspace, keyspace.revision, finish=False)
+        assert not finishes_compaction(keyspace)
+    put(keyspace, b"config")
+    return keyspace, hub, client
+
+
+def finishes_compaction(keyspace):
+    return not all(keyspace.compact_step(1000) for _ in range(100))
+
+
+def test_a_compaction_waits_for_watches_that_were_up_to_date(compacted_after_a_large_delete):
+    keyspace, hub, client = compacted_after_a_large_delete
+    catch_up(hub, client)
+    assert (client.revisions(0), client.revisions(1)) == ([15], [12])
+    assert finishes_compaction(keyspace)
+
+
+def test_a_compaction_does_not_wait_for_closed_watches(compacted_after_a_large_delete):
+    keyspace, _, client = compacted_after_a_large_delete
+    client.stream.close()
+    assert finishes_compaction(keyspace)
+
+
+def test_a_compaction_does_not_wait_for_watches_that_never_catch_up(compacted_after_a_large_delete):
+    keyspace, hub, client = compacted_after_a_large_delete
+    put(keyspace, b"other")
+    catch_up(hub, client)
+    assert client.messages[2:] == [Notice(number, 0, canceled=True, compact_revision=14) for number in (0, 1)]
+    assert finishes_compaction(keyspace)
 
 
 def test_a_write_for_too_many_watchers_does_not_delay_those_of_other_keys(monkeypatch):

@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import hub as hub_module
 from miniraft.storage.watch import stream as stream_module
 from miniraft.storage.watch.pauses import PauseRule
@@ -62,9 +63,13 @@ class WatchMachine(RuleBasedStateMachine):
     @initialize()
     def shrink_limits(self):
         self.saved = (stream_module.MAX_MESSAGES, stream_module.MAX_BYTES)
-        self.saved_steps = (hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS)
+        self.saved_steps = (
+            hub_module.MAX_REVISIONS,
+            hub_module._MAX_WATCHERS,
+            DEFAULT_THRESHOLDS.step_events,
+        )
         stream_module.MAX_MESSAGES, stream_module.MAX_BYTES = 3, 500
-        hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS = 5, 2, 6
+        hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, DEFAULT_THRESHOLDS.step_events = 5, 2, 6
         self.clients = [(Client(self.hub), {}), (Client(self.hub), {})]
         self.saved_gathered_bytes, hub_module.MAX_GATHERED_BYTES = hub_module.MAX_GATHERED_BYTES, 200
         self.hub.pauses.rule = PauseRule(min_messages=1, member_us=1000)
@@ -73,7 +78,9 @@ class WatchMachine(RuleBasedStateMachine):
     def teardown(self):
         if hasattr(self, "saved"):
             stream_module.MAX_MESSAGES, stream_module.MAX_BYTES = self.saved
-            hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, hub_module._MAX_EVENTS = self.saved_steps
+            hub_module.MAX_REVISIONS, hub_module._MAX_WATCHERS, DEFAULT_THRESHOLDS.step_events = (
+                self.saved_steps
+            )
             hub_module.MAX_GATHERED_BYTES = self.saved_gathered_bytes
         self.end_pauses()
         for client, expected in self.clients:

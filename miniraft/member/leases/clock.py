@@ -1,0 +1,54 @@
+"""The clock by which leases expire. It stops while renewals cannot reach the leader.
+
+A leader that is paused or partitioned may resume without an election. Clients have sent their renewals
+meanwhile, so that time must not count. Example, with an election timeout of 1 s:
+
+    real time     0 s           0.5 s                1.8 s
+                  partition     the clock stops      a majority answers again: the clock continues at 0.5 s
+
+This can only make a lease expire later, never earlier.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from miniraft.raft.raft import Raft
+
+
+class LeaseClock:
+    """Runs for at most `max_silence_ms` after the last tick by which a quorum had answered heartbeats."""
+
+    __slots__ = ("_last_ms", "_left_ms", "_max_silence_ms", "_now_ms", "responders")
+
+    def __init__(self, max_silence_ms: int) -> None:
+        self.responders: set[int] = set()  # have answered a heartbeat since that tick; added by the owner
+        self._max_silence_ms = max_silence_ms
+        self._left_ms = max_silence_ms
+        self._now_ms = 0
+        self._last_ms = 0
+
+    def start(self, now_ms: int) -> int:
+        """Starts the clock for a new leader, which has just heard from a quorum. Returns its time."""
+        self._last_ms = now_ms
+        self._left_ms = self._max_silence_ms
+        self.responders.clear()
+        return self._now_ms
+
+    def read(self, now_ms: int) -> int:
+        """Returns the clock's time in milliseconds; `now_ms` is monotonic."""
+        if now_ms > self._last_ms:
+            step_ms = min(now_ms - self._last_ms, self._left_ms)
+            self._now_ms += step_ms
+            self._left_ms -= step_ms
+            self._last_ms = now_ms
+        return self._now_ms
+
+    def tick(self, raft: Raft, now_ms: int) -> int:
+        """Like `read`, and keeps the clock running if a quorum has answered."""
+        self.read(now_ms)
+        self.responders.add(raft.member_id)
+        if raft.is_quorum([voter for voter in raft.config.voters if voter in self.responders]):
+            self.start(now_ms)
+        return self._now_ms

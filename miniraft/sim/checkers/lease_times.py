@@ -1,0 +1,138 @@
+"""Checks when leases expire, as `docs/reference/reliability.md` promises it:
+
+- A lease does not expire while a renewal waits that was sent an election timeout before its deadline, unless
+  the member that has the renewal is cut off from a working leader.
+- Under one working leader, an abandoned lease expires within its TTL, an election timeout and a second.
+
+A leader works if it runs, and reaches a quorum that follows it. That is sampled at short intervals.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from miniraft.sim.cluster.network import MAX_LATE_DELAY_US
+from miniraft.sim.world import Violation
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from miniraft.sim.cluster.server import SimServer
+    from miniraft.sim.world import World
+
+_SAMPLE_US = 100_000
+_ELECTION_TIMEOUT_US = 1_000_000
+_REVOCATION_US = 1_000_000  # until the leader notices an expiry, and its entry is applied
+_MAX_CUT_OFF_US = 200_000  # a member also needs a moment to learn of a new leader
+_AFTER_RESPONSE_US = 300_000  # an expiry so soon after the response was decided before it
+_MAX_LOST_SHARE = 0.05  # of messages; links that lose more may count as cut
+
+
+@dataclass(slots=True, eq=False)
+class _Renewal:
+    lease_id: int
+    server: SimServer
+    is_in_time: bool
+    cut_off_us: int = 0
+    is_acknowledged: bool = False  # set by the client
+
+    @property
+    def is_guaranteed(self) -> bool:
+        return self.is_in_time and self.cut_off_us <= _MAX_CUT_OFF_US
+
+
+class LeaseTimeChecker:
+    """Checks the leases of the simulated clients."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        options = world.options
+        self._has_good_links = options.drop_share + options.late_share <= _MAX_LOST_SHARE
+        self._late_us = MAX_LATE_DELAY_US if options.late_share else 0  # a renewal may still arrive
+        self._renewals: dict[_Renewal, None] = {}  # unanswered
+        self._ttls_us: dict[int, int] = {}  # of the existing leases
+        self._used_us: dict[int, int] = {}  # when each was granted, or its last renewal ended
+        self._kept_until_us: dict[int, int] = {}
+        self._steady_since_us = 0
+        self._last_entry = (0, 0)  # term and index, at the working leader's last sample
+
+    def start(self) -> None:
+        """Starts sampling."""
+        self._world.scheduler.after(_SAMPLE_US, self._sample)
+
+    @contextmanager
+    def renewing(self, lease_id: int, server: SimServer, deadline_us: int) -> Iterator[_Renewal]:
+        """Surrounds a renewal. `deadline_us`: until when the lease was promised; 0: exempt."""
+        margin_us = _ELECTION_TIMEOUT_US * (1 + self._world.options.clock_drift)
+        is_in_time = self._world.scheduler.now_us + margin_us <= deadline_us
+        renewal = _Renewal(lease_id, server, is_in_time and self._has_good_links)
+        self._renewals[renewal] = None
+        try:
+            yield renewal
+        finally:
+            del self._renewals[renewal]
+            if renewal.is_acknowledged and renewal.is_guaranteed:
+                self._kept_until_us[lease_id] = self._world.scheduler.now_us + _AFTER_RESPONSE_US
+            self._used_us[lease_id] = self._world.scheduler.now_us
+
+    def granted(self, lease_id: int, ttl_us: int) -> None:
+        """Records that a grant was applied."""
+        self._ttls_us[lease_id] = ttl_us
+        self._used_us[lease_id] = self._world.scheduler.now_us
+
+    def ended(self, lease_id: int, *, has_expired: bool) -> None:
+        """Checks a revocation that was applied."""
+        del self._ttls_us[lease_id]
+        is_waiting = any(one.lease_id == lease_id and one.is_guaranteed for one in self._renewals)
+        is_kept = is_waiting or self._world.scheduler.now_us < self._kept_until_us.get(lease_id, 0)
+        if has_expired and is_kept:
+            raise Violation(f"lease {lease_id} expires while its renewal waits")
+
+    def _sample(self) -> None:
+        self.start()
+        now_us = self._world.scheduler.now_us
+        leader = next(filter(self._is_working_leader, self._world.servers), None)
+        for renewal in self._renewals:
+            self._used_us[renewal.lease_id] = now_us
+            if leader is not None and not self._follows(renewal.server, leader):
+                renewal.cut_off_us += _SAMPLE_US
+        if not self._is_steady(leader):
+            self._steady_since_us = now_us
+        for lease_id, ttl_us in self._ttls_us.items():
+            idle_us = now_us - max(self._steady_since_us, self._used_us[lease_id] + self._late_us)
+            bound_us = (ttl_us + _ELECTION_TIMEOUT_US + _REVOCATION_US) * (
+                1 + self._world.options.clock_drift
+            )
+            if idle_us > bound_us:
+                raise Violation(f"lease {lease_id} of {ttl_us / 1e6} s outlives {idle_us / 1e6} s of disuse")
+
+    def _is_steady(self, leader: SimServer | None) -> bool:
+        """Whether the leader is that of the last sample, and has applied what it had then."""
+        if leader is None or leader.member is None:
+            return False
+        raft = leader.member.raft
+        term, index = self._last_entry
+        self._last_entry = (raft.term, raft.last_index)
+        # A paused member may still forward renewals whose clients have given up.
+        is_any_paused = any(server.process and server.process.is_paused for server in self._world.servers)
+        has_good_links = self._has_good_links or self._world.network.is_healed
+        is_applying = raft.term == term and raft.applied >= index and raft.transfer is None
+        return is_applying and has_good_links and not is_any_paused
+
+    def _is_working_leader(self, server: SimServer) -> bool:
+        if server.member is None or not self._follows(server, server):
+            return False
+        raft = server.member.raft
+        servers = self._world.all_servers
+        return raft.is_quorum(
+            [voter for voter in raft.config.voters if self._follows(servers[voter], server)]
+        )
+
+    def _follows(self, server: SimServer, leader: SimServer) -> bool:
+        process = server.process
+        if process is None or process.is_paused or process.member.raft.leader != leader.member_id:
+            return False
+        urls = process.connections.peers.get(leader.member_id, ())
+        return server is leader or bool(self._world.network.reach(server.member_id, leader.member_id, urls))
