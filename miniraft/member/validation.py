@@ -18,13 +18,15 @@ from miniraft.errors import (
     TooManyOperations,
     ValueProvided,
 )
-from miniraft.pb.rpc_pb2 import RangeRequest
 from miniraft.storage.keyspace.key_ranges import RangeSet
+from miniraft.storage.keyspace.plans import DELETE
+from miniraft.storage.keyspace.ranges import has_valid_order
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+    from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
+    from miniraft.storage.keyspace.plans import Plan
 
     Returning: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest  # a response may contain pairs
     # What one branch writes: the keys of its puts, its deletes, and both branches of its nested transactions
@@ -35,16 +37,13 @@ PUT_OVERHEAD_BYTES = 256  # counted against the quota for each put, in addition 
 # etcd has no such limit, but 150,000 operations fit into a request, and checking them would take seconds.
 _MAX_FULL_LISTS = 128
 
-_SORT_ORDERS = frozenset(RangeRequest.SortOrder.values())
-_SORT_TARGETS = frozenset(RangeRequest.SortTarget.values())
-
 
 # Single requests ------------------------------------------------------------------------------
 def check_range(request: RangeRequest) -> None:
     """Raises EmptyKey, InvalidSortOption."""
     if not request.key:
         raise EmptyKey
-    if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
+    if not has_valid_order(request):
         raise InvalidSortOption
 
 
@@ -85,6 +84,32 @@ def check_txn(request: TxnRequest, max_operations: int, returning: list[Returnin
         if puts or deletes or nested:
             may_write = True
     return may_write
+
+
+def check_planned(plan: Plan, request: TxnRequest, max_operations: int) -> list[Returning] | None:
+    """Checks what the shape leaves open. Returns the operations that ask for pairs.
+
+    Returns None if the request may be invalid: then `check_txn` decides, and finds the right error.
+    """
+    if plan.longest_list > max_operations:
+        return None
+    for position, _ in plan.conditions:
+        if not request.compare[position].key:
+            return None
+    returning = []
+    for branch, unions in (plan.success, request.success), (plan.failure, request.failure):
+        written = []
+        for position, kind, message_of, returns_pairs in branch.actions:
+            message = message_of(unions[position])
+            if not (key := message.key):
+                return None
+            if returns_pairs:
+                returning.append(message)
+            if kind <= DELETE and branch.write_count > 1:
+                if key in written or (kind == DELETE and message.range_end):
+                    return None
+                written.append(key)
+    return returning
 
 
 def is_serializable(request: TxnRequest) -> bool:

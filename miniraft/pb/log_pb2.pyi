@@ -93,3 +93,70 @@ class Operations(_message.Message):
     success: _containers.RepeatedScalarFieldContainer[bytes]
     failure: _containers.RepeatedScalarFieldContainer[bytes]
     def __init__(self, compare: _Optional[_Iterable[_Union[_rpc_pb2.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[bytes]] = ..., failure: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class TxnShape(_message.Message):
+    __slots__ = ("compare", "success", "failure")
+    class Compare(_message.Message):
+        __slots__ = ("result", "target")
+        RESULT_FIELD_NUMBER: _ClassVar[int]
+        TARGET_FIELD_NUMBER: _ClassVar[int]
+        result: int
+        target: int
+        def __init__(self, result: _Optional[int] = ..., target: _Optional[int] = ...) -> None: ...
+    class Range(_message.Message):
+        __slots__ = ("limit", "revision", "sort_order", "sort_target", "serializable", "keys_only", "count_only", "min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision")
+        LIMIT_FIELD_NUMBER: _ClassVar[int]
+        REVISION_FIELD_NUMBER: _ClassVar[int]
+        SORT_ORDER_FIELD_NUMBER: _ClassVar[int]
+        SORT_TARGET_FIELD_NUMBER: _ClassVar[int]
+        SERIALIZABLE_FIELD_NUMBER: _ClassVar[int]
+        KEYS_ONLY_FIELD_NUMBER: _ClassVar[int]
+        COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
+        MIN_MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
+        MAX_MOD_REVISION_FIELD_NUMBER: _ClassVar[int]
+        MIN_CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
+        MAX_CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
+        limit: int
+        revision: int
+        sort_order: int
+        sort_target: int
+        serializable: bool
+        keys_only: bool
+        count_only: bool
+        min_mod_revision: int
+        max_mod_revision: int
+        min_create_revision: int
+        max_create_revision: int
+        def __init__(self, limit: _Optional[int] = ..., revision: _Optional[int] = ..., sort_order: _Optional[int] = ..., sort_target: _Optional[int] = ..., serializable: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., count_only: _Optional[bool] = ..., min_mod_revision: _Optional[int] = ..., max_mod_revision: _Optional[int] = ..., min_create_revision: _Optional[int] = ..., max_create_revision: _Optional[int] = ...) -> None: ...
+    class Put(_message.Message):
+        __slots__ = ("prev_kv", "ignore_value", "ignore_lease")
+        PREV_KV_FIELD_NUMBER: _ClassVar[int]
+        IGNORE_VALUE_FIELD_NUMBER: _ClassVar[int]
+        IGNORE_LEASE_FIELD_NUMBER: _ClassVar[int]
+        prev_kv: bool
+        ignore_value: bool
+        ignore_lease: bool
+        def __init__(self, prev_kv: _Optional[bool] = ..., ignore_value: _Optional[bool] = ..., ignore_lease: _Optional[bool] = ...) -> None: ...
+    class DeleteRange(_message.Message):
+        __slots__ = ("prev_kv",)
+        PREV_KV_FIELD_NUMBER: _ClassVar[int]
+        prev_kv: bool
+        def __init__(self, prev_kv: _Optional[bool] = ...) -> None: ...
+    class Operation(_message.Message):
+        __slots__ = ("request_range", "request_put", "request_delete_range", "request_txn")
+        REQUEST_RANGE_FIELD_NUMBER: _ClassVar[int]
+        REQUEST_PUT_FIELD_NUMBER: _ClassVar[int]
+        REQUEST_DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
+        REQUEST_TXN_FIELD_NUMBER: _ClassVar[int]
+        request_range: TxnShape.Range
+        request_put: TxnShape.Put
+        request_delete_range: TxnShape.DeleteRange
+        request_txn: TxnShape
+        def __init__(self, request_range: _Optional[_Union[TxnShape.Range, _Mapping]] = ..., request_put: _Optional[_Union[TxnShape.Put, _Mapping]] = ..., request_delete_range: _Optional[_Union[TxnShape.DeleteRange, _Mapping]] = ..., request_txn: _Optional[_Union[TxnShape, _Mapping]] = ...) -> None: ...
+    COMPARE_FIELD_NUMBER: _ClassVar[int]
+    SUCCESS_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
+    compare: _containers.RepeatedCompositeFieldContainer[TxnShape.Compare]
+    success: _containers.RepeatedCompositeFieldContainer[TxnShape.Operation]
+    failure: _containers.RepeatedCompositeFieldContainer[TxnShape.Operation]
+    def __init__(self, compare: _Optional[_Iterable[_Union[TxnShape.Compare, _Mapping]]] = ..., success: _Optional[_Iterable[_Union[TxnShape.Operation, _Mapping]]] = ..., failure: _Optional[_Iterable[_Union[TxnShape.Operation, _Mapping]]] = ...) -> None: ...

@@ -114,6 +114,8 @@ class Workload:
         if self._random.random() < 0.15:
             puts = [PutRequest(key=key, value=self._put().value) for key in keys[:limit]]
             return TxnRequest(success=[RequestOp(request_put=put) for put in puts])
+        if self._random.random() < 0.4:
+            return self._conditional_write(keys[0])
         compare = [self._compare() for _ in range(self._random.randrange(4))]
         txn = TxnRequest(
             compare=compare, success=self._operations(keys, limit), failure=self._operations(keys)
@@ -126,6 +128,19 @@ class Workload:
             txn.ClearField("failure")
             txn.failure.add(request_delete_range=self._delete())  # maybe of a range
             txn.failure.add(request_range=self._list())
+        return txn
+
+    def _conditional_write(self, key: bytes) -> TxnRequest:
+        """Returns one of a few shapes, which repeat, so that members prepare them."""
+        unchanged = Compare(key=key, target="MOD", mod_revision=self._mod_revisions.get(key, 0))
+        txn = TxnRequest(compare=[unchanged], failure=[RequestOp(request_range=RangeRequest(key=key))])
+        if self._random.random() < 0.2:
+            txn.success.add(request_delete_range=self._delete(key))
+        else:
+            txn.success.add(request_put=self._put(key))
+            oldest = RangeRequest(key=_PREFIX, range_end=_PREFIX_END, limit=1)
+            oldest.MergeFrom(RangeRequest(sort_target="CREATE", sort_order="ASCEND"))
+            txn.success.add(request_range=oldest)
         return txn
 
     def _operations(self, keys: list[bytes], limit: int = _MAX_OPERATIONS) -> list[RequestOp]:

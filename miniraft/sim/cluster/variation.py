@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from miniraft.sim.options import Options
 
 _DEFAULT_THRESHOLDS_SHARE = 0.25
+_PREPARING_SHARE = 0.5  # of the others: they keep prepared transactions on
 
 
 def vary(config: MemberConfig, options: Options, random: Random) -> MemberConfig:
@@ -53,4 +54,7 @@ def _thresholds(random: Random) -> Thresholds:
     if random.random() < _DEFAULT_THRESHOLDS_SHARE:
         return Thresholds()
     defaults = asdict(Thresholds())
-    return Thresholds(**{name: random.choice((1, 2, 3, default)) for name, default in defaults.items()})
+    drawn = {name: random.choice((1, 2, 3, default)) for name, default in defaults.items()}
+    if random.random() < _PREPARING_SHARE:
+        del drawn["shapes"], drawn["shape_bytes"]
+    return Thresholds(**drawn)

@@ -89,6 +89,13 @@ def column(entries: Sequence[Entry], number: Column) -> list[int]:
     return numbers.tolist()
 
 
+def extreme(entries: Sequence[Entry], number: Column, *, is_highest: bool) -> Entry:
+    """Returns the first of some complete entries with the lowest or highest MOD, CREATE or VERSION."""
+    start = number[1].start * 8
+    big_endian = itemgetter(slice(start, start + 8))
+    return max(entries, key=big_endian) if is_highest else min(entries, key=big_endian)
+
+
 def places_of(entries: Iterable[Entry]) -> list[bytes]:
     """Returns the keys in the store of some entries' pairs."""
     return [*map(_PLACE_OF, entries)]

@@ -24,6 +24,8 @@ from miniraft.storage.keyspace.dropped import DroppedPlaces
 from miniraft.storage.keyspace.encoding import is_tombstone, key_of, main_of, revision_key
 from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
+from miniraft.storage.keyspace.planned import run_plan
+from miniraft.storage.keyspace.plans import Plan, Plans
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult
 from miniraft.storage.keyspace.sizes import Sizes
@@ -81,6 +83,7 @@ class Keyspace:
         """
         self._store = store
         self.thresholds = thresholds
+        self.plans = Plans(thresholds)
         self.leases = Lessor(store)
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
@@ -166,7 +169,7 @@ class Keyspace:
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
     def preview(self, ranges: Sequence[RangeRequest], max_bytes: int) -> tuple[int, int] | None:
-        """Returns bounds on the size and number of the pairs in some ranges, if their limits suffice."""
+        """Returns bounds on the size and number of the pairs in some ranges, if no search is needed."""
         return self._sizes.at_once(ranges, max_bytes)
 
     def preview_in_steps(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
@@ -307,6 +310,22 @@ class Keyspace:
         Raises the errors of its operations before anything is written.
         """
         return self._in_one_revision(Transaction.run, request, is_awaited)
+
+    def txn_by_plan(
+        self, plan: Plan, request: TxnRequest, request_bytes: int, is_awaited: bool = True
+    ) -> TxnResult | None:
+        """Runs a prepared transaction. Returns None, with nothing changed, if it fails or needs steps."""
+        if self._writing is not None:
+            return None
+        listener = self.on_changes
+        changes: list[Change] | None = None if listener is None else []
+        max_bytes = self.max_response_bytes if is_awaited else 0
+        result = run_plan(self._pairs, plan, request, request_bytes, self.revision, max_bytes, changes)
+        if result is not None:
+            self.revision = result.revision
+            if changes and listener is not None:
+                listener(result.revision, changes)
+        return result
 
     def _in_one_revision(
         self, write: Callable[[Transaction, Request], Steps[Result]], request: Request, is_awaited: bool

@@ -26,6 +26,7 @@ from miniraft.storage.keyspace.ranges import (
     is_in_key_order,
     is_within_bounds,
     keys_needed,
+    only_entry,
 )
 from miniraft.storage.keyspace.results import OperationCounters, RangeResult
 from miniraft.storage.store import Bucket
@@ -137,6 +138,8 @@ class Pairs:
             return RangeResult(current, (), False, count)
         keys, entries = index.find_all(keys, revision)
         if request.keys_only or has_bounds(request) or not is_in_key_order(request):
+            if is_current and (entry := only_entry(request, entries)):
+                return RangeResult(current, [self.read(entry)], len(entries) > 1, count)
             return self._select(request, keys, entries, current, count)
         if limit > 0:
             del entries[limit:]
@@ -215,12 +218,12 @@ class Pairs:
                 return self.thresholds.step_keys + 1  # finding the keys of an earlier revision may take long
             if request.count_only:
                 return 1
-        return self._keys_in(request)
+        return self.keys_in(request)
 
     def _keys_of_txn(self, request: TxnRequest) -> int:
         keys = 0
         for compare in request.compare[:]:
-            keys += self._keys_in(compare)
+            keys += self.keys_in(compare)
         for union in request.success[:] + request.failure[:]:
             kind = union.WhichOneof("request")
             if kind == "request_txn":
@@ -231,7 +234,8 @@ class Pairs:
                 keys += self.keys_of(ranged)
         return keys
 
-    def _keys_in(self, request: RangeRequest | DeleteRangeRequest | Compare) -> int:
+    def keys_in(self, request: RangeRequest | DeleteRangeRequest | Compare) -> int:
+        """Returns the number of keys that exist in a range; 1 for a single key."""
         if not request.range_end:
             return 1
         return self.index.count(request.key, upper_bound(request.key, request.range_end))

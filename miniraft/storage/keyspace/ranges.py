@@ -19,6 +19,7 @@ from miniraft.storage.keyspace.key_index import (
     VERSION,
     column,
     entry_of,
+    extreme,
     only_places,
     places_of,
 )
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
 _BY_KEY, _BY_VALUE = RangeRequest.KEY, RangeRequest.VALUE
 _UNORDERED, _DESCEND = RangeRequest.NONE, RangeRequest.DESCEND
 _COLUMNS: Final = {RangeRequest.MOD: MOD, RangeRequest.CREATE: CREATE, RangeRequest.VERSION: VERSION}
+_SORT_ORDERS: Final = frozenset(RangeRequest.SortOrder.values())
+_SORT_TARGETS: Final = frozenset(RangeRequest.SortTarget.values())
 NO_LIMIT: Final = 1 << 48  # more keys than can exist
 _NO_BOUND: Final = 1 << 63
 
@@ -63,6 +66,11 @@ def is_within_bounds(request: RangeRequest, mod_revision: int, create_revision: 
     return request.min_create_revision <= create_revision <= (request.max_create_revision or _NO_BOUND)
 
 
+def has_valid_order(request: RangeRequest) -> bool:
+    """Returns whether the sort order and the sort target exist."""
+    return request.sort_order in _SORT_ORDERS and request.sort_target in _SORT_TARGETS
+
+
 def is_in_key_order(request: RangeRequest) -> bool:
     """Returns whether the pairs are wanted in ascending order of their keys."""
     return request.sort_target == _BY_KEY and request.sort_order != _DESCEND
@@ -77,6 +85,14 @@ def keys_needed(request: RangeRequest) -> int:
     if limit <= 0 or has_bounds(request):
         return 0
     return limit + 1 if request.sort_order == _UNORDERED or is_in_key_order(request) else 0
+
+
+def only_entry(request: RangeRequest, entries: Sequence[Entry]) -> Entry | None:
+    """Returns the result among complete entries, if only the first by a number is wanted, as by locks."""
+    number = _COLUMNS.get(request.sort_target)
+    if number is None or request.limit != 1 or request.keys_only or has_bounds(request):
+        return None
+    return extreme(entries, number, is_highest=request.sort_order == _DESCEND)
 
 
 def with_pairs(steps: Steps[RangeResult], max_bytes: int = sys.maxsize) -> Steps[RangeResult]:

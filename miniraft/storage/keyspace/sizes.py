@@ -50,12 +50,14 @@ class Sizes:
         self._searches: dict[bytes, _Search] = {}  # by request; the most recently used is last
 
     def at_once(self, ranges: Sequence[RangeRequest], max_bytes: int) -> Size | None:
-        """Returns a bound for some ranges if their limits keep it within `max_bytes`; otherwise None."""
+        """Returns a bound for some ranges if the number of their keys keeps it within `max_bytes`."""
         pairs, size_bytes, count = self._pairs, 0, 0
         for request in ranges:
             limit = request.limit if request.range_end else 1
             if limit <= 0:
-                return None
+                if request.revision or pairs.store.is_changing:  # then the index has other keys than the read
+                    return None
+                limit = pairs.keys_in(request)
             count += limit
             if pairs.largest_bytes <= max_bytes or request.range_end or request.revision:
                 size_bytes += limit * pairs.largest_bytes

@@ -1,0 +1,164 @@
+"""A transaction has the same outcome with a plan and without one."""
+
+from collections import Counter
+from random import Random
+
+import pytest
+
+from miniraft.api.context import Context
+from miniraft.api.direct import DirectUnaryCall
+from miniraft.api.operations import OPERATIONS
+from miniraft.member.config import Limits
+from miniraft.member.service import Service
+from miniraft.pb import rpc_pb2 as rpc
+from miniraft.pb.auth_pb2 import Permission
+from miniraft.storage.keyspace import keyspace as keyspace_module
+from miniraft.storage.keyspace.plans import Plans
+from miniraft.storage.thresholds import Thresholds
+from miniraft.wire import embedded
+from tests.member.harness import MemoryCluster
+from tests.support.memory_service import VirtualHost
+
+KEYS = [b"a", b"b", b"c", b"d", b"e"] * 12 + [b""]
+LEASES = [0] * 10 + [7, 7, 8]  # 8 does not exist
+UNKNOWN_FIELD = b"\xf8\x07\x01"
+
+
+def keys(data, range_share):
+    range_end = data.choice((b"c", b"z", b"\0")) if data.random() < range_share else b""
+    return {"key": data.choice(KEYS), "range_end": range_end}
+
+
+def options(shape, share, **choices):
+    return {name: shape.choice(values) for name, values in choices.items() if shape.random() < share}
+
+
+def operation(shape, data):
+    previous = options(shape, 0.3, prev_kv=[True])
+    kind = shape.random()
+    if kind < 0.4:
+        put = {"key": data.choice(KEYS), "value": data.choice((b"", b"1", b"2" * 200))}
+        rare = options(shape, 0.03, ignore_value=[True], ignore_lease=[True])
+        return rpc.RequestOp(request_put={"lease": data.choice(LEASES), **put, **previous, **rare})
+    if kind < 0.6:
+        return rpc.RequestOp(request_delete_range=keys(data, 0.1) | previous)
+    if kind < 0.97:
+        common = options(shape, 0.5, limit=(-1, 1, 1, 2), sort_order=(1, 2), sort_target=range(5))
+        rare = options(shape, 0.1, keys_only=[True], count_only=[True], max_create_revision=[20])
+        rare |= options(shape, 0.03, revision=(-1, 5), sort_target=[9])
+        return rpc.RequestOp(request_range=keys(data, 0.5) | common | rare)
+    return shape.choice((rpc.RequestOp(), rpc.RequestOp(request_txn={"success": [operation(shape, data)]})))
+
+
+def compare(shape, data):
+    target = shape.randrange(6)
+    operands = ("version", 1), ("create_revision", 0), ("mod_revision", 30), ("value", b"1"), ("lease", 7)
+    name, operand = operands[target % 5] if data.random() < 0.9 else data.choice(operands)
+    return rpc.Compare(target=target, result=shape.randrange(5), **keys(data, 0.05), **{name: operand})
+
+
+def encoded(message, data):
+    """Also with an unknown field, or after a message that it is merged with or replaces."""
+    is_compare = isinstance(message, rpc.Compare)
+    earlier = rpc.Compare(key=b"a", version=2) if is_compare else rpc.RequestOp(request_put={"value": b"x"})
+    wrong_type = b"\x18\x01"  # field 3 is no number in either
+    before = data.choice((b"", b"", b"", UNKNOWN_FIELD, wrong_type, earlier.SerializeToString()))
+    return before + message.SerializeToString()
+
+
+def transaction(shape, data):
+    lists = [
+        [embedded(tag, encoded(draw(shape, data), data)) for _ in range(shape.choice((0, 1, 1, 2, 2, 3, 4)))]
+        for tag, draw in (
+            (b"\x0a", compare),
+            (b"\x12", operation),
+            (b"\x9a\x00", operation),
+        )  # an overlong tag
+    ]
+    data.shuffle(lists)
+    return b"".join(field for fields in lists for field in fields)
+
+
+class Side:
+    """Two members, of which only the leader has clients."""
+
+    def __init__(self, thresholds, has_users):
+        limits = Limits(max_txn_operations=3, max_response_bytes=8000)
+        self.cluster = MemoryCluster(2, thresholds=thresholds, limits=limits)
+        self.leader = self.cluster.elect()
+        self.replies = []
+        self.leader.answers.take = self.replies.extend
+        self.host = VirtualHost()
+        self.context = Context(Service(self.leader.member, self.host), OPERATIONS, 600_000)
+        self.members = [node.member for node in self.cluster.nodes]
+        self.events = []
+        self.members[1].keyspace.on_changes = lambda *event: self.events.append(event)
+        for member in self.members:
+            member.keyspace.leases.grant(7, 60)
+            if has_users:
+                self.add_users(member.authorization)
+
+    def add_users(self, authorization):
+        users = authorization.users
+        users.add_role("ann")
+        users.grant_permission("ann", Permission(permType="READWRITE", key=b"a", range_end=b"e"))
+        for name in ("root", "ann"):
+            users.add_user(name, b"", no_password=True)
+            users.grant_role(name, name)
+            authorization.tokens.create(name, 1, name)
+        authorization.enable()
+
+    def ask(self, request, token):
+        answers = []
+
+        def answered(response, error):
+            answers.append(response if error is None else error.message)
+
+        DirectUnaryCall(self.context, "/etcdserverpb.KV/Txn", request, answered, {b"token": token})
+        while not answers:
+            self.host.pass_time(0)
+            self.cluster.pump()
+            while self.replies:
+                self.replies.pop().deliver()
+        return answers
+
+    def state(self):
+        keyspaces = [member.keyspace for member in self.members]
+        return self.events, [(one.hash_kv(0), one.counters, one.leases.find(7).keys) for one in keyspaces]
+
+
+@pytest.mark.parametrize("has_users", [False, True])
+def test_plans_change_no_response_error_event_hash_or_metric(monkeypatch, has_users):
+    run_plan, runs = keyspace_module.run_plan, Counter()
+
+    def counted(*arguments):
+        result = run_plan(*arguments)
+        runs[result is not None] += 1
+        return result
+
+    monkeypatch.setattr(keyspace_module, "run_plan", counted)
+    planned, general = Side(Thresholds(), has_users), Side(Thresholds(shape_bytes=1), has_users)
+    data = Random(has_users)
+    for number in range(1000):
+        request = transaction(Random(f"{has_users} {data.randrange(10) + number // 10}"), data)
+        token = data.choice((b"root.1", b"ann.1"))
+        assert planned.ask(request, token) == general.ask(request, token), rpc.TxnRequest.FromString(request)
+    assert planned.state() == general.state()
+    assert runs[True] > 300
+    assert runs[False] > 10
+
+
+def gets(count, limit):
+    get = {"request_range": {"key": b"a", "limit": limit}}
+    return rpc.TxnRequest(success=[get] * count).SerializeToString()
+
+
+def test_the_cache_is_bounded_and_recovers_from_shapes_that_never_repeat():
+    plans = Plans(Thresholds(shapes=4))
+    assert not any(plans.find(gets(100, 1)) for _ in range(3))
+    assert len(plans) == 0
+    for limit in range(200):
+        assert plans.find(gets(1, limit)) is None
+        assert len(plans) <= 4
+    found = [plans.find(gets(2, 1)) for _ in range(50)]
+    assert all(found[-10:])
