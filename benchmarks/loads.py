@@ -295,6 +295,21 @@ def _other_shapes() -> list[Load]:
             )
             for name, workload, needs in generated
         ),
+        H2load(
+            name="64 clients, put + delete + list",
+            connections=64,
+            path=TXN,
+            message=mixed.SerializeToString(),
+            raises_revision=True,
+            needs=settings.keys_to_list,
+        ),
+        Generated(
+            name="64 clients, update with a lease",
+            connections=64,
+            workload="updates with a lease",
+            raises_revision=True,
+            needs=settings.a_lease,
+        ),
     ]
 
 
@@ -343,8 +358,14 @@ def all_loads() -> list[Load]:
             streams=10,
             workload="ranges",
         ),
-        Generated(
-            name="transaction, 16 clients", connections=16, workload="transactions", raises_revision=True
+        *(
+            Generated(
+                name=f"transaction, {count} clients",
+                connections=count,
+                workload="transactions",
+                raises_revision=True,
+            )
+            for count in (16, 64)
         ),
         *_other_shapes(),
         *_locks(),
