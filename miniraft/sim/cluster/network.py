@@ -303,6 +303,8 @@ class Connections:
                 return False
             if other._server.is_stand_in != self._server.is_stand_in:
                 true, stand_in = (other, self) if self._server.is_stand_in else (self, other)
+                if true._server.process is not true._process:
+                    return False  # a late message of a process that has ended, and cannot connect
                 if stand_in.member_id in true.peers:  # otherwise it was removed, and is refused for that
                     raise Violation(
                         f"{self._server.name} and {other._server.name} talk: one has a wrong directory"
