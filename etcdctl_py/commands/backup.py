@@ -131,9 +131,25 @@ def _back_up(call: Invocation, target: Target, show: Callable[[Saved], None]) ->
                 f"Warning: {ahead[0].name} has a later revision than the cluster: was the cluster restored, "
                 f"or started empty? Such backups are not deleted ({len(ahead)} of them)."
             )
-        for old in expired:
+        _delete(call, target, expired)
+
+
+def _delete(call: Invocation, target: Target, expired: list[Backup]) -> None:
+    """Tries every backup: a bucket's minimum retention may protect only the newer ones."""
+    failures = []
+    for old in expired:
+        try:
             target.delete(old.name)
+        except CommandError as error:
+            failures.append(error)
+        else:
             call.console.error_line(f"Deleted {target.locate(old.name)}")
+    if failures:
+        failures[0].notes += (
+            f"The new backup is saved. {len(failures)} of {len(expired)} expired backups could not be "
+            "deleted; the next run tries again.",
+        )
+        raise failures[0]
 
 
 def _show(output: Output, saved: Saved) -> None:

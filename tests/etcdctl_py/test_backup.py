@@ -108,6 +108,20 @@ def test_a_bad_snapshot_leaves_no_file_and_deletes_none(member, tmp_path, monkey
     assert cause in failed.last_error
 
 
+def test_an_undeletable_backup_does_not_stop_pruning(member, tmp_path):
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (first,) = tmp_path.iterdir()
+    prefix, cluster_id, moment, revision = first.name.split("-")
+    older, held = (tmp_path / f"{prefix}-{cluster_id}-{year}{moment[4:]}-{revision}" for year in (2016, 2020))
+    older.touch()
+    held.mkdir()
+    done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert (older.exists(), held.exists(), first.exists()) == (False, True, False)
+    assert done.code != 0
+    assert held.name in done.last_error
+    assert "1 of 3 expired backups" in done.error_text
+
+
 def test_after_a_bad_snapshot_the_next_member_is_asked(member, tmp_path, monkeypatch):
     whole, bad = snapshot._answers, [[pb.SnapshotResponse(blob=b"cut")]]
     monkeypatch.setattr(snapshot, "_answers", lambda *given: bad.pop() if bad else whole(*given))
