@@ -52,18 +52,24 @@ Helm renders the files from z to a, so this refusal also says that the values ha
 
 {{- with $theirs.spec }}
   {{- $container := first .template.spec.containers }}
-  {{- $variables := dict }}
-  {{- range $container.env }}{{ $_ := set $variables .name (.value | default "") }}{{ end }}
-  {{- $words := concat ($container.command | default list) ($container.args | default list) | join " " }}
-  {{- $folder := get $variables "ETCD_DATA_DIR" | default (regexFind "--data-dir[= ]+[^ \n]+" $words | regexFind "/.*") }}
+  {{- $variables := include "miniraft.settingsOf" (list $ $container) | fromJson }}
+  {{- $compared := list $ . $variables (lookup "v1" "Service" $namespace $name) }}
+  {{- $folder := get $variables "ETCD_DATA_DIR" }}
   {{- $isInPlace := false }}
   {{- range $container.volumeMounts }}
     {{- $isInPlace = or $isInPlace (and (eq .name "data") (not .subPath) (eq (clean $folder) (clean (print .mountPath "/data")))) }}
   {{- end }}
   {{- $hasClaims := false }}
   {{- range .volumeClaimTemplates }}{{ $hasClaims = or $hasClaims (eq .metadata.name "data") }}{{ end }}
+  {{- $blockers := include "miniraft.migrationBlockers" $compared | fromJsonArray }}
   {{- if not (and $isInPlace $hasClaims) }}
-    {{- fail (printf "the StatefulSet %s is from another chart, and its data is not in the folder `data` of claims data-%s-N. Nothing was changed. Leave it running, and see \"With a snapshot\" in %s" $name $name $manual) }}
+    {{- $blockers = append $blockers (printf "its data is not in the folder `data` of claims data-%s-N" $name) }}
+  {{- end }}
+  {{- if $blockers }}
+    {{- fail (printf "the StatefulSet %s is from another chart, and %s. Nothing was changed. Leave it running, and see \"With a snapshot\" in %s" $name (join ", and " $blockers) $manual) }}
+  {{- end }}
+  {{- if has (get $variables "ETCD_DISASTER_RECOVERY" | lower) (list "yes" "true" "1") }}
+    {{- $steps = append $steps "Upgrade the other chart with disasterRecovery.enabled=false, or a rollback replaces the data with its last snapshot" }}
   {{- end }}
   {{- if eq "Delete" (dig "persistentVolumeClaimRetentionPolicy" "whenDeleted" "" .) }}
     {{- $steps = append $steps "Upgrade the other chart with persistentVolumeClaimRetentionPolicy.whenDeleted=Retain, or its volumes are deleted with it" }}
@@ -74,9 +80,10 @@ Helm renders the files from z to a, so this refusal also says that the values ha
   {{- if lt (int $.Values.replicas) (int .replicas) }}
     {{- $steps = append $steps (printf "Set replicas=%d, and scale down only after the move" (int .replicas)) }}
   {{- end }}
-  {{- if and (contains "http://" (get $variables "ETCD_LISTEN_CLIENT_URLS")) (not ($.Values.tls).plaintextClients) }}
-    {{- $steps = append $steps "Set tls.plaintextClients=true, because its clients use no TLS" }}
+  {{- if lt (int ($theirs.status).updatedReplicas) (int ($theirs.status).replicas) }}
+    {{- $steps = append $steps (printf "Wait until all its pods have the current settings: `%s rollout status statefulset/%s`" $kubectl $name) }}
   {{- end }}
+  {{- $steps = concat $steps (include "miniraft.migrationSteps" $compared | fromJsonArray) }}
   {{- if not $steps }}
     {{- fail (printf "the StatefulSet %s is from another chart, and must be gone before this one takes its volumes. Nothing was changed, and nothing else is in the way. Save a snapshot, run `%s delete statefulset %s --cascade=foreground`, and repeat this command: see %s" $name $kubectl $name $manual) }}
   {{- end }}
