@@ -84,12 +84,12 @@ class Console:
         """Whether these are the process's own streams, which a child inherits."""
         return sys.stdout is not None and self.stdout is sys.stdout.buffer
 
-    def progress(self, label: str) -> Progress:
+    def progress(self, label: str, *, has_bar: bool = False) -> Progress:
         """Returns what shows the progress of long work on this console's standard error."""
         from miniraft.progress import Progress
 
         is_terminal = self.uses_process_streams and self.stderr.isatty()
-        return Progress(label, None if is_terminal else self.error_line)
+        return Progress(label, None if is_terminal else self.error_line, has_bar=has_bar)
 
     @contextmanager
     def notice_when_slow(self, text: str) -> Iterator[None]:

@@ -52,10 +52,13 @@ class Progress:
     work prints nothing. `write_line`, if given, receives those lines instead.
     """
 
-    def __init__(self, label: str, write_line: Callable[[str], object] | None = None) -> None:
+    def __init__(
+        self, label: str, write_line: Callable[[str], object] | None = None, *, has_bar: bool = False
+    ) -> None:
         from threading import Lock
 
         self._label = label
+        self._has_bar = has_bar
         self._write_line = write_line or (lambda text: _write(f"{text}\n"))
         self._is_terminal = write_line is None and sys.stderr is not None and sys.stderr.isatty()
         self._show_if_due = (
@@ -80,6 +83,8 @@ class Progress:
         text = f"{self._label}: {percent(done, total)}%"
         if self._is_terminal:
             self._is_open = done < total
+            if self._has_bar:
+                text = f"[{'#' * (percent(done, total) // 5):<20}] {text}"
             _write(f"\r{text}" if self._is_open else f"\r{text}\n")
         else:
             self._write_line(text)

@@ -21,6 +21,7 @@ from etcdctl_py import options
 from etcdctl_py.cli import ROOT as ETCDCTL
 from etcdctl_py.cli import TOOLS
 from etcdctl_py.command import Group
+from etcdctl_py.doctor.logs.table import MESSAGES
 from miniraft.cluster.command import extended
 from miniraft.commands import COMMANDS, GROUPS
 from miniraft.lab.extension import Kubernetes
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from etcdctl_py.command import Command
     from etcdctl_py.flags import Flag
 
+LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "operating" / "does-not-start.md"
 COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"
 _USED_IN = {
     "cluster": "learning/first-cluster.md",
@@ -267,6 +269,13 @@ def environment() -> Iterator[str]:
     yield from table(("Variable", "Meaning"), ((code(name), text) for name, text in VARIABLES.items()))
 
 
+def with_log_messages(page: str) -> str:
+    """Returns LOG_MESSAGES_PAGE with its generated table up to date."""
+    rows = ((code([*one.phrases, *one.generic, *one.frames][0]), one.cause) for one in MESSAGES.values())
+    text = "\n".join(table(("The log has, for example", "Likely cause"), rows)).strip()
+    return re.sub(r"(?<=messages.toml -->\n\n)(?:\|.*\n)+", lambda _: f"{text}\n", page)
+
+
 # Only the site has these.
 PAGES = {"reference/metrics.md": metrics, "reference/environment.md": environment}
 
@@ -284,3 +293,4 @@ if __name__ == "__main__":
     COMMAND_PAGES.mkdir()
     for file, page in command_pages().items():
         (COMMAND_PAGES / file).write_text(page)
+    LOG_MESSAGES_PAGE.write_text(with_log_messages(LOG_MESSAGES_PAGE.read_text()))

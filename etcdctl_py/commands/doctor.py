@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from etcdctl_py.command import command
 from etcdctl_py.command_lines import command_line, note_on_variables, shell_word
 from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
-from etcdctl_py.flags import DURATION, LIST, Flag, string, switch
+from etcdctl_py.flags import DURATION, LIST, Flag, switch
 from etcdctl_py.options import GLOBAL_FLAGS, Options
 from etcdctl_py.selection import counted, to_json, wants_json
 from miniraft.advice import Advice, Setting
@@ -29,26 +29,58 @@ _WIDTH = 100
 
 @command(
     "doctor [options]",
+    Flag("from-log", LIST, [], "read these log files instead of a cluster; - is standard input"),
     Flag("sample", DURATION, 3.0, "how long to watch disks, peers and progress, up to 1h"),
     Flag("metrics-urls", LIST, [], "where members serve /metrics, if not at their client URLs"),
     switch("hashes", "compare the members' data even beyond 100 MB, which reads all of it; =false: never"),
-    string("lost", "name of a member whose data is lost for good: print the commands that replace it"),
+    Flag("lost", LIST, [], "names or IDs of members whose data is lost for good: print the recovery steps"),
 )
 def doctor(call: Invocation) -> None:
     """Say what is wrong with the cluster, and print the commands that mend it.
 
     It examines all members, also those that --endpoints leaves out, and changes nothing. The exit code is 1
     if something needs action. A member that does not answer or catch up within --command-timeout is reported.
+    Steps that remove a member or discard its data are printed only for the members in --lost.
+
+    With --from-log it reads logs of etcd or miniraft, and opens no connection:
+      doctor --from-log n1.log n2.log.gz
     """
+    is_json = wants_json(call)
+    report = _read_logs(call) if "from-log" in call.given else _examine(call, is_json=is_json)
+    if is_json:
+        fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
+        call.console.line(to_json({"needs_action": report.needs_action} | fields))
+    else:
+        for line in _lines(report, note_on_variables(call.console, call.options)):
+            call.console.line(line)
+    if report.needs_action:
+        raise SilentExit(ExitCode.ERROR)
+
+
+def _read_logs(call: Invocation) -> Report:
+    if call.console.connect:
+        raise bad_arguments("simulated members have no log files")
+    from etcdctl_py.doctor.logs.files import examine_logs
+
+    for flag in ("lost", "sample", "hashes", "metrics-urls"):
+        if flag in call.given:
+            raise bad_arguments(f"--{flag} needs a running cluster", "Leave out that flag, or --from-log.")
+    names = list(dict.fromkeys([*call.flags["from-log"], *call.arguments]))
+    if not names:
+        raise bad_arguments("--from-log needs a file, or - for standard input")
+    return examine_logs(names, call.console)
+
+
+def _examine(call: Invocation, *, is_json: bool) -> Report:
     from etcdctl_py.doctor import examine
     from miniraft.client import PermissionDeniedError
 
-    call.take(0, "doctor takes no arguments")
-    is_json, settings = wants_json(call), _settings(call)
+    call.take(0, "doctor takes no arguments", "To read a log, give --from-log FILE.")
+    settings = _settings(call)
     notice = call.console.notice_when_slow("Examining the members")
     with call.cluster.requesting() as client, notice:
         try:
-            report = examine(
+            return examine(
                 client,
                 call.cluster.urls,
                 settings,
@@ -58,14 +90,6 @@ def doctor(call: Invocation) -> None:
             as_root = Setting("--user", "{}=root, or ")
             advice = Advice("This etcd shows its status only to root: give ", as_root, "root's certificate.")
             raise CommandError(error.message, notes=(advice,)) from None
-    if is_json:
-        fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
-        call.console.line(to_json({"needs_action": report.needs_action} | fields))
-    else:
-        for line in _lines(report, note_on_variables(call.console, call.options)):
-            call.console.line(line)
-    if report.needs_action:
-        raise SilentExit(ExitCode.ERROR)
 
 
 def _settings(call: Invocation) -> Settings:
@@ -90,7 +114,7 @@ def _settings(call: Invocation) -> Settings:
         hashes=call.given.get("hashes"),
         has_network=not call.cluster.in_this_thread,
         sleep=call.cluster.sleep,
-        lost=call.flags["lost"],
+        lost=",".join(call.flags["lost"]),
     )
 
 

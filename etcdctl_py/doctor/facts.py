@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdctl_py.doctor.report import Command, Unchecked
+from miniraft.loss import Loss
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -125,7 +126,9 @@ class Facts:
     clusters: dict[int, list[str]] = field(default_factory=dict)  # given URLs by id; the first is examined
     members: list[pb.Member] = field(default_factory=list)
     sides: list[list[Standpoint]] = field(default_factory=list)  # several: the cluster has split
-    lost: str = ""  # the name or id of a member whose data the user has given up
+    lost: str = ""  # the value of --lost
+    loss: Loss = field(default_factory=Loss)  # what that permits
+    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only for --lost
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)
@@ -180,6 +183,10 @@ class Facts:
             for one in self.answering
             if one.status.leader
         )
+
+    def has_started(self, member: pb.Member) -> bool:
+        """Whether a member has run. During an upgrade to etcd 3.6, a serving one can lack its name."""
+        return bool(member.name or self.find(member.ID) or self.is_connected(member.ID))
 
     def uptime_seconds(self, member: Answering) -> float | None:
         """Returns the time that a member's counters cover, if its metrics say so."""

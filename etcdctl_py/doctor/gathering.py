@@ -60,7 +60,7 @@ class Settings:
     hashes: bool | None = None  # whether to compare them; None: if the database is small
     has_network: bool = True  # False for simulated members: no sockets and no threads
     sleep: Callable[[float], object] = time.sleep
-    lost: str = ""  # the name or id of a member whose data is lost for good
+    lost: str = ""  # names or IDs of the members whose data is lost for good, with commas between them
 
 
 def gather(client: Client, endpoints: Sequence[str], settings: Settings) -> Facts:
@@ -92,6 +92,8 @@ class _Gatherer:
                 self._compare_hashes()
         if self._settings.has_network:
             self._try_peer_urls()
+            if facts.lost:
+                self._each(self._ask_at_peer_url, facts.members)
             self._each(self._try_gateway, facts.answering)
             self._read_certificates()
         self._note_missing_metrics()
@@ -213,6 +215,13 @@ class _Gatherer:
         urls = [url for member in members if self._facts.find(member.ID) for url in _urls(member.peerURLs)]
         closed = zip(urls, self._each(is_closed, urls), strict=True)
         self._facts.closed_peer_urls = [url for url, is_refused in closed if is_refused]
+
+    def _ask_at_peer_url(self, member: pb.Member) -> None:
+        from etcdctl_py.liveness import sign_of_life
+
+        if not self._facts.find(member.ID):
+            timeout_seconds = self._settings.timeout_seconds
+            self._facts.peer_answers[member.ID] = sign_of_life((), member.peerURLs, timeout_seconds)
 
     # How they are ---------------------------------------------------------------------------
     def _look(self, url: str, status: pb.StatusResponse) -> Look:

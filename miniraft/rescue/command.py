@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.etcd_files import FilesError
+from miniraft.loss import Loss, Observed, declare
 from miniraft.program import run_command
 from miniraft.replay.command_line import explain, printable, release_of, scratch_option
 from miniraft.rescue import RescueError
@@ -22,10 +23,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from miniraft.etcd_files.versions import Release
+    from miniraft.member.membership.member_list import MemberInfo
     from miniraft.rescue.building import Outcome
     from miniraft.rescue.evidence import Evidence
 
 _EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
+_PROBE_TIMEOUT_SECONDS = 3.0
 _PATH = click.Path(path_type=Path, readable=False)
 
 
@@ -40,6 +43,13 @@ _PATH = click.Path(path_type=Path, readable=False)
     multiple=True,
     type=_PATH,
     help="A snapshot of the same cluster, or a folder of them, to fill holes from. May be repeated.",
+)
+@click.option(
+    "--lost",
+    metavar="NAME,...",
+    multiple=True,
+    help="The members that can never start on their data again, or 'all'. If they are a majority and none "
+    "answers, print the commands that restore the cluster.",
 )
 @click.option(
     "--initial-cluster",
@@ -67,6 +77,7 @@ def command(
     paths: Sequence[Path],
     output: Path | None,
     backup: Sequence[Path],
+    lost: Sequence[str],
     initial_cluster: str,
     write_out: str,
     scratch_dir: Path | None,
@@ -99,12 +110,32 @@ def command(
         outcome = run(paths, backup, output, scratch_dir, release)
     except OSError as error:
         raise RescueError(explain(error, scratch_dir)) from error
-    steps = advice.steps(outcome, output, new_cluster)
+    steps = advice.steps(outcome, output, new_cluster, _declared(",".join(lost), outcome))
     if write_out == "json":
         click.echo(to_json(report.fields(outcome, output, steps)))
     else:
         click.echo("\n".join(map(printable, report.lines(outcome, output, steps))))
     return _EXIT_CODES[report.verdict(outcome)]
+
+
+def _declared(lost: str, outcome: Outcome) -> Loss:
+    """Checks --lost. Without that flag, no connection is opened."""
+    if not lost:
+        return Loss()
+    from etcdctl_py.cluster import in_parallel
+    from etcdctl_py.liveness import sign_of_life
+    from miniraft.rescue.judging.roster import label
+
+    locked = {directory.id: directory.name for directory in outcome.evidence.members if directory.is_in_use}
+
+    def observe(member: MemberInfo) -> Observed:
+        if member.id in locked:
+            sign = f"it has locked {locked[member.id]}"
+        else:  # a further client URL may be a load balancer's
+            sign = sign_of_life(member.client_urls[:1], member.peer_urls, _PROBE_TIMEOUT_SECONDS)
+        return Observed(member.id, label(member), not member.is_learner, sign)
+
+    return declare(lost, in_parallel(observe, outcome.roster.members))
 
 
 @contextmanager

@@ -135,6 +135,7 @@ class MemberLog:
     snapshots: list[int] = field(default_factory=list)  # the indexes of those that it records
     damage: list[str] = field(default_factory=list)  # before its end, in sentences
     bad_end: str = ""  # why it may have gone on
+    last_v2_write_index: int = 0
     has_elected: bool = False
     is_restored: bool = False  # it begins with a restore
     is_from_start: bool = False  # it begins with an empty cluster
@@ -205,6 +206,7 @@ class Remains:
     snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
     memberships: dict[int, Membership] = field(default_factory=dict)  # in those files, by index
     unplaced_ids: tuple[int, ...] = ()  # members that the newest of those lists without a peer URL
+    has_v2_keys: bool = False  # in the newest of those
     is_blank: bool = False  # it has never had a leader's entry, nor any data
     is_in_use: bool = False
     owner: str = ""  # the user, if the files are no copy from an archive

@@ -9,6 +9,7 @@ from etcdctl_py.selection import counted, key_fields
 from etcdctl_py.values import word
 from miniraft.rescue.judging.diagnosis import ONLY_A_DATABASE, circumstances
 from miniraft.rescue.judging.roster import Standing
+from miniraft.rescue.judging.upgrades import upgrade_hazards
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -39,9 +40,10 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
             yield f"{title}: no damage was found."
         else:
             yield f"{title}: damaged." if findings else f"{title}: the files are sound."
-        for effect, some in groupby(findings, lambda finding: finding.effect):
-            yield from (f"  {finding.sentence}" for finding in some)
-            yield f"    {effect}"
+        yield from _with_effects(findings)
+    if hazards := _hazards(outcome):
+        yield "Upgrade hazards:"
+        yield from _with_effects(hazards)
     for file, reason in outcome.unused_backups.items():
         yield f"{file}: not used, because {reason}."
     yield ""
@@ -54,6 +56,16 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
     for step in steps:
         yield step.sentence
         yield from (f"  {line}" for command in step.commands for line in command.split("\n"))
+
+
+def _with_effects(findings: Sequence[Finding]) -> Iterator[str]:
+    for effect, some in groupby(findings, lambda finding: finding.effect):
+        yield from (f"  {finding.sentence}" for finding in some)
+        yield f"    {effect}"
+
+
+def _hazards(outcome: Outcome) -> list[Finding]:
+    return list(dict.fromkeys(upgrade_hazards(outcome.evidence, outcome.roster)))
 
 
 def _name_of(member: Remains, outcome: Outcome) -> str:
@@ -133,6 +145,7 @@ def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict
             }
             for member in outcome.findings
         ],
+        "upgrade_hazards": [hazard._asdict() for hazard in _hazards(outcome)],
         "unused_backups": outcome.unused_backups,
         "steps": [step._asdict() for step in steps],
     }

@@ -43,7 +43,7 @@ def restore_steps(
         return [*_by_the_platform(saved.platform, snapshot, shlex.join(check)), _cleaning("")]
     is_kubeadm = saved.platform is Platform.KUBEADM
     where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
-    found = [*_stopping(saved, cluster)]
+    found = [*_unnamed(() if new_cluster else voters), *_stopping(saved, cluster)]
     if len(cluster) > 1:
         sentence = (
             f"On every member, with miniraft and a copy of the snapshot, change into {where}, and run this "
@@ -67,6 +67,16 @@ def restore_steps(
         found.append(Step(sentence, (" &&\n  ".join(commands),), "restore", name))
     found += _afterwards(outcome, saved, voters, new_cluster)
     return [*found, _cleaning(f"{aside} (etcd warns about it), ")]
+
+
+def _unnamed(voters: Sequence[MemberInfo]) -> Iterator[Step]:
+    if unnamed := [f"{voter.id:x} at {','.join(voter.peer_urls)}" for voter in voters if not voter.name]:
+        others = ",".join(f"{voter.name}={url}" for voter in voters if voter.name for url in voter.peer_urls)
+        yield Step(
+            f"These steps include {', '.join(unnamed)}, for which the files have no name. If no such member "
+            "exists, the restored cluster may lack quorum: run this again with "
+            f"--initial-cluster={shlex.quote(others or 'NAME=PEER-URL')} instead."
+        )
 
 
 def _stopping(saved: Saved, cluster: Members) -> Iterator[Step]:

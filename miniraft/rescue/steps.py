@@ -17,7 +17,7 @@ class Step(NamedTuple):
 
     sentence: str
     commands: tuple[str, ...] = ()
-    action: str = ""  # for programs: health, remove, add, doctor, check, restore or disarm
+    action: str = ""  # for programs: health, doctor, add, declare, refused, check, restore or disarm
     member: str = ""  # the name of the one that it is about
 
 
@@ -32,7 +32,8 @@ def to_be_set(variable: str, meaning: str) -> str:
 
 
 def etcdctl(outcome: Outcome, asked: Iterable[MemberInfo], *words: str, program: str = "") -> str:
-    """Returns a command for these members. Without endpoints, it would go to the default port."""
+    """Returns a command for these members. etcdctl would refuse --endpoints if the variable is exported."""
     urls = ",".join(url for one in asked for url in one.client_urls[:1])
     endpoints = shlex.quote(urls) if urls else to_be_set("ENDPOINTS", "the client URLs of the members")
-    return f"{program or program_for(outcome, 'etcdctl')} --endpoints={endpoints} {shlex.join(words)}".strip()
+    program = program or program_for(outcome, "etcdctl")
+    return f"ETCDCTL_ENDPOINTS={endpoints} {program} {shlex.join(words)}".strip()

@@ -50,6 +50,8 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
 def test_the_reference_of_commands_is_what_the_code_gives():
     stored = {file.name: file.read_text() for file in reference.COMMAND_PAGES.glob("*.md")}
     assert stored == reference.command_pages(), "run: python -m docs.tools.reference"
+    page = reference.LOG_MESSAGES_PAGE.read_text()
+    assert page == reference.with_log_messages(page), "run: python -m docs.tools.reference"
 
 
 def test_a_missing_description_fails_the_build(monkeypatch):

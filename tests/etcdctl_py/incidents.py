@@ -87,7 +87,9 @@ def test_a_second_member_never_starts_etcd_3505(start):
     patient.client.cluster.add([f"http://127.0.0.1:{free_port()}"])
     found = patient.wait_for("no-leader", "never-started")
     assert "Removing it needs a leader" in found["never-started"]["advice"]
-    assert "n1, and restart it once with --force-new-cluster" in found["no-leader"]["advice"]
+    (flag,) = re.findall(r"--lost=\w+", found["no-leader"]["advice"])
+    advice = patient.examine(flag, timeout_seconds=2)["findings"]["no-leader"]["advice"]
+    assert "n1, copy its data directory, and start it once with --force-new-cluster" in advice
     restart_once_with_force(patient, patient.members[0])
     assert_recovers(patient)
     assert patient.client.get("kept").text == "1"
@@ -429,7 +431,7 @@ def rescue_as_doctor_says(patient):
     member.start()
     assert member.process.wait(60)
     assert "'miniraft rescue DATA-DIR'" in patient.wait_for("bad-endpoint")["bad-endpoint"]["advice"]
-    command = [*MINIRAFT, "rescue", member.data, "--output=rescued.db"]
+    command = [*MINIRAFT, "rescue", member.data, "--output=rescued.db", "--lost=all"]
     report = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stdout
     lines = re.findall(r"^  (.*)$", report.partition("Stop the member.")[2], re.MULTILINE)
     path = f"{real_binary('etcdutl').parent}:{sysconfig.get_path('scripts')}:{os.environ['PATH']}"

@@ -4,6 +4,7 @@ A test waits until the cluster is in the state that it has caused. Slowness is a
 delay, so a loaded machine only adds to it.
 """
 
+import re
 import shutil
 import signal
 import sys
@@ -122,11 +123,11 @@ def test_five_healthy_members_and_then_an_even_count(program, tmp_path):
         five.run_line(lost["commands"][0])
         even = five.wait_for("even-count")["even-count"]
         assert not even["needs_action"]
-        five.follow(even)
-        names = {one.name for one in five.client.cluster.members()}
-        staying = [one.url for one in five.members if one.name in names]
-        assert len(staying) == 3
-        five.wait_for(at=staying)
+        (add,) = re.findall("`(.*)URL`", even["advice"])
+        five.members.append(gone)
+        five.join(gone, five.run_line(add.replace("NAME", gone.name) + gone.peer_url))
+        five.follow(five.wait_for("learner")["learner"])
+        five.wait_for()
 
 
 # Members ------------------------------------------------------------------------------------
@@ -156,7 +157,7 @@ def test_a_lost_member_is_replaced_step_by_step(three):
 def test_a_member_that_never_started_is_removed(three):
     url = three.members[0].url
     three.run_line(f"etcdctl-py --endpoints={url} member add n4 --peer-urls=http://127.0.0.1:{free_port()}")
-    three.follow(three.wait_for("never-started", "no-spare")["never-started"])
+    three.follow(three.give_up(three.wait_for("never-started", "no-spare")["never-started"]))
     assert_recovers(three)
 
 
@@ -438,7 +439,10 @@ def test_hashes_that_differ_and_their_alarm(three):
     three.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=odd_id, alarm="CORRUPT"))
     found = three.wait_for("hashes-differ", "alarm-corrupt")
     assert not found["alarm-corrupt"]["commands"], "the member would serve its data again"
-    printed = three.follow(found["hashes-differ"])
+    assert three.give_up(found["hashes-differ"]) is None, "it still answers"
+    odd.kill()
+    three.wait_for("unreachable", "no-spare", "alarm-corrupt")
+    printed = three.follow(three.give_up(found["hashes-differ"]))
     others = [one.url for one in three.members if one is not odd]
     three.follow(three.wait_for("alarm-corrupt", "never-started", at=others)["alarm-corrupt"])
     three.join(odd, printed)

@@ -210,7 +210,54 @@ def test_a_learner_is_not_the_one_to_go_on_alone():
     facts = cluster(member(1, leader=0), member(3, leader=0, isLearner=True, raftIndex=60))
     facts.members[2].isLearner = True
     del facts.answering[1]
-    assert "copy the data directory of n1" in judge(facts).findings[0].advice
+    assert "--force-new-cluster" not in str(judge(facts))
+    assert "--lost=n2" in judge(facts).findings[0].advice
+    facts.lost = "n2"
+    assert "n1, copy its data directory, and start it once with --force" in judge(facts).findings[0].advice
+
+
+@pytest.mark.parametrize("lost", ["", "3"])
+@pytest.mark.parametrize("answering_count", [1, 3])
+def test_serving_members_without_names_are_left_alone(answering_count, lost):
+    facts = linked()
+    facts.lost = lost
+    del facts.answering[answering_count:]
+    for listed in facts.members[1:]:
+        listed.name = ""
+    assert found(facts) == {}
+    assert ("refused: 3 is running" in str(judge(facts).unchecked)) == bool(lost)
+
+
+@pytest.mark.parametrize(
+    ("lost", "answering_count", "leader", "said"),
+    [
+        ("n1", 4, 1, "n1 is running: it answers"),
+        ("n6", 4, 1, "The members are n1, n2"),
+        ("n5", 2, 1, "these do not serve: n3, n4"),
+        ("n3,n4,n5", 2, 1, "still has a leader"),
+        ("n3,n4,n5", 1, 0, "First start n2"),
+        ("n2", 1, 0, "n2 is running: at its peer URL"),
+    ],
+)
+def test_a_declared_loss_is_checked(lost, answering_count, leader, said):
+    facts = cluster(member(1, leader=leader), count=5, lost=lost, peer_answers={2: "at its peer URL"})
+    del facts.answering[answering_count:]
+    report = str(judge(facts))
+    assert said in report
+    assert not re.search("member remove|--force-new-cluster", report)
+
+
+@pytest.mark.parametrize("line", ["member remove 3", "snapshot restore a.db", "rm -r data"])
+def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
+    monkeypatch.setattr("etcdctl_py.doctor.checks.members.url_update", lambda f, _: f.quoted(*line.split()))
+    facts = cluster()
+    facts.members.append(pb.Member(ID=4))
+    with pytest.raises(AssertionError, match="needs a declared loss"):
+        judge(facts)
+
+
+def test_an_upgrade_names_its_prerequisites():
+    assert "needs 3.5.32" in judge(cluster(member(2, version="3.5.16"))).findings[0].advice
 
 
 def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
@@ -238,7 +285,7 @@ def test_hashes_are_compared_only_where_they_must_be_equal():
 
 def test_a_member_that_has_missed_a_write_is_found_without_hashes():
     (finding,) = judge(cluster(member(3, revision=99))).findings
-    assert finding.commands[0] == "etcdctl-py --endpoints=http://n2:2379,http://n1:2379 member remove 3"
+    assert finding.commands == ("miniraft doctor --endpoints=http://n2:2379,http://n1:2379 --lost=n3",)
     applying = [member(number, revision=100 + number, raftIndex=51) for number in (1, 2, 3)]
     assert "hashes-differ" not in found(cluster(*applying))
 
@@ -371,7 +418,11 @@ def test_what_is_no_metric_is_passed_over():
 
 def test_checks_do_no_input_or_output():
     folder = Path(etcdctl_py.doctor.__file__).parent
-    for path in set(folder.rglob("*.py")) - {folder / "gathering.py", folder / "__init__.py"}:
+    for path in set(folder.rglob("*.py")) - {
+        folder / "gathering.py",
+        folder / "__init__.py",
+        folder / "logs/files.py",
+    }:
         source = read(path)
         assert not {module.partition(".")[0] for module, *_ in source.imports} & IO_MODULES, path
         assert not source.io_calls, path

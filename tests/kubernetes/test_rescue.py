@@ -11,6 +11,7 @@ import pytest
 
 from miniraft.lab.node import Etcd, Node
 from tests.documentation.pages import blocks
+from tests.etcdctl_py.test_doctor_logs import problems
 from tests.migrate.takeover.etcds import start_etcd
 from tests.rescue.ageing import database_of
 from tests.rescue.damage import PAGE, overwrite
@@ -67,10 +68,7 @@ def test_kubectl_shows_the_same_objects(tmp_path):
         assert member.process.wait(PATIENCE_SECONDS)
 
         page = (ROOT / "docs" / "operating" / "does-not-start.md").read_text()
-        assert (
-            re.search("freepages: failed to get all reachable pages|but self identifies as", member.log())[0]
-            in page
-        )
+        assert "database-damaged" in problems(member.log().encode())
         typed = "".join(block.text for block in blocks(page) if block.kind == "shell")
         said = shell(typed.replace("/var/lib/etcd", "cp1"), tmp_path)
         assert "\nCOMPLETE: " in said

@@ -26,6 +26,7 @@ from tests.migrate.takeover.etcds import Session, start_etcd
 from tests.rescue.ageing import database_of
 from tests.rescue.damage import PAGE, overwrite
 from tests.rescue.operating import copy, objection, paste, rescued, steps_of
+from tests.support.etcdctl import run_ours
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.waiting import retry_until
 
@@ -208,10 +209,10 @@ class Incident:
             overwrite(segment, self.random.randrange(written) // 512 * 512, bytes(512))
 
     # The operator -------------------------------------------------------------------------------
-    def rescue(self, members):
+    def rescue(self, members, *flags):
         folder = Path(tempfile.mkdtemp(dir=self.processes.folder))
         copies = [copy(member.data, folder / member.name) for member in members]
-        words = [*copies, "--output", folder / "rescued.db", "--scratch-dir", folder]
+        words = [*copies, "--output", folder / "rescued.db", "--scratch-dir", folder, *flags]
         try:
             report = rescued(*words)[1]
         except RescueError as error:
@@ -227,7 +228,8 @@ class Incident:
         if is_sound and any(one["standing"] == "voter" for one in report["directories"]):
             assert report["verdict"] == "complete", "a false doubt"
         for line in (line for step in report["steps"] for line in step["commands"]):
-            assert "--endpoints=" in line or not re.match("etcdctl|miniraft doctor", line), line
+            assert not re.match("etcdctl|miniraft doctor", line), "it would go to the default port"
+            assert flags or not re.search("member remove|snapshot restore", line), line
         return report
 
     def _choose_a_history(self, members, copies):
@@ -245,45 +247,62 @@ class Incident:
             if not member.process:
                 self.start(member)
         self.write()
+        assert not steps_of(report, "restore")
         endpoints = ",".join(f"http://{one.client}" for one in able)
-        by_name = {member.name: member for member in self.processes.all}
-        for step in steps_of(report, "remove"):
-            member = by_name.get(step["member"]) or self.unstarted[0]
-            if member not in able:
-                member.kill()
-                self._paste_soon(step, endpoints, "not found" if member in self.removed else None)
-        for step in steps_of(report, "add"):
-            if (member := by_name.get(step["member"])) and member not in able:
-                assert member not in self.learners or member in self.victims or not member.process
-                said = self._paste_soon(step, endpoints)
-                self.ids[member] = int(re.search(r"Member +(\w+) added", said)[1], 16)
-                for one in able:
-                    retry_until(lambda one=one, member=member: self._lists(one, member), "the addition")
-                shutil.rmtree(member.data / "member", ignore_errors=True)
-                self.start(member, re.search('ETCD_INITIAL_CLUSTER="(.*)"', said)[1])
-                retry_until(
-                    lambda member=member: self.acknowledged <= {*member.keys(serializable=True)}, "it"
-                )
+        lost = [*self.unstarted, *self.victims]
+        additions = {}
+        for member in lost:
+            finding = self._advice(endpoints, "member remove", f"--lost={self.ids[member]:x}")
+            removal, *addition = finding["commands"]
+            self._paste_soon(removal)
+            additions[member] = addition or re.findall("Then run `(.*?)`", finding["advice"])
+        if set(self.learners) <= set(lost):  # etcd takes one learner at a time
+            for member in lost:
+                for addition in additions[member]:
+                    self._rejoin(member, addition, able)
+                    self._paste_soon(*self._advice(endpoints, "member promote")["commands"])
+                    assert self.acknowledged <= {*retry_until(member.keys, "the new voter")}
+                    able = [*able, member]
         return {*retry_until(able[0].keys, "the keys")}
 
-    def _paste_soon(self, step, endpoints, harmless=None):
+    def _rejoin(self, member, addition, able):
+        said = self._paste_soon(addition)
+        self.ids[member] = int(re.search(r"Member +(\w+) added", said)[1], 16)
+        for voter in able:
+            retry_until(lambda voter=voter: self._lists(voter, member), "the addition")
+        shutil.rmtree(member.data / "member", ignore_errors=True)
+        self.start(member, re.search('ETCD_INITIAL_CLUSTER="(.*)"', said)[1])
+
+    def _advice(self, endpoints, words, *flags):
+        """Waits for the finding of doctor that has a command with these words."""
+
+        def findings():
+            done = run_ours(f"--endpoints={endpoints}", "doctor", "--sample=0s", "-w=json", *flags)
+            return [found for found in json.loads(done.out)["findings"] if words in str(found["commands"])]
+
+        return retry_until(findings, words)[0]
+
+    def _paste_soon(self, line):
         """etcd refuses changes of members for a while after an election."""
+        return retry_until(lambda: paste({"commands": [line]}, self.processes.folder).stdout, line)
 
-        def output():
-            done = paste(step, self.processes.folder, self.system, ENDPOINTS=endpoints)
-            return done.stdout or (harmless and harmless in done.stderr)
+    def _declare_all_lost(self, given):
+        report = self.rescue(given, "--lost=all")
+        if re.search(r"--initial-cluster=\S+ instead", str(report)):  # the operator knows who exists
+            report = self.rescue(given, "--lost=all", f"--initial-cluster={initial_cluster(*self.voters)}")
+        return report
 
-        return retry_until(output, step["commands"][0])
-
-    def restore(self, report, given):
+    def restore(self, given):
         """Returns the last report, and the keys that are then served."""
         members = [*self.voters, *self.learners]
-        for member in [one for one in members if one.process and steps_of(report, "restore")][:1]:
-            assert "is in use" in objection(report, member.data)
+        for member in self.running[:1]:
+            report = self.rescue(given, "--lost=all")  # old files may not list the members that run
+            assert not steps_of(report, "restore") or "is in use" in objection(report, member.data)
         for member in members:
             self.stop(member)
             (member.data / "member").mkdir(exist_ok=True)
         by_name = {member.name: member for member in self.processes.all}
+        report = self._declare_all_lost(given)
 
         def objecting():  # an old report may name members that have been removed since
             named = [by_name[step["member"]] for step in steps_of(report, "restore")]
@@ -294,7 +313,7 @@ class Incident:
         while more := objecting():
             assert not set(more) <= set(given), "the check objects to a directory that was read"
             self.story.append(f"then also {[one.name for one in more]}")
-            report = self.rescue(given := [*dict.fromkeys([*given, *more])])
+            report = self._declare_all_lost(given := [*dict.fromkeys([*given, *more])])
         restored = [by_name[step["member"]] for step in steps_of(report, "restore")]
         for step, member in zip(steps_of(report, "restore"), restored, strict=True):
             done = paste(step, member.data, self.system)
@@ -318,7 +337,7 @@ class Incident:
         if is_careful and self.is_majority(able):
             assert self.acknowledged <= self.keep_the_majority(report, able)
             return "the majority was kept"
-        report, served = self.restore(report, given)
+        report, served = self.restore(given)
         for member in able:
             assert self.held.get(member, set()) <= served, f"{member.name} had more"
         if self.acknowledged <= served:

@@ -8,6 +8,7 @@ import pytest
 
 from miniraft.etcd_files.bolt.writer import packed, write_database
 from miniraft.etcd_files.salvage.files import File
+from miniraft.loss import Loss, Permission
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import encode_proposal
 from miniraft.pb.kv_pb2 import KeyValue
@@ -274,7 +275,7 @@ def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path,
 
 
 def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tmp_path):
-    """n1 has lost its log, and restarted. n3 was removed, n4 has joined, and 5 has never started."""
+    """n1 has lost its log, and restarted. n3 was removed, n4 has joined, and 5 has no name."""
     listed = [{"id": n, "name": f"n{n}", "peerURLs": [f"http://n{n}"]} for n in (1, 2, 3, 4)]
     listed[3]["clientURLs"] = ["http://n4:2379"]
     listed.append({"id": 5, "peerURLs": ["http://n5"]})
@@ -284,8 +285,9 @@ def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tm
     member = member_with(state)
     member.log = MemberLog("log", is_etcds=True, member_id=1, last_index=3, commit=3)
     outcome = rescue(Evidence([member], [], Log(lambda _: iter(()))), tmp_path)
-    advised = steps(outcome, tmp_path / "out.db", {})
-    assert [step.member for step in advised if step.action == "restore"] == ["n1", "n2", "n4"]
+    advised = steps(outcome, tmp_path / "out.db", {}, Loss(Permission.RECOVER))
+    assert [step.member for step in advised if step.action == "restore"] == ["n1", "n2", "n4", "5"]
+    assert "--initial-cluster=n1=http://n1,n2=http://n2,n4=http://n4 instead" in advised[0].sentence
 
 
 def test_overlapping_spans():

@@ -2,6 +2,7 @@
 
 import json
 import os
+from functools import cache
 
 import pytest
 from google_crc32c import value as crc32c
@@ -13,6 +14,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import revision_key
 from tests.migrate.takeover.test_etcd_formats import Wal
 from tests.rescue.operating import objection, paste, rescued, steps_of
+from tests.support.free_ports import free_port
 from tests.support.requirements import require
 
 SEGMENT = f"{0:016x}-{0:016x}.wal"
@@ -27,9 +29,15 @@ def put(wal, term, index, key, *, is_committed=True):
     return wal.state(term, index if is_committed else index - 1)
 
 
+@cache
+def peer_url():
+    """--lost connects to it."""
+    return f"http://127.0.0.1:{free_port()}"
+
+
 def log_of(*keys):
     """Of a cluster of one. The first key has entry 3, and revision 2."""
-    wal = Wal().add(1, 1, 1, name="m1").state(1, 1).entries(2, 2, 2, b"").state(2, 2)
+    wal = Wal().add(1, 1, 1, name="m1", peerURLs=[peer_url()]).state(1, 1).entries(2, 2, 2, b"").state(2, 2)
     for index, key in enumerate(keys, 3):
         put(wal, 2, index, key)
     return wal
@@ -45,15 +53,21 @@ def directory(root, wal, broken=None):
     return root
 
 
-def write_keys(file, keys, term, index):
+def write_keys(file, keys, term, index, members=()):
     pairs = [
         KeyValue(key=key, value=b"v", create_revision=n, mod_revision=n, version=1)
         for n, key in enumerate(keys, 2)
     ]
     stored = [revision_key(one.mod_revision) for one in pairs], [one.SerializeToString() for one in pairs]
     meta = [b"consistent_index", b"term"], [index.to_bytes(8, "big"), term.to_bytes(8, "big")]
+    buckets = {b"key": stored, b"meta": meta}
+    if members:
+        ids = [b"%x" % member["id"] for member in members]
+        buckets[b"members"] = ids, [json.dumps(member).encode() for member in members]
     with file.open("wb") as opened:
-        write_database(opened.write, [(b"key", [packed(stored)]), (b"meta", [packed(meta)])], page_count=8)
+        write_database(
+            opened.write, [(name, [packed(buckets[name])]) for name in sorted(buckets)], page_count=8
+        )
 
 
 def sentences(report):
@@ -114,10 +128,49 @@ def test_a_member_without_an_address_counts_in_the_newest_snap_file_etcd_20340(t
     assert ("member bb without a peer URL" in sentences(rescued(data)[1])) == (unplaced_index == 3)
 
 
+# Upgrades -------------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("stored", "hazard"),
+    [
+        ([{"id": 1, "name": "m1"}], None),
+        ([{"id": 1, "name": "m1"}, {"id": 2, "name": "old"}], "lists the former member old"),
+        ([{"id": 1, "name": "m1", "isLearner": True}], "the voter m1 as a learner"),
+        ([{"id": 1}], "no name or client URL for m1"),
+    ],
+)
+def test_a_member_list_in_the_database_that_contradicts_raft(tmp_path, stored, hazard):
+    data = directory(tmp_path, log_of(b"a"))
+    members = [member | {"peerURLs": [peer_url()]} for member in stored]
+    write_keys(data / "member" / "snap" / "db", [b"a"], term=2, index=3, members=members)
+    code, report = rescued(data)
+    assert code == 0
+    assert [hazard in found["sentence"] for found in report["upgrade_hazards"]] == [True] * bool(hazard)
+
+
+@pytest.mark.parametrize(("snap_keys", "count"), [(None, 1), ({"config": {"Value": "1"}}, 1), ({}, 0)])
+def test_v2_keys_are_named_until_a_snap_file_shows_them_deleted(tmp_path, snap_keys, count):
+    request = etcd.V2Request(method=b"PUT", path=b"/1/config", value=b"1").SerializeToString()
+    data = directory(tmp_path, put(log_of().entries(2, 3, 3, request), 2, 4, b"a"))
+    if snap_keys is not None:
+        store = json.dumps({"Root": {"Children": {"1": {"Children": snap_keys}}}}).encode()
+        snapshot = etcd.Snapshot(v2_store=store, metadata={"index": 4, "term": 2}).SerializeToString()
+        file = data / "member" / "snap" / f"{2:016x}-{4:016x}.snap"
+        file.write_bytes(etcd.SnapFile(crc=crc32c(snapshot), snapshot=snapshot).SerializeToString())
+    assert str(rescued(data)[1]["upgrade_hazards"]).count("with the v2 API") == count
+
+
 # The restore ----------------------------------------------------------------------------------
+@pytest.mark.parametrize("flags", [[], ["--lost=m2"], ["--initial-cluster=a=http://127.0.0.1:1"]])
+def test_no_restore_is_printed_without_a_declared_loss(tmp_path, flags):
+    code, report = rescued(directory(tmp_path / "data", log_of(b"a")), "-o", tmp_path / "out.db", *flags)
+    assert (code, (tmp_path / "out.db").exists()) == (0, True)
+    assert not any(step["commands"] for step in report["steps"])
+    assert "--lost=all" in report["steps"][-1]["sentence"]
+
+
 def test_the_check_lets_only_older_directories_be_replaced(tmp_path):
     given = directory(tmp_path / "given", log_of(b"a", b"b"))
-    report = rescued(given, "--output", tmp_path / "out.db")[1]
+    report = rescued(given, "--lost=all", "--output", tmp_path / "out.db")[1]
     assert objection(report, given) == objection(report, directory(tmp_path / "old", log_of(b"a"))) == ""
     assert "is newer" in objection(report, directory(tmp_path / "longer", log_of(b"a", b"b", b"c")))
     assert "is newer" in objection(report, directory(tmp_path / "later", put(log_of(), 3, 3, b"x")))
@@ -129,8 +182,7 @@ def test_a_restore_as_root_keeps_the_owner(tmp_path):
     data = directory(tmp_path / "data", log_of(b"a"))
     for path in (data, *data.rglob("*")):
         os.chown(path, NOBODY, NOBODY - 1)
-    (step,) = steps_of(rescued(data, "--output", tmp_path / "out.db")[1], "restore")
-    step["commands"] = [line.replace("http://m1", "http://127.0.0.1:2380") for line in step["commands"]]
+    (step,) = steps_of(rescued(data, "--lost=all", "--output", tmp_path / "out.db")[1], "restore")
     done = paste(step, data)
     assert (done.returncode, (data / "member" / "snap" / "db").exists()) == (0, True), done.stderr
     assert {(path.stat().st_uid, path.stat().st_gid) for path in data.rglob("*")} == {(NOBODY, NOBODY - 1)}
@@ -149,5 +201,9 @@ def test_a_restore_as_root_keeps_the_owner(tmp_path):
     ],
 )
 def test_the_steps_are_those_of_the_platform(tmp_path, keys, said, unsaid):
-    steps = str(rescued(directory(tmp_path / "data", log_of(*keys)), "-o", tmp_path / "out.db")[1]["steps"])
+    steps = str(
+        rescued(directory(tmp_path / "data", log_of(*keys)), "--lost=m1", "-o", tmp_path / "out.db")[1][
+            "steps"
+        ]
+    )
     assert (said in steps, unsaid in steps) == (True, False)

@@ -23,8 +23,8 @@ from tests.promises import stored
 from tests.rescue.ageing import database_of
 from tests.rescue.damage import overwrite
 from tests.rescue.fuzz import fuzz
-from tests.rescue.operating import copy, paste, rescued
-from tests.support.member_processes import Processes, initial_cluster
+from tests.rescue.operating import copy, paste, rescued, steps_of
+from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
 
@@ -63,7 +63,7 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
 
     data = copy(lives / "first", tmp_path / "data")
     database_of(data).unlink()
-    said = run(0, "--output", tmp_path / "out.db", "--initial-cluster=x=http://192.0.2.1:2380")
+    said = run(0, "--output", tmp_path / "out.db", "--lost=all", "--initial-cluster=x=http://192.0.2.1:2380")
     assert "member/snap/db, is missing" in said
     assert "COMPLETE: revision 32, with 31 keys" in said
     assert "--name=x --initial-cluster=x=http://192.0.2.1:2380" in said
@@ -184,23 +184,30 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         for number in range(20):
             Session(members[0]).put(b"/registry/%d" % number)
         truth = [pairs_at(Session(member)) for member in members][0]  # noqa: RUF015 (all catch up)
+        folders = [member.data for member in members]
+        members[0].kill()
+        report = rescued(folders[0], "--lost=all", "--output", tmp_path / "refused.db")[1]
+        assert "is running: a server answers" in steps_of(report, "refused")[0]["sentence"]
+        assert not steps_of(report, "restore")
+        wait_for_leader(members[1:])
+        report = rescued(folders[0], "--lost=n1")[1]
+        exported = {"ETCDCTL_ENDPOINTS": members[0].client, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
+        assert paste(*steps_of(report, "health"), tmp_path, **exported).returncode == 0
+        assert "member remove" in paste(*steps_of(report, "doctor"), tmp_path, **exported).stdout
         for member in members:
             member.kill()
-        folders = [member.data for member in members]
 
         for sound in (folders, folders[:1]):
             assert "do not restore" in str(rescued(*sound)[1]["steps"])
         assert "version is 3.5: no earlier etcd" in str(rescued(*folders)[1]["steps"])
         overwrite(database_of(folders[0]), 0, bytes(8192))
-        first, second, third, _ = rescued(*folders)[1]["steps"]
-        assert "do not restore" in first["sentence"]
-        assert (second["action"], second["member"]) == ("remove", "n1")
-        _, endpoints, *addition = shlex.split(*third["commands"])
+        undeclared = rescued(*folders, "--output", tmp_path / "undeclared.db")[1]["steps"]
+        assert [step["action"] for step in undeclared] == ["health", "doctor", "declare"]
+        endpoints = shlex.split(*undeclared[0]["commands"])[0]
         assert {*endpoints.partition("=")[2].split(",")} == {f"http://{one.client}" for one in members[1:]}
-        assert addition == ["member", "add", "n1", f"--peer-urls={members[0].peer_url}"]
 
         shutil.rmtree(folders[1] / "member" / "wal")
-        code, report = rescued(*folders, "--output", tmp_path / "out.db")
+        code, report = rescued(*folders, "--lost=n1,n2", "--output", tmp_path / "out.db")
         assert (code, "do not restore" in str(report)) == (0, False)
         for member in members:
             (step,) = (one for one in report["steps"] if one["sentence"].startswith(f"For {member.name},"))

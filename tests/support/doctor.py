@@ -225,7 +225,9 @@ class Patient:
             outcome.code == report["needs_action"] == any(one["needs_action"] for one in report["findings"])
         )
         _reported.append({one["name"] for one in report["findings"]})
-        report["lost"] = next((one for one in report["findings"] if "To replace" in one["advice"]), None)
+        report["lost"] = next((one for one in report["findings"] if "member remove" in str(one)), None)
+        if not any(flag.startswith("--lost") for flag in flags):
+            assert not re.search("member remove|snapshot restore|once with --force| away", str(report))
         return report | {"findings": {one["name"]: one for one in report["findings"]}}
 
     def wait_for(self, *names, flags=(), at=None, patience_seconds=PATIENCE_SECONDS):

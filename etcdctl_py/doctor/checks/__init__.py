@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdctl_py.doctor.checks import certificates, clients, data, links, members, speed
 from etcdctl_py.doctor.checks.common import CHECKS
-from etcdctl_py.doctor.report import Finding, Report, Unchecked
+from etcdctl_py.doctor.report import Finding, Report, Unchecked, printable
 from etcdctl_py.selection import counted
 from miniraft.gotext import humanize_bytes
 
@@ -28,7 +28,17 @@ _NOT_IN_A_BACKUP = Unchecked(
 
 def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     """Runs all checks. `write` makes a line from a command."""
-    facts, findings, unchecked = replace(facts, write=write), [], list(facts.unchecked)
+    loss = members.declared_loss(facts)
+
+    def checked(command: Command) -> str:
+        loss.check(command.words)
+        return write(command)
+
+    facts = replace(facts, write=checked, loss=loss)
+    findings = []
+    unchecked = list(facts.unchecked)
+    if loss.refusal:
+        unchecked.append(Unchecked(f"How to replace {facts.lost}", f"--lost is refused: {loss.refusal}"))
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
     checks = sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__))
@@ -39,13 +49,13 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
             if isinstance(one, Unchecked):
                 unchecked.append(one)
                 continue
-            evidence, commands = tuple(map(_printable, one.evidence)), tuple(map(write, one.commands))
-            sentence, advice = _printable(one.sentence), _printable(one.advice)
+            evidence, commands = tuple(map(printable, one.evidence)), tuple(map(checked, one.commands))
+            sentence, advice = printable(one.sentence), printable(one.advice)
             findings.append(Finding(one.name, one.needs_action, sentence, evidence, advice, commands))
     return Report(
-        _printable(_summary(facts)),
+        printable(_summary(facts)),
         tuple(sorted(findings, key=lambda finding: not finding.needs_action)),
-        tuple(Unchecked(*map(_printable, one)) for one in unchecked),
+        tuple(Unchecked(*map(printable, one)) for one in unchecked),
     )
 
 
@@ -62,8 +72,3 @@ def _summary(facts: Facts) -> str:
     leader = f"leader {facts.name_of(facts.leader_id)}" if facts.leader_id else "no leader"
     size = humanize_bytes(max(status.dbSize for status in statuses))
     return f"Cluster {statuses[0].header.cluster_id:x}: {count}, {leader}, revision {revision}, {size}."
-
-
-def _printable(text: str) -> str:
-    """Escapes control characters: names and messages come from the servers."""
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)

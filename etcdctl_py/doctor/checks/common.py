@@ -50,12 +50,12 @@ def duration(seconds: float) -> str:
     return counted(int(seconds), "second")
 
 
-def restoring(facts: Facts) -> str:
-    """Returns how to restore a snapshot. etcd cannot start on what etcdutl-py writes."""
-    if facts.is_miniraft:
-        return "'etcdutl-py snapshot restore'"
-    is_old = any(one.status.version.startswith("3.4.") for one in facts.answering)
-    return f"etcd's own '{'etcdctl' if is_old else 'etcdutl'} snapshot restore'"
+def joining(facts: Facts) -> str:
+    """Returns the steps from `member add --learner` to a voting member."""
+    return (
+        "start it with --initial-cluster-state=existing and the --initial-cluster that 'member add' prints."
+        f" Finally {facts.quoted('doctor')} prints the command that promotes it"
+    )
 
 
 def url_update(facts: Facts, member_id: int) -> str:
@@ -71,7 +71,7 @@ def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]
     remove = facts.command("member", "remove", f"{member_id:x}", without=member_id)
     name = ("--", member.name) if member.name.startswith("-") else (member.name,)
     add = ("member", "add", "--learner", f"--peer-urls={','.join(member.peerURLs)}", *name)
-    start = "start it on an empty data directory, with the settings that 'member add' prints"
+    start = f"move its data directory and any --wal-dir away, and {joining(facts)}"
     # etcd takes one learner at a time, and adds no member while a voter is out.
     obstacles = [
         facts.name_of(one.ID)
@@ -81,5 +81,6 @@ def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]
     if obstacles:
         later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
         addition = facts.quoted(*add, without=member_id)
-        return f"The command removes it. {later} Then run {addition}, and {start}.", remove
-    return f"Run the commands; then {start}.", (*remove, *facts.command(*add, without=member_id))
+        return f"The command removes it. {later} Then run {addition}, {start}.", remove
+    retry = "if one fails with 'unhealthy cluster', repeat it after five seconds"
+    return f"Run the commands; {retry}. Then {start}.", (*remove, *facts.command(*add, without=member_id))

@@ -14,8 +14,6 @@ from etcdctl_py.doctor.checks.common import (
     check_also_of_backups,
     duration,
     listed,
-    replacement,
-    restoring,
 )
 from etcdctl_py.doctor.report import Command, Finding, Unchecked
 from miniraft.gotext import humanize_bytes
@@ -252,8 +250,8 @@ def _position(status: pb.StatusResponse) -> tuple[int, int]:
 def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -> Finding[Command]:
     ((usual, count),) = Counter(values.values()).most_common(1)
     advice = (
-        "No majority agrees. Save a snapshot of each, compare them with 'miniraft open', and restore all"
-        f" members from the best, with {restoring(facts)}."
+        "No majority agrees. Save a snapshot of each, and compare them with 'miniraft open'. To keep only one"
+        " member's data, stop the others, and run doctor with their names in --lost."
     )
     commands = tuple(
         Command(("snapshot", "save", f"member-{one.id:x}.db"), (one.url,))
@@ -262,9 +260,10 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
     )
     if facts.voters and 2 * count > len(facts.voters):
         odd = next(member_id for member_id, value in values.items() if value != usual)
-        steps, commands = replacement(facts, odd)
+        commands = facts.command("doctor", f"--lost={facts.name_of(odd)}", without=odd)
         advice = (
-            f"A majority agrees, so replace {facts.name_of(odd)}. Keep a copy of its data directory. {steps}"
+            f"A majority agrees, and {facts.name_of(odd)} differs. If you give up its data, stop it. This"
+            f" command then shows how to replace {facts.name_of(odd)}:"
         )
     sentence = "The members have different data, so what a client reads depends on whom it asks."
     return Finding("hashes-differ", True, sentence, tuple(evidence), advice, commands)
@@ -288,7 +287,7 @@ def corruption(facts: Facts) -> Results:
         advice = "That member has been removed, so disarm the alarm."
         commands = facts.command("alarm", "disarm")
     elif len(facts.members) == 1:
-        advice = f"Restore the member from a backup, with {restoring(facts)}."
+        advice = "Stop the member, and check its files with 'miniraft rescue DATA-DIR'."
     about = listed(facts.name_of(one) if one else "an unknown member" for one in alarmed)
     sentence = "The alarm CORRUPT is raised, and the cluster refuses writes until it is disarmed."
     yield Finding("alarm-corrupt", True, sentence, (f"it is about {about}",), advice, commands)

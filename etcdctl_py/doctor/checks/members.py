@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING
 from etcdctl_py.doctor.checks.common import (
     AUTHORITIES_NEED_RESTART,
     check,
+    joining,
     listed,
     replacement,
-    restoring,
     url_update,
 )
 from etcdctl_py.doctor.report import Command, Finding, Unchecked
+from etcdctl_py.doctor.upgrades import PREREQUISITES
 from etcdctl_py.selection import counted
+from miniraft.loss import Loss, Observed, Permission, declare
 from miniraft.urls import Reach, reach_of
 
 if TYPE_CHECKING:
@@ -25,7 +27,7 @@ if TYPE_CHECKING:
 
 _START = (
     "Start the member again, on its data directory: for instance with 'systemctl restart etcd' or 'docker"
-    " start'. It catches up by itself. If it exits, its log says why."
+    " start'. It catches up by itself. If it exits, its log says why: 'miniraft doctor --from-log FILE'."
 )
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
@@ -41,7 +43,7 @@ def _is_hidden(facts: Facts, member: pb.Member) -> bool:
     """Whether a member works for the others, and only we do not get through to it."""
     if any(one.is_silent for one in _failures(facts, member)):
         return False  # a process that hangs keeps its connections
-    return bool(member.name) and facts.find(member.ID) is None and facts.is_connected(member.ID)
+    return facts.find(member.ID) is None and facts.is_connected(member.ID)
 
 
 def _is_working(facts: Facts, member: pb.Member) -> bool:
@@ -52,6 +54,40 @@ def _is_working(facts: Facts, member: pb.Member) -> bool:
 def _has_majority(facts: Facts) -> bool:
     """For a while after the others have died, a survivor still names a leader."""
     return 2 * sum(_is_working(facts, member) for member in facts.voters) > len(facts.voters)
+
+
+def _sign_of_life(facts: Facts, member: pb.Member) -> str:
+    if found := facts.find(member.ID):
+        return f"it answers at {found.url}"
+    if facts.is_connected(member.ID):
+        return "its peers are connected to it"
+    for failure in _failures(facts, member):
+        if failure.other_cluster_id:
+            return ""
+        if failure.cause.is_permanent or failure.metrics:  # it refuses our certificate, or has no leader
+            return f"a server answers at {failure.url}"
+    return facts.peer_answers.get(member.ID, "")
+
+
+def declared_loss(facts: Facts) -> Loss:
+    """Checks --lost against what the members answer."""
+    if facts.lost and not facts.members:
+        return Loss(refusal="no member gave the member list. Use 'miniraft rescue' on the data directories")
+    observed = [
+        Observed(
+            member.ID,
+            facts.name_of(member.ID),
+            not member.isLearner,
+            _sign_of_life(facts, member),
+            _is_working(facts, member),
+        )
+        for member in facts.members
+    ]
+    return declare(facts.lost, observed)
+
+
+def _may_remove(facts: Facts, member: pb.Member) -> bool:
+    return facts.loss.permission is Permission.REPLACE and member.ID in facts.loss.member_ids
 
 
 def _causes(failures: list[Failure]) -> tuple[str, ...]:
@@ -88,7 +124,7 @@ def split(facts: Facts) -> Results:
         "A member was started with --force-new-cluster, or members were started or restored separately. They"
         " will not join again by themselves. Stop the clients, and save each side with these commands. Choose"
         " the side to keep; 'miniraft open' shows what a file has. Then stop the other side's members and"
-        " move their data directories away. Take --force-new-cluster out of every member's flags, and run"
+        " keep them from restarting. Take --force-new-cluster out of every member's flags, and run"
         " doctor again.",
         tuple(
             Command(("snapshot", "save", f"side-{number}.db"), (side[0].url,))
@@ -129,19 +165,37 @@ def no_leader(facts: Facts) -> Results:
     advice = (
         "Check the network and the certificates between the members' peer URLs; their logs say what fails."
     )
-    if 2 * len(missing) >= len(facts.voters):
-        voting = [one for one in facts.answering if not one.status.isLearner]  # a learner cannot go on alone
-        furthest = max(voting, key=lambda one: one.status.raftIndex, default=None)
+    if facts.loss.permission is Permission.RECOVER:
+        advice = _forcing(facts)
+    elif 2 * len(missing) >= len(facts.voters):
+        declaration = "'miniraft rescue DATA-DIR'"
+        if missing:
+            declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
         advice = (
-            f"Start {listed(missing or ['the other members'])}. Only if a majority is lost for good: first"
-            " make sure that no other member runs or can start again, by moving their data directories away."
-            " Otherwise there will be two clusters. Then copy the data directory of"
-            f" {furthest.name if furthest else 'the member that is left'}, and restart it once with"
-            " --force-new-cluster, which can lose the last writes. Or restore a backup, with"
-            f" {restoring(facts)}."
+            f"Start {listed(missing or ['the other members'])}. Only if their data is lost for good,"
+            f" {declaration} shows how to go on without them."
         )
     yield Finding(
         "no-leader", True, "The cluster has no leader, so it takes no writes.", tuple(evidence), advice
+    )
+
+
+def _forcing(facts: Facts) -> str:
+    """Returns the steps that make a new cluster from the surviving voter with the longest log."""
+    survivor_ids = [voter.ID for voter in facts.voters if voter.ID not in facts.loss.member_ids]
+    if silent := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
+        return f"First start {listed(silent)}, which may have the latest writes, or add that to --lost."
+    survivors = [member for member in facts.answering if member.id in survivor_ids]
+    if not survivors:
+        return "No voter is left. Use 'miniraft rescue' on the data directories."
+    furthest = max(survivors, key=lambda member: member.status.raftIndex)
+    flag = facts.write(Command(("--force-new-cluster",)))
+    add = facts.write(Command(("member", "add", "NAME", "--learner", "--peer-urls=URL"), (furthest.url,)))
+    return (
+        f"Stop every member but {furthest.name} and move their data directories away, or there will be two"
+        f" clusters. Then stop {furthest.name}, copy its data directory, and start it once with"
+        f" {flag}, which can lose the last writes. When it serves, restart it without that flag. For each"
+        f" further member, run `{add}`, and {joining(facts)}."
     )
 
 
@@ -149,24 +203,25 @@ def no_leader(facts: Facts) -> Results:
 def unreachable_members(facts: Facts) -> Results:
     """A member that has run gives no answer."""
     for member in facts.members:
-        if not member.name or facts.find(member.ID):
+        if not facts.has_started(member) or facts.find(member.ID):
             continue
         failures = _failures(facts, member)
-        advice = failures[0].cause.advice if failures else "Check its --advertise-client-urls."
+        advice = failures[0].cause.advice if failures else "Give its client URL in --endpoints."
         if _is_hidden(facts, member):
             why = "; ".join(("its peers reach it, but this machine does not", *_causes(failures)))
-            yield Unchecked(f"Member {member.name}", f"{why}. {advice}".removesuffix("."))
+            yield Unchecked(f"Member {facts.name_of(member.ID)}", f"{why}. {advice}".removesuffix("."))
             continue
         sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
         if not any(one.metrics for one in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
-        steps, commands = replacement(facts, member.ID)
-        # A member that refuses our certificate, or runs without a leader, has not lost its data.
-        if not commands or any(one.cause.is_permanent or one.metrics for one in failures):
-            yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
-        elif facts.lost in (member.name, f"{member.ID:x}"):
-            advice = f"To replace it, stop it and move its data directory away. {steps}"
+        if _may_remove(facts, member):
+            steps, commands = replacement(facts, member.ID)
+            advice = f"To replace it, keep it from restarting. {steps}"
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
+        elif member.ID in facts.loss.member_ids:
+            yield Finding("unreachable", True, sentence, evidence, "You have declared it lost.")
+        elif not facts.working_urls() or _sign_of_life(facts, member):
+            yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
         else:
             # Whatever the cause seems to be: the name of a stopped container or pod has no address.
             start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
@@ -177,14 +232,6 @@ def unreachable_members(facts: Facts) -> Results:
                 )
             commands = facts.command("doctor", f"--lost={member.name}")
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
-
-
-@check
-def lost_member(facts: Facts) -> Results:
-    """The user has given up a member that is not missing."""
-    missing = [one for one in facts.members if not facts.find(one.ID)]
-    if facts.lost and not any(facts.lost in (one.name, f"{one.ID:x}") for one in missing):
-        yield Unchecked(f"How to replace {facts.lost}", "no member of that name is missing")
 
 
 @check
@@ -201,9 +248,9 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
                 add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
                 advice = (
-                    "If a member ran there, it was removed, and exits at each start. To bring it back, move"
-                    f" its data directory away, run {add}, and start it with the settings that this prints."
-                    " Otherwise correct the endpoint, or leave it out."
+                    "Correct the endpoint, or leave it out. If a member ran there and its log says that it"
+                    f" was removed, you can add it again: run {add}, give it a new --data-dir, and"
+                    f" {joining(facts)}."
                 )
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
@@ -212,7 +259,10 @@ def unreachable_endpoints(facts: Facts) -> Results:
                     " A member that has started without a majority answers nobody: start the others too."
                 )
             if not (facts.answering or one.cause.is_permanent):
-                advice += " If a member does not start, 'miniraft rescue DATA-DIR' on its machine says why."
+                advice += (
+                    " If a member does not start, 'miniraft doctor --from-log FILE' reads its log, and"
+                    " 'miniraft rescue DATA-DIR' its files."
+                )
             commands = facts.command("doctor")
             yield Finding("bad-endpoint", True, sentence, evidence, advice, commands)
     if not facts.answering:
@@ -237,8 +287,8 @@ def _is_local(url: str) -> bool:
 @check
 def first_peer_url(facts: Facts) -> Results:
     """A new member cannot reach the only one that has started, whose peer URL nobody has needed so far."""
-    started = [member for member in facts.members if member.name]
-    new_urls = [url for member in facts.members if not member.name for url in member.peerURLs]
+    started = [member for member in facts.members if facts.has_started(member)]
+    new_urls = [url for member in facts.members if member not in started for url in member.peerURLs]
     if len(started) != 1 or not new_urls:
         return
     (first,) = started
@@ -261,24 +311,29 @@ def first_peer_url(facts: Facts) -> Results:
 
 @check
 def never_started(facts: Facts) -> Results:
-    """A member was added, and has not joined."""
+    """A member has no name, and shows no sign of running."""
     for member in facts.members:
-        if not member.name:
-            removal = "Or remove it." if facts.leader_id else "Removing it needs a leader."
-            weight = "it is a learner" if member.isLearner else "it already counts for the majority"
-            evidence = [f"its peer URL is {', '.join(member.peerURLs)}", weight]
-            if _has_client_port(facts, member):
-                evidence.append("that URL has the port on which the other members serve clients, not peers")
-            yield Finding(
-                "never-started",
-                True,
-                f"Member {member.ID:x} was added, but has never started.",
-                tuple(evidence),
-                "Start it at that URL, with --initial-cluster-state=existing and all members in"
-                " --initial-cluster. If the URL is not its --initial-advertise-peer-urls, first run"
-                f" {url_update(facts, member.ID)}. {removal}",
-                facts.command("member", "remove", f"{member.ID:x}"),
-            )
+        if facts.has_started(member):
+            continue
+        weight = "it is a learner" if member.isLearner else "it already counts for the majority"
+        evidence = [f"its peer URL is {', '.join(member.peerURLs)}", weight]
+        if _has_client_port(facts, member):
+            evidence.append("that URL has the port on which the other members serve clients, not peers")
+        advice = (
+            "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
+            " --initial-cluster-state=existing and all members in --initial-cluster. If the URL is not its"
+            f" --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
+        )
+        commands = facts.command("doctor", f"--lost={member.ID:x}")
+        if _may_remove(facts, member):
+            advice = "You have declared it lost, so remove it:"
+            commands = facts.command("member", "remove", f"{member.ID:x}")
+        elif commands:
+            advice += " Only if it will never run, this command shows how to remove it:"
+        else:
+            advice += " Removing it needs a leader."
+        sentence = f"Member {member.ID:x} was added, but does not seem to have joined."
+        yield Finding("never-started", True, sentence, tuple(evidence), advice, commands)
 
 
 @check
@@ -308,7 +363,7 @@ def lagging(facts: Facts) -> Results:
                 True,
                 f"The member at {one.url} is no longer in the cluster, but still runs on old data.",
                 (f"the member list lacks its id, {one.id:x}",),
-                "Stop it and move its data directory away, and do the same with any other former member."
+                "Stop it and keep it from restarting, and do the same with any other former member."
                 " Together they could elect a second leader. Leave it out of the endpoints.",
             )
             continue
@@ -352,21 +407,14 @@ def even_count(facts: Facts) -> Results:
     survives = counted(count // 2 - 1, "failure")
     add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
     advice = f"Add a member with {add}, to survive one more."
-    commands: tuple[Command, ...] = ()
     if not _has_majority(facts):
         advice = f"First bring back a majority. {advice}"
-    elif not any(_may_be_removed(facts, one) for one in facts.failures):  # then that one is to come back
-        followers = [member for member in facts.voters if facts.leader_id != member.ID]
-        last = min(reversed(followers), key=lambda member: _is_working(facts, member))
-        advice += f" Or remove {last.name} for good."
-        commands = facts.command("member", "remove", f"{last.ID:x}", without=last.ID)
     yield Finding(
         "even-count",
         count // 2 == 1,
         f"The cluster has {count} voting members, and survives no more failures than with {count - 1}.",
         (f"a leader needs {count // 2 + 1} of them, so it survives {survives}",),
         advice,
-        commands,
     )
 
 
@@ -383,10 +431,14 @@ def mixed_versions(facts: Facts) -> Results:
         members = [one for one in members if one.metrics]
     versions = sorted({_version(one) for one in members})
     if len(versions) > 1:
+        oldest, *newer = sorted({version.rpartition(".")[0] for version in versions})
+        advice = "Finish the upgrade: restart the older members with the newest version, one at a time."
+        if newer and oldest in PREREQUISITES:
+            advice = f"{PREREQUISITES[oldest]} {advice}"
         yield Finding(
             "mixed-versions",
-            len({version.rpartition(".")[0] for version in versions}) > 1,
+            bool(newer),
             "The members run different versions, which is meant only for the time of an upgrade.",
             tuple(f"{one.name}: {_version(one)}" for one in members),
-            "Finish the upgrade: restart the older members with the newest version, one at a time.",
+            advice,
         )

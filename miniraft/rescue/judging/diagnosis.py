@@ -50,8 +50,7 @@ _STANDINGS = {
     Standing.BLANK: Finding(
         "This directory has never had an entry from a leader, so it has none of the cluster's data.",
         "If the cluster is new, start most of its members. Otherwise check --data-dir and its mount: on an "
-        "empty volume, a member stops with 'tocommit is out of range' or 'already been bootstrapped', and "
-        "must be replaced.",
+        "empty volume, a member stops with 'tocommit is out of range' or 'already been bootstrapped'.",
     ),
 }
 

@@ -1,6 +1,6 @@
 """Decides whether a snapshot may replace a directory.
 
-`rescue` asks no server, and may have been given only an old directory. So each printed restore begins with
+`rescue` may reach no member, and have been given only an old directory. So each printed restore begins with
 this check, beside the directory that it would replace, and tells it what `rescue` had seen.
 """
 

@@ -48,6 +48,7 @@ class Roster(NamedTuple):
     removed: frozenset[int]
     known: dict[int, MemberInfo]  # also former members
     is_current: bool  # no change can be missing up to that end
+    in_databases: Sequence[MemberInfo] = ()  # etcd's second copy of the list, if it can be compared
 
     @property
     def voters(self) -> list[MemberInfo]:
@@ -64,18 +65,10 @@ class Roster(NamedTuple):
             return Standing.LEARNER if listed.is_learner else Standing.VOTER
         return Standing.JOINING if member.id and self.is_current else Standing.VOTER
 
-    def never_started(self, directories: Sequence[Remains]) -> list[MemberInfo]:
-        """Returns the members of which there is no sign, in a cluster that has run."""
-        with_data = {one.id for one in directories if not one.is_blank}
-        silent = [one for one in self.members if not (one.has_run or one.id in with_data)]
-        if any(one.has_run for one in self.voters) and not any(map(_has_begun_again, directories)):
-            return silent if self.is_current else []
-        return [one for one in silent if self.is_current and not one.name]  # only first members have a name
 
-
-def _has_begun_again(member: Remains) -> bool:
-    """Without its log, etcd 3.4 stores its first members again: as unstarted, and also removed ones."""
-    return any(member.log and member.log.last_index < state.index for state in member.states)
+def label(member: MemberInfo) -> str:
+    """Returns a member's name, or else its ID."""
+    return member.name or f"{member.id:x}"
 
 
 class _Start(NamedTuple):
@@ -91,6 +84,7 @@ def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
     log, starts = evidence.log, sorted(_starts(evidence, states), key=lambda start: start.after_index)
     end = max([log.last_index, *(start.after_index for start in starts)])
     known = {one.id: one for start in starts for one in start.membership.members}
+    named = {member.id: member for start in starts for member in start.membership.members if member.name}
     reaching = [start for start in starts if log.has(start.after_index, end)]
     best = max(reaching, key=lambda start: start[:2], default=starts[-1] if starts else None)
     if best is None:
@@ -98,8 +92,16 @@ def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
     # The earliest start adds the names and addresses of members that have come and gone since.
     _after(starts[0], log.member_changes, known)
     members, removed = _after(best, log.member_changes, known)
-    members = tuple(one for one in members if one.id not in removed)
-    return Roster(members, frozenset(removed), known, is_current=bool(reaching and members))
+    members = tuple(_with_name(member, named) for member in members if member.id not in removed)
+    copies = [start for start in reaching if best.is_rafts and not start.is_rafts]
+    stored = {member for start in copies for member in _after(start, log.member_changes, {}).members}
+    return Roster(members, frozenset(removed), known, bool(reaching and members), sorted(stored))
+
+
+def _with_name(member: MemberInfo, named: dict[int, MemberInfo]) -> MemberInfo:
+    """One copy of the member list can lack what a member has published."""
+    source = member if member.name else named.get(member.id, member)
+    return member._replace(name=source.name, client_urls=source.client_urls)
 
 
 def _starts(evidence: Evidence, states: Sequence[State]) -> Iterator[_Start]:

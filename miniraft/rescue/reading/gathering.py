@@ -147,6 +147,7 @@ class _Gatherer:
             snap_files={name: index for name, (index, _) in snaps.items()},
             memberships={index: one.membership for index, one in snaps.values()},
             unplaced_ids=max(snaps.values())[1].unplaced_ids if snaps else (),
+            has_v2_keys=bool(snaps) and max(snaps.values())[1].has_v2_keys,
             is_in_use=is_in_use,
             owner=_owner(snap) if self._name(path) == str(path) and snap.exists() else "",
         )

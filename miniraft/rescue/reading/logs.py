@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from google.protobuf.message import DecodeError
 
 from miniraft.etcd_files import UnusableError
-from miniraft.etcd_files.log.entries import ApplySettings, translate
+from miniraft.etcd_files.log.entries import ApplySettings, translate, writes_v2_key
 from miniraft.etcd_files.log.wal import Hole, RecordReader
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import FIRST_TERM
@@ -208,6 +208,8 @@ def _note(facts: MemberLog, record: Record, *, is_after_hole: bool) -> None:
         facts.last_term = record.term
         if len(record.data) < _MAX_VERSION_ENTRY_BYTES and (found := _SETS_VERSION.search(record.data)):
             facts.version = found[1].decode()
+        if facts.is_etcds and _is_v2_write(record):
+            facts.last_v2_write_index = record.index
         if facts.is_etcds and record.term > FIRST_TERM and not facts.has_elected:
             # A restore leaves a marker before the first election, so there must be no hole before that.
             facts.is_from_start = facts.first_index == 1 and not (is_after_hole or facts.is_restored)
@@ -221,6 +223,13 @@ def _note(facts: MemberLog, record: Record, *, is_after_hole: bool) -> None:
         is_new = not facts.is_etcds and (record.index, record.term) == (FIRST_INDEX, FIRST_TERM)
         facts.is_from_start |= is_new
         facts.is_restored |= record.term == FIRST_TERM and not is_new
+
+
+def _is_v2_write(entry: Entry) -> bool:
+    try:
+        return writes_v2_key(entry)
+    except UnusableError:
+        return False
 
 
 def is_clients_write(entry: Entry) -> bool:
