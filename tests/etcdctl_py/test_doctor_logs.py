@@ -68,6 +68,9 @@ def problems(data):
         ([READY, "panic: nil pointer", "", "go.etcd.io/bbolt.(*freelist).read()"], ["database-damaged"]),
         ([FULL, "panic: cannot write"], ["disk-full"]),
         ([READY, "etcd-1 exited with code 0"], []),
+        ([READY, "etcd-1 exited with code 2"], ["exited"]),
+        ([READY, STOP, "systemd[1]: etcd.service: status=1/FAILURE"], ["exited"]),
+        ([FULL, line("giving up", "error"), "systemd[1]: etcd.service: status=1/FAILURE"], ["disk-full"]),
         ([READY, "etcd-1 exited with code 137"], ["killed"]),
     ],
 )
@@ -167,7 +170,7 @@ def failed_start(member, *flags):
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", PROGRAMS)
 def test_a_real_member_that_does_not_start(kind, tmp_path):
-    with Patient(tmp_path, PROGRAMS[kind](), 1) as patient:
+    with Patient(tmp_path, PROGRAMS[kind](), 1, "--logger=zap") as patient:
         (member,) = patient.members
         for key in ("first key", "second key", "third key"):
             patient.client.put(key, "x")

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdctl_py.doctor.logs.table import MESSAGES, UNKNOWN_ERROR, UNKNOWN_FATAL, Message
-from etcdctl_py.doctor.report import Finding, Report, printable
+from etcdctl_py.doctor.report import Finding, Report, Unchecked, printable
 from etcdctl_py.selection import counted
 from miniraft.loss import without_destructive_advice
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdctl_py.doctor.logs.timeline import Member, Sighting, Timeline
-    from etcdctl_py.doctor.report import Unchecked
 
 _ORDER = [*MESSAGES.values(), UNKNOWN_FATAL, UNKNOWN_ERROR]
 _QUOTED_LETTERS = 600
@@ -41,7 +40,7 @@ class _Seen(NamedTuple):
             return is_frequent
         if self.is_past:  # one kill may be a reboot
             is_kill_loop = self.message.name == "killed" and self.sighting.count > 1
-            return is_kill_loop or self.message.name == "out-of-memory"
+            return is_kill_loop or self.message.name in ("out-of-memory", "exited")
         return is_frequent or self.member.ready_run < self.member.run
 
     @property
@@ -57,9 +56,11 @@ class _Seen(NamedTuple):
     def explains(self, other: _Seen) -> bool:
         if self.message is other.message or not self.needs_action or self.is_past != other.is_past:
             return False
+        if other.sighting.is_fatal and self.member is not other.member:
+            return False
         if self.message.name in other.message.caused_by:
             return True
-        if self.message.is_incidental or other.message is UNKNOWN_ERROR:
+        if self.message.is_incidental or (self.message.is_symptom and other.message is UNKNOWN_ERROR):
             return False
         return other.message.is_symptom and (not self.message.is_symptom or self.rank < other.rank)
 
@@ -84,6 +85,8 @@ def diagnose(timeline: Timeline, unchecked: Sequence[Unchecked]) -> Report:
             root = cause
         consequences.setdefault(root.message, []).extend([] if root is seen else [seen])
     findings = tuple(_finding(by_message[message], effects) for message, effects in consequences.items())
+    if not findings and all(member.ready_run < 0 for member in members):
+        unchecked = [*unchecked, Unchecked("Whether the member serves", "this excerpt does not show it")]
     return Report(_summary(timeline), findings, tuple(unchecked))
 
 

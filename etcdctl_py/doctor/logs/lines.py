@@ -23,7 +23,8 @@ _CLIENT_TEXT = re.compile(
     r'\b(?:key|range_end|range_begin|key"|range-end"): ?"[^"]*"|range_(?:begin|end):[^;]*|\bkey="[^"]*"'
 )
 _FATAL = re.compile(
-    r'"level": ?"(?:fatal|d?panic)"|[:.z] ?\s(?:fatal|panic)\s| c \| |(?:^|[\s"])(?:panic|fatal error): '
+    r'"(?:level|severity)": ?"(?:fatal|d?panic|critical)"|\[(?:fatal|panic)\]'
+    r'|[:.z] ?\s(?:fatal|panic)\s| c \| |(?:^|[\s"])(?:panic|fatal error): '
     r"|level=(?:fatal|panic)|unexpected fault address|traceback \(most recent"
 )
 _ERROR = re.compile(r'"level": ?"error"|[:.z]\serror\s| e \| ')
@@ -35,7 +36,14 @@ _MEMBERS_LINE = re.compile(
     r'|miniraft[/-]|container etcd|"caller":"\w+/\w+\.py:'
     r"|cannot connect to peer, retrying|fatal cannot start"
 )
-_STARTS = ("starting an etcd server", "embed: name = ", "etcdserver: name = ", "starting … miniraft-version")
+_STARTS = (
+    "starting an etcd server",
+    "embed: name = ",
+    "etcd[]: name = ",
+    "etcdserver: name = ",
+    "starting … miniraft-version",
+)
+_READY = ("ready to serve client requests", "published local member")  # 3.4 has only the second in JSON
 
 
 class Kind(NamedTuple):
@@ -62,8 +70,10 @@ def classify(line: str) -> Kind:
 
 
 def _shape(text: str) -> bytes:
-    """Drops numbers and escaping. The exit code of a killed container is kept."""
-    return text.replace("code 137", "code SIGKILL").encode().translate(None, _DIGITS + b"\\").lower()
+    """Drops numbers and escaping, but keeps the meaning of a container's exit code."""
+    if "exited with code" in text:
+        text = re.sub(r"code (?:0|143)\b", "code ok", text).replace("code 137", "code killed")
+    return text.encode().translate(None, _DIGITS + b"\\").lower()
 
 
 @cache
@@ -114,7 +124,7 @@ def _classify(shape: bytes) -> Kind:
     message = next((match for match in matches if not _has_any(text, match.unless)), None)
     is_specific = message is not None and _has_any(text, message.phrases)
     is_start = _has_any(text, _STARTS)
-    is_ready = "ready to serve client requests" in text
+    is_ready = _has_any(text, _READY)
     kind = Kind(
         is_etcds=is_specific or is_start or is_ready or (is_members and bool(_LOG_FORMAT.search(text))),
         is_fatal=is_fatal,

@@ -82,7 +82,8 @@ class Member:
             self._stopped(line)
         elif kind.message or kind.is_error:
             message = kind.message or UNKNOWN_ERROR
-            if not (self._is_stopping and message.is_symptom):  # a shutdown is noisy
+            is_shutdown_noise = self._is_stopping and message.is_symptom and message.name != "exited"
+            if not is_shutdown_noise:
                 self._note(message, line)
 
     def finish(self) -> None:
@@ -95,7 +96,7 @@ class Member:
 
     def _started(self, line: Line) -> None:
         has_reason = any(
-            sighting.run == self.run and not message.is_symptom and message.min_count == 1
+            sighting.run == self.run and message.min_count == 1
             for message, sighting in self.sightings.items()
         )
         if self._start and not (self._fatal or self._is_stopping or has_reason):
