@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
+from miniraft.client.hedging import HedgedCalls
 from miniraft.client.retry import Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
 from miniraft.client.runtime.waiting import Flag
 from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.client.transport.pending import ResumableTransport
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -125,24 +127,30 @@ class Connection(NamedTuple):
         is_local = getattr(request, "serializable", False) or not getattr(request, "linearizable", True)
         needs_leader = rpc.needs_leader and not is_local
         retry = self.retry(min(self.timeout, self.left), repeatable=repeatable or self.idempotent)
-        while True:
-            self.check_open()
-            token = (
-                await self._until(retry.deadline).token() if self.login and rpc is not AUTHENTICATE else ""
-            )
-            endpoint = self.endpoints.current
-            try:
-                answer = await self.transport.call(
-                    endpoint,
-                    rpc.path,
-                    payload,
-                    _metadata(token, needs_leader),
-                    retry.attempt_timeout(self.runtime.now()),
-                )
-            except RpcFailure as failure:
-                await self.recover(retry, failure, endpoint, token)
-            else:
-                return rpc.answer().FromString(answer)
+        hedged = None
+        if retry.shares_timeout and isinstance(self.transport, ResumableTransport):
+            hedged = HedgedCalls(self.transport, self.endpoints, self.runtime.now, retry.deadline)
+        try:
+            while True:
+                self.check_open()
+                needs_token = self.login and rpc is not AUTHENTICATE
+                token = await self._until(retry.deadline).token() if needs_token else ""
+                endpoint = self.endpoints.current
+                try:
+                    answer = await (hedged or self.transport).call(
+                        endpoint,
+                        rpc.path,
+                        payload,
+                        _metadata(token, needs_leader),
+                        retry.attempt_timeout(self.runtime.now()),
+                    )
+                except RpcFailure as failure:
+                    await self.recover(retry, failure, hedged.endpoint if hedged else endpoint, token)
+                else:
+                    return rpc.answer().FromString(answer)
+        finally:
+            if hedged is not None:
+                hedged.close()
 
     async def perform(self, operation: Operation[Result], *, repeatable: bool = False) -> Result:
         """Carries out one operation and returns its result. Raises EtcdError."""

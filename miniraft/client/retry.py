@@ -18,6 +18,7 @@ retries fewer requests of the second column, because it cannot tell whether a me
 
 from __future__ import annotations
 
+import math
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
@@ -107,11 +108,16 @@ class Retry:
         self._full: set[str] = set()  # endpoints whose disk is full
         self._permanent: set[str] = set()  # endpoints that fail until a certificate or an address is changed
 
+    @property
+    def shares_timeout(self) -> bool:
+        """Whether an attempt may end before the deadline, to leave time for another member."""
+        return self._repeatable and len(self._endpoints) > 1 and self._timeout != math.inf
+
     def attempt_timeout(self, now: float) -> float:
         """Returns how long to wait for the next response.
 
-        A repeatable request waits for each member only an equal share of the timeout. Any other waits for all
-        the time left, because it cannot be repeated at another member.
+        A repeatable request asks the next member after an equal share of the timeout (see hedging.py). Any
+        other waits for all the time left, because it cannot be repeated at another member.
         """
         left = max(self.deadline - now, 0.0)
         return min(left, self._timeout / len(self._endpoints)) if self._repeatable else left

@@ -16,6 +16,7 @@ class Relay:
         self.passing = threading.Event()  # while it is clear, responses are held back
         self.passing.set()
         self._ends = set()
+        self._forgotten = set()
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         self._accepting = threading.Thread(target=self._accept, daemon=True)
@@ -39,6 +40,10 @@ class Relay:
         for end in self._ends.copy():
             _shut_down(end)
 
+    def forget(self):
+        """Silently drops the requests on all present connections, as a firewall does after a timeout."""
+        self._forgotten = self._ends.copy()
+
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
@@ -53,7 +58,7 @@ class Relay:
             if self.proxy_answer is None or self._tunnel(near):
                 responses = threading.Thread(target=_copy, args=[far, near, self.passing.wait], daemon=True)
                 responses.start()
-                _copy(near, far, lambda: None)
+                _copy(near, far, lambda: near not in self._forgotten)
                 responses.join()
         self._ends.discard(near)
 
@@ -66,11 +71,11 @@ class Relay:
         return b" 200 " in self.proxy_answer
 
 
-def _copy(source, destination, wait):
+def _copy(source, destination, may_pass):
     with contextlib.suppress(OSError):
         while data := source.recv(65536):
-            wait()
-            destination.sendall(data)
+            if may_pass():
+                destination.sendall(data)
     _shut_down(source)
     _shut_down(destination)
 

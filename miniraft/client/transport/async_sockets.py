@@ -23,12 +23,14 @@ from miniraft.client.transport.forks import keep_from_children
 from miniraft.client.transport.interfaces import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
+    MAX_IDLE_SECONDS,
     RENEWAL_PATH,
     ConnectionFailure,
     LimitedStream,
     RpcFailure,
     closed_failure,
 )
+from miniraft.client.transport.pending import ResumableTransport
 from miniraft.errors import Code
 from miniraft.http.exchange import Caller
 from miniraft.http.grpc import GrpcClientCall
@@ -50,7 +52,7 @@ Result = TypeVar("Result")
 _WINDOW_BYTES: Final = 1024 * 1024  # how far a server may be ahead of the reader of a stream
 
 
-class AsyncSocketGrpc:
+class AsyncSocketGrpc(ResumableTransport):
     """Transport over the event loop's sockets."""
 
     def __init__(self, tls: TlsFiles[ssl.SSLContext], *, is_viewer: bool = False) -> None:
@@ -66,35 +68,8 @@ class AsyncSocketGrpc:
             if pool.process_id == os.getpid() and not loop.is_closed():
                 loop.call_soon_threadsafe(pool.close)
 
-    async def call(
-        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
-    ) -> bytes:
-        """Sends one request and returns the response. Raises RpcFailure."""
-        call = None
-        deadline = clock() + timeout
-        try:
-            async with asyncio.timeout(None if timeout == math.inf else timeout):
-                http = await self.connection(endpoint)
-                if clock() >= deadline:
-                    raise TimeoutError  # noqa: TRY301 (as if the timer had been quicker)
-                call = _Call(http, path, metadata, deadline - clock())
-                call.send_message(request)
-                if path != RENEWAL_PATH:
-                    call.end_requests()
-                answer = await call.receive()
-                if answer is not None and path == RENEWAL_PATH:
-                    call.end_requests()
-                    call = None  # the server ends it; etcd would count a cancellation as a failure
-                    return answer
-                if answer is None or await call.receive() is not None:
-                    raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
-        except TimeoutError:
-            text = f"no {'connection' if call is None else 'answer'} within {round(timeout, 3):g} s"
-            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=call is not None) from None
-        finally:
-            if call is not None:
-                call.cancel()
-        return answer
+    def begin(self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float) -> _Unary:
+        return _Unary(self, endpoint, path, request, metadata, timeout)
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
         """Opens a stream."""
@@ -111,6 +86,16 @@ class AsyncSocketGrpc:
             ends = (link.is_lost.wait() for links in here.links.values() for link in links)
             await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
 
+    def close_idle(self, silent_since: float) -> None:
+        """Called when a connection has gone silent: what has dropped it has probably dropped these too.
+
+        A connection with a watch or another call is kept, because its pings show whether it works.
+        """
+        if (loop := running_loop()) and (pool := self._pools.get(loop)):
+            for link in [link for links in pool.links.values() for link in links]:
+                if link.received_at <= silent_since and not link.http.streams:
+                    link.close()
+
     def _check_open(self) -> None:
         if self._closed:
             raise closed_failure()
@@ -126,24 +111,29 @@ class AsyncSocketGrpc:
 
     async def connection(self, endpoint: str) -> Http2Client:
         """Returns a connection that takes another call. Raises RpcFailure with `sent=False`."""
-        pool = self._pool()
-        while True:
-            self._check_open()
-            context = self._tls.to(endpoint)
-            for link in pool.links.get(endpoint, ()):
-                if link.context is not context:  # the certificate has changed
-                    link.http.drain()
-                elif link.is_greeted.is_set() and link.http.can_open_stream:
-                    return link.http
-            # An attempt outlives the calls that wait for it, so that short timeouts do not prevent them all.
-            attempt = pool.attempts.get(endpoint)
-            if attempt is None or attempt.done():
-                attempt = pool.attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, context))
-            await asyncio.wait({attempt})
-            if not attempt.cancelled() and (failure := attempt.result()):
-                raise ConnectionFailure(
-                    failure.code, failure.message, sent=False, is_permanent=failure.is_permanent
-                )
+        while (http := self.open_connection(endpoint)) is None:
+            await _wait_for(self.connect(endpoint))
+        return http
+
+    def open_connection(self, endpoint: str) -> Http2Client | None:
+        """Returns an existing connection that takes another call, if any. Raises RpcFailure after `close`."""
+        self._check_open()
+        context = self._tls.to(endpoint)
+        for link in self._pool().links.get(endpoint, ()):
+            if link.context is not context:  # the certificate has changed
+                link.http.drain()
+            elif not link.http.streams and clock() - link.received_at >= MAX_IDLE_SECONDS:
+                link.close()
+            elif link.is_greeted.is_set() and link.http.can_open_stream:
+                return link.http
+        return None
+
+    def connect(self, endpoint: str) -> asyncio.Task[ConnectionFailure | None]:
+        """Returns a running attempt. It outlives its calls, so that calls with short timeouts connect too."""
+        attempts = self._pool().attempts
+        if endpoint not in attempts or attempts[endpoint].done():
+            attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, self._tls.to(endpoint)))
+        return attempts[endpoint]
 
     async def _attempt(self, endpoint: str, context: ssl.SSLContext | None) -> ConnectionFailure | None:
         """Adds a connection, or returns why that failed."""
@@ -236,6 +226,7 @@ class _Link(asyncio.Protocol):
     ) -> None:
         self.context = context
         self.is_greeted, self.is_lost = asyncio.Event(), asyncio.Event()
+        self.received_at = math.inf  # of the last data; a connection that is being opened is not idle
         self._links = links
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
@@ -281,6 +272,7 @@ class _Link(asyncio.Protocol):
         self._tick()
 
     def data_received(self, data: bytes) -> None:
+        self.received_at = clock()
         self.http.receive(data)
         self._write()
         self.is_greeted.set()
@@ -320,7 +312,8 @@ class _Call(GrpcClientCall):
         super().__init__(http, path, None if timeout == math.inf else max(int(timeout * 1000), 1), headers)
         self._messages: deque[bytes] = deque()
         self._changed = asyncio.Event()
-        self._was_lost = False  # because the connection was lost
+        self.received_bytes = 0
+        self.was_lost = False  # because the connection was lost
         self._was_refused = False  # the server did not process the request
 
     async def receive(self) -> bytes | None:
@@ -333,7 +326,7 @@ class _Call(GrpcClientCall):
             self._ask_for_more()
             return message
         if self.status is not None and self.status.code:
-            kind = ConnectionFailure if self._was_lost else RpcFailure
+            kind = ConnectionFailure if self.was_lost else RpcFailure
             raise kind(self.status.code, self.status.message, sent=not self._was_refused)
         return None
 
@@ -347,6 +340,7 @@ class _Call(GrpcClientCall):
         self._changed.set()
 
     def data_received(self, data: bytes, ended: bool) -> None:
+        self.received_bytes += len(data)
         super().data_received(data, ended)
         self._ask_for_more()
 
@@ -358,9 +352,82 @@ class _Call(GrpcClientCall):
         self._changed.set()
 
     def closed(self, code: int | None, text: str) -> None:
-        self._was_lost = code is None
+        self.was_lost = code is None
         self._was_refused = code == ErrorCode.REFUSED_STREAM
         super().closed(code, text)
+
+
+class _Unary:
+    """See `PendingCall`."""
+
+    def __init__(
+        self,
+        transport: AsyncSocketGrpc,
+        endpoint: str,
+        path: str,
+        request: bytes,
+        metadata: Metadata,
+        timeout: float,
+    ) -> None:
+        self._transport = transport
+        self._endpoint = endpoint
+        self._path = path
+        self._request = request
+        self._metadata = metadata
+        self._began = clock()
+        self._deadline = self._began + timeout
+        self._connecting: asyncio.Task[ConnectionFailure | None] | None = None
+        self._call: _Call | None = None
+        self._answer: bytes | None = None
+
+    @property
+    def has_begun(self) -> bool:
+        return self._call is not None
+
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._call is None else self._call.received_bytes
+
+    async def answer(self, timeout: float) -> bytes:
+        async with asyncio.timeout(None if timeout == math.inf else timeout):
+            call = self._call or await self._start()
+            if self._answer is None:
+                self._answer = await call.receive()
+            if self._answer is not None and self._path == RENEWAL_PATH:
+                call.end_requests()
+                self._call = None  # the server ends it; etcd would count a cancellation as a failure
+            elif self._answer is None or await call.receive() is not None:
+                raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
+        return self._answer
+
+    async def _start(self) -> _Call:
+        while (http := self._transport.open_connection(self._endpoint)) is None:
+            # Kept across timeouts, so that a failure between two waits is not missed.
+            self._connecting = self._connecting or self._transport.connect(self._endpoint)
+            await _wait_for(self._connecting)
+            self._connecting = None
+        left = self._deadline - clock()
+        if left <= 0:
+            raise TimeoutError
+        self._call = _Call(http, self._path, self._metadata, left)
+        self._call.send_message(self._request)
+        if self._path != RENEWAL_PATH:
+            self._call.end_requests()
+        return self._call
+
+    def close(self) -> None:
+        if (call := self._call) is not None:
+            is_unanswered = call.status is None or call.was_lost
+            call.cancel()
+            if is_unanswered:
+                self._transport.close_idle(self._began)
+
+
+async def _wait_for(attempt: asyncio.Task[ConnectionFailure | None]) -> None:
+    """Waits for an attempt to connect, without ever cancelling it. Raises its failure."""
+    await asyncio.wait({attempt})
+    if not attempt.cancelled() and (failure := attempt.result()):
+        raise ConnectionFailure(failure.code, failure.message, sent=False, is_permanent=failure.is_permanent)
 
 
 class _Stream(LimitedStream):

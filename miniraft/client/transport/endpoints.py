@@ -175,3 +175,8 @@ class Endpoints:
         """Switches to the next endpoint, unless another call already has."""
         if endpoint == self.current:
             self._index = (self._index + 1) % len(self.addresses)
+
+    def prefer(self, endpoint: str) -> None:
+        """Switches back to an endpoint that has answered after all."""
+        if endpoint in self.addresses:
+            self._index = self.addresses.index(endpoint)

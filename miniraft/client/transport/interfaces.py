@@ -27,6 +27,8 @@ DIAGNOSIS_INTERVAL_SECONDS = (
 # apart as abuse.
 PING_INTERVAL_MS = 6000
 PING_TIMEOUT_MS = 3000
+# Firewalls and load balancers silently drop idle connections, and servers allow no pings on those.
+MAX_IDLE_SECONDS = 55
 # A stream that is used as a call. Its request must stay open until the answer has come: etcd's gRPC proxy
 # drops a renewal whose stream has been closed.
 RENEWAL_PATH = "/etcdserverpb.Lease/LeaseKeepAlive"

@@ -9,23 +9,20 @@ A signal handler may close the transport between any two steps of the thread tha
 
 from __future__ import annotations
 
-import _socket
 import math
 import os
-import socket
 import threading
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
-from weakref import WeakValueDictionary, ref
+from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakValueDictionary
 
 from miniraft.client.runtime.threads import ThreadEvent, clock
-from miniraft.client.transport.certificates import secure
 from miniraft.client.transport.endpoints import connect
-from miniraft.client.transport.forks import keep_from_children
 from miniraft.client.transport.interfaces import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
+    MAX_IDLE_SECONDS,
     PING_INTERVAL_MS,
     PING_TIMEOUT_MS,
     RENEWAL_PATH,
@@ -34,33 +31,31 @@ from miniraft.client.transport.interfaces import (
     RpcFailure,
     closed_failure,
 )
+from miniraft.client.transport.pending import ResumableTransport
+from miniraft.client.transport.socket_link import MIN_STEP_TIMEOUT_SECONDS, SocketLink
 from miniraft.errors import Code
-from miniraft.http.exchange import Caller
 from miniraft.http.grpc import GrpcClientCall
-from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.connection import Http2Settings
-from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES, ErrorCode
-from miniraft.system import wait_for_socket
+from miniraft.http.http2.frames import ErrorCode
 
 if TYPE_CHECKING:
+    import socket
     import ssl
 
     from miniraft.client.transport.certificates import TlsFiles
     from miniraft.client.transport.diagnosis import Diagnosis
     from miniraft.client.transport.interfaces import Metadata, Stream
     from miniraft.http.grpc import GrpcStatus
+    from miniraft.http.http2.client import Http2Client
 
 Item = TypeVar("Item")
 
 SETTINGS = Http2Settings(ping_interval_ms=PING_INTERVAL_MS, ping_timeout_ms=PING_TIMEOUT_MS)
-_MAX_MESSAGE_BYTES: Final = MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES - 1  # a range response may be large
 _FIRST_ATTEMPT_SHARE: Final = 0.25  # of the connect timeout
 _RENEWAL_END_SECONDS: Final = 0.5
-_READ_BYTES: Final = 256 * 1024
-_MIN_STEP_TIMEOUT_SECONDS: Final = 0.1  # for a step that starts when the connect timeout is nearly over
 
 
-class SocketGrpc:
+class SocketGrpc(ResumableTransport):
     """Transport over plain sockets."""
 
     def __init__(
@@ -72,7 +67,7 @@ class SocketGrpc:
         with_diagnosis: bool = False,
         settings: Http2Settings = SETTINGS,
     ) -> None:
-        """The first attempt to connect to an endpoint has a share of the timeout, to leave time for others.
+        """A call first waits only a share of the connect timeout, to leave time for other endpoints.
 
         `with_diagnosis`: whether to look for the cause when a member accepts a connection and then closes it.
         """
@@ -81,35 +76,19 @@ class SocketGrpc:
         self._settings = settings
         self._diagnoses: dict[str, tuple[float, Diagnosis | None]] = {}  # by endpoint, with its expiry time
         self._connect_timeout = connect_timeout
-        self._first_attempt_share = first_attempt_share
-        self._slow: set[str] = set()  # endpoints whose first attempt to connect timed out
+        self._first_wait_seconds = (
+            connect_timeout * first_attempt_share if first_attempt_share < 1 else math.inf
+        )
         # Keyed by process too, since after a fork both processes would write to the same connection.
-        self._pools: dict[tuple[int, str, ssl.SSLContext | None], _Pool] = {}
-        self._links: WeakValueDictionary[int, _Link] = WeakValueDictionary()  # also those in use
+        self._pools: dict[tuple[int, str, ssl.SSLContext | None], Pool] = {}
+        self._links: WeakValueDictionary[int, SocketLink] = WeakValueDictionary()  # also those in use
         self.connecting: set[ThreadEvent] = set()  # wakes each stream that waits for a connection
         self.is_closed = False
 
-    async def call(
-        self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
-    ) -> bytes:
-        """Sends one request and returns the response. Raises RpcFailure."""
-        deadline = clock() + timeout
-        stream = _Stream(self, endpoint, path, metadata, deadline)
-        try:
-            stream.unsent.extend((request,) if path == RENEWAL_PATH else (request, None))
-            answer = await stream.receive(deadline - clock())
-            if answer is not None and path == RENEWAL_PATH:
-                await stream.finish()
-                with suppress(RpcFailure, TimeoutError):  # the end only frees the connection for other calls
-                    await stream.receive(min(deadline - clock(), _RENEWAL_END_SECONDS))
-            elif answer is None or await stream.receive(deadline - clock()) is not None:
-                raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
-        except TimeoutError:
-            text = f"no {'answer' if stream.has_begun else 'connection'} within {round(timeout, 3):g} s"
-            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=stream.has_begun) from None
-        finally:
-            stream.cancel()
-        return answer
+    def begin(self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float) -> _Unary:
+        call = _Unary(self, endpoint, path, metadata, clock() + timeout)
+        call.unsent.extend((request,) if path == RENEWAL_PATH else (request, None))
+        return call
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
         """Opens a stream."""
@@ -126,41 +105,50 @@ class SocketGrpc:
             if link := reference():
                 link.close()
 
-    def pool(self, endpoint: str) -> _Pool:
+    def close_idle(self, unused_since: float) -> None:
+        """Called when a connection has gone silent: what has dropped it has probably dropped these too."""
+        for pool in self._pools.copy().values():
+            for link in pool.idle.copy():
+                if link.used_at <= unused_since:
+                    with suppress(ValueError):  # another thread has taken it
+                        pool.idle.remove(link)
+                        link.close()
+
+    def pool(self, endpoint: str) -> Pool:
         """Returns the connections to a member that have the current certificate."""
         context = self._tls.to(endpoint)
         name = os.getpid(), endpoint, context
-        return self._pools.get(name) or self._pools.setdefault(name, _Pool(endpoint, context))
+        return self._pools.get(name) or self._pools.setdefault(
+            name, Pool(endpoint, context, self._first_wait_seconds)
+        )
 
-    def connect(self, pool: _Pool) -> _Link:
+    def connect(self, pool: Pool) -> SocketLink:
         """Returns a new connection. Raises RpcFailure with `sent=False`."""
         endpoint = pool.endpoint
-        limit = self._connect_timeout * (1 if endpoint in self._slow else self._first_attempt_share)
+        limit = self._connect_timeout
         connection = None
         try:
-            connection = connect(endpoint, limit)
+            connection = _open_socket(endpoint, pool.wait_seconds, limit)
             # The limit is not for the name lookup: with a slow one, no attempt would ever succeed.
             deadline = clock() + limit
-            link = _Link(connection, pool, deadline, self._settings)
+            link = SocketLink(connection, pool, deadline, self._settings)
         except TimeoutError:
-            self._slow.add(endpoint)
             text = f"no connection within {limit:g} s"
             raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=False) from None
         except OSError as error:
             text = error.strerror or str(error)
             is_permanent = False
-            if connection is None and error.errno is None:  # a proxy may have needed more time
-                self._slow.add(endpoint)
             if connection is not None and (diagnosis := self._diagnose(pool, deadline)):
                 text, is_permanent = diagnosis
             failure = ConnectionFailure(Code.UNAVAILABLE, text, sent=False, is_permanent=is_permanent)
             raise failure from None
+        link.used_at = clock()
         self._links[id(link)] = link
         if self.is_closed:
             link.close()
         return link
 
-    def _diagnose(self, pool: _Pool, deadline: float) -> Diagnosis | None:
+    def _diagnose(self, pool: Pool, deadline: float) -> Diagnosis | None:
         """Returns why a member accepted a connection and closed it, or None if that is not known."""
         if not self._with_diagnosis or self.is_closed:
             return None
@@ -168,37 +156,50 @@ class SocketGrpc:
         if clock() >= until:
             from miniraft.client.transport.diagnosis import diagnose
 
-            timeout = max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
+            timeout = max(deadline - clock(), MIN_STEP_TIMEOUT_SECONDS)
             diagnosis = diagnose(pool.endpoint, self._tls.files, timeout, pool.context)
             self._diagnoses[pool.endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
 
-class _Pool:
+class Pool:
     """The connections to a member that no call is using, and the attempts that no call is waiting for."""
 
-    def __init__(self, endpoint: str, context: ssl.SSLContext | None) -> None:
+    def __init__(self, endpoint: str, context: ssl.SSLContext | None, wait_seconds: float) -> None:
+        self.wait_seconds = wait_seconds  # for an attempt to connect; unlimited once that was too short
         self.endpoint = endpoint
         self.context = context
-        self.idle: list[_Link] = []
+        self.idle: list[SocketLink] = []
         # An attempt outlives its call, so that short timeouts neither prevent them all nor pile up threads.
         self.abandoned: list[_Attempt] = []
 
-    def take(self, transport: SocketGrpc) -> _Link | _Attempt:
+    def take(self, transport: SocketGrpc) -> SocketLink | _Attempt:
         """Returns a connection that the server has not closed, or else an attempt to make one."""
         while True:
             if link := _pop(self.idle):
-                link.run_once(0)
-                if link.is_usable:
-                    return link
+                if clock() - link.used_at < MAX_IDLE_SECONDS:
+                    link.run_once(0)
+                    if link.is_usable:
+                        return link
                 link.close()
             elif attempt := _pop(self.abandoned):
                 if attempt.outcome is None:
                     return attempt
-                if isinstance(attempt.outcome, _Link):
+                if isinstance(attempt.outcome, SocketLink):
                     self.idle.append(attempt.outcome)
             else:
                 return _Attempt(transport, self)
+
+
+def _open_socket(endpoint: str, quick_timeout: float, timeout: float) -> socket.socket:
+    """Tries all routes quickly first, so that a silent one hardly delays the next address or the proxy."""
+    if quick_timeout < timeout:
+        try:
+            return connect(endpoint, quick_timeout)
+        except OSError as error:
+            if error.errno is not None:  # more time would not help
+                raise
+    return connect(endpoint, timeout)
 
 
 def _pop(items: list[Item]) -> Item | None:
@@ -211,9 +212,10 @@ def _pop(items: list[Item]) -> Item | None:
 class _Attempt:
     """An attempt to connect, in a thread of its own."""
 
-    def __init__(self, transport: SocketGrpc, pool: _Pool) -> None:
+    def __init__(self, transport: SocketGrpc, pool: Pool) -> None:
         self.pool = pool
-        self.outcome: _Link | Exception | None = None
+        self.began = clock()
+        self.outcome: SocketLink | Exception | None = None
         self.woken = ThreadEvent()  # of the stream that waits for it
         try:
             threading.Thread(target=self._run, args=[transport], name="etcd connection", daemon=True).start()
@@ -240,9 +242,10 @@ class _Stream(LimitedStream):
         self._headers = tuple((name.encode(), _to_bytes(value)) for name, value in metadata)
         self._process_id = os.getpid()
         self._attempt: _Attempt | None = None
-        self._link: _Link | None = None  # while the call is using it
+        self._link: SocketLink | None = None  # while the call is using it
         self._call: _Call | None = None
         self._is_cancelled = False
+        self._began = clock()
 
     @property
     def has_begun(self) -> bool:
@@ -304,7 +307,7 @@ class _Stream(LimitedStream):
         """Queues the request on a connection. Raises RpcFailure and TimeoutError."""
         self._check()
         found = self._attempt or self._transport.pool(self._endpoint).take(self._transport)
-        link = found if isinstance(found, _Link) else await self._wait_for(found, deadline)
+        link = found if isinstance(found, SocketLink) else await self._wait_for(found, deadline)
         left = self._deadline - clock()
         if left <= 0:  # the next call can use the connection
             link.pool.idle.append(link)
@@ -319,9 +322,11 @@ class _Stream(LimitedStream):
             link.close()
         return self._call
 
-    async def _wait_for(self, attempt: _Attempt, deadline: float) -> _Link:
+    async def _wait_for(self, attempt: _Attempt, deadline: float) -> SocketLink:
         woken = attempt.woken = ThreadEvent()
         self._attempt = attempt
+        wait_seconds = attempt.pool.wait_seconds
+        deadline = min(deadline, attempt.began + wait_seconds)
         try:
             self._transport.connecting.add(woken)
             self._check()
@@ -331,7 +336,12 @@ class _Stream(LimitedStream):
             self._transport.connecting.discard(woken)
         self._check()
         if attempt.outcome is None:
-            raise TimeoutError
+            if deadline < attempt.began + wait_seconds:
+                raise TimeoutError
+            attempt.pool.wait_seconds = math.inf
+            self.cancel()  # the attempt goes on, for the next call to this endpoint
+            text = f"no connection within {wait_seconds:g} s"
+            raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=False)
         if isinstance(attempt.outcome, Exception):
             raise attempt.outcome
         self._attempt = None
@@ -342,9 +352,12 @@ class _Stream(LimitedStream):
         """Makes the connection available to other calls. Raises RpcFailure unless the call succeeded."""
         link, self._link = self._link, None
         if link is not None and link.is_usable:
+            link.used_at = clock()
             link.pool.idle.append(link)
         elif link is not None:
             link.close()
+        if call.was_lost:
+            self._transport.close_idle(clock())
         if call.status is not None and call.status.code:
             kind = ConnectionFailure if call.was_lost else RpcFailure
             raise kind(call.status.code, call.status.message, sent=not call.was_refused)
@@ -360,9 +373,38 @@ class _Stream(LimitedStream):
             link.close()
 
 
+class _Unary(_Stream):
+    """See `PendingCall`."""
+
+    _answer: bytes | None = None
+
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._call is None else self._call.received_bytes
+
+    async def answer(self, timeout: float) -> bytes:
+        deadline = clock() + timeout
+        if self._answer is None:
+            self._answer = await self.receive(timeout)
+        if self._answer is not None and self._path == RENEWAL_PATH:
+            await self.finish()
+            with suppress(RpcFailure, TimeoutError):  # the end only frees the connection for other calls
+                await self.receive(min(self._deadline - clock(), _RENEWAL_END_SECONDS))
+        elif self._answer is None or await self.receive(deadline - clock()) is not None:
+            raise RpcFailure(Code.INTERNAL, "a call was not answered by exactly one message")
+        return self._answer
+
+    def close(self) -> None:
+        is_unanswered = self._link is not None and not self.received_bytes
+        self.cancel()
+        if is_unanswered:
+            self._transport.close_idle(self._began)
+
+
 class _Call(GrpcClientCall):
     """A call that keeps received messages until `receive` takes them."""
 
+    received_bytes = 0
     was_lost = False  # because the connection was lost
     was_refused = False  # the server did not process the request
 
@@ -373,6 +415,7 @@ class _Call(GrpcClientCall):
         self.messages: deque[bytes] = deque()
 
     def data_received(self, data: bytes, ended: bool) -> None:
+        self.received_bytes += len(data)
         super().data_received(data, ended)
         self.consumed(len(data))  # the socket is read only on demand, which limits the server
 
@@ -388,169 +431,5 @@ class _Call(GrpcClientCall):
         super().closed(code, text)
 
 
-class _Link:
-    """A connection to a member. It is used inside `with`, which keeps `close` from freeing the socket."""
-
-    def __init__(
-        self, connection: socket.socket, pool: _Pool, deadline: float, settings: Http2Settings
-    ) -> None:
-        """Waits for the server's first data, so that requests are sent only to a working server.
-
-        Raises OSError, which includes TimeoutError.
-        """
-        self.pool = pool
-        endpoint, context = pool.endpoint, pool.context
-        self._longest_wait_ms = settings.ping_timeout_ms / 4
-        self._process_id = os.getpid()
-        # For the attributes below; not held while waiting for the socket. A signal handler may enter again.
-        self.lock = threading.RLock()
-        timeout = max(deadline - clock(), _MIN_STEP_TIMEOUT_SECONDS)
-        self._socket = connection if context is None else secure(connection, endpoint, context, timeout)
-        self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
-        if context is not None:
-            import ssl
-
-            self._would_block = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
-        self._socket.setblocking(False)
-        keep_from_children(self._socket)
-        # A stream that is cancelled or interrupted just as it gets its connection drops it.
-        _close_when_dropped(self, self._socket)
-        self._unwritten = b""
-        self._received = self._is_waiting = self.is_closed = False
-        self._users = 0
-        self._error = "it does not speak gRPC"
-        authority = endpoint.partition("://")[2] if endpoint.startswith("http") else "localhost"
-        server = Caller("", 0, is_secure=context is not None)
-        self.http = Http2Client(lambda _: None, server, settings, _MAX_MESSAGE_BYTES, authority)
-        try:
-            self._wait_for_server(deadline)
-        except BaseException:
-            self.close()
-            raise
-
-    def __enter__(self) -> None:
-        with self.lock:
-            self._users += 1
-
-    def __exit__(self, kind: object, *_: object) -> None:
-        if self._process_id != os.getpid():
-            return
-        with self.lock:
-            self._users -= 1
-            # An interruption, such as KeyboardInterrupt, may have left a frame half read or half written.
-            if self.is_closed or (kind is not None and not self._is_waiting):
-                self.close()
-
-    @property
-    def is_usable(self) -> bool:
-        """Whether it can carry another call."""
-        return not self.is_closed and self.http.can_open_stream
-
-    def _wait_for_server(self, deadline: float) -> None:
-        while not self._received:
-            left = deadline - clock()
-            if left <= 0:
-                raise TimeoutError
-            self.run_once(left)
-        if self.http.is_over:
-            raise ConnectionError(self._error)
-
-    def run_once(self, timeout: float) -> None:
-        """Writes pending output, then waits for input, at most `timeout` seconds, and reads it.
-
-        May return earlier without input.
-        """
-        with self:
-            with self.lock:
-                self._is_waiting = False
-                if self.is_closed:
-                    return
-                self.write()
-                self._is_waiting = True
-            self._wait(timeout)
-            if self._process_id == os.getpid():
-                with self.lock:
-                    self._is_waiting = False
-                    self._read()
-
-    def _wait(self, timeout: float) -> None:
-        """Waits until the socket is ready, or until it is time to check for an unresponsive member."""
-        if getattr(self._socket, "pending", int)():  # already decrypted: poll() does not report it
-            return
-        wait_for_socket(
-            self._socket, min(timeout, self._longest_wait_ms / 1000), or_writable=bool(self._unwritten)
-        )
-
-    def _read(self) -> None:
-        if self.is_closed:  # during the wait
-            return
-        self._receive()
-        self.http.advance(int(clock() * 1000))
-        self.write()
-
-    def _receive(self) -> None:
-        try:
-            data = self._socket.recv(_READ_BYTES)
-        except self._would_block:
-            return
-        except OSError as error:
-            self._error = error.strerror or str(error)
-            self.http.end(self._error)
-        else:
-            self._error = self._error if data else "it closed the connection"
-            self.http.receive(data)
-        self._received = True
-
-    def write(self) -> None:
-        """Writes as much as the socket takes. The caller holds the lock."""
-        while not self.is_closed:
-            self._unwritten = self._unwritten or self.http.take_output()
-            if not self._unwritten:
-                return
-            try:
-                sent_bytes = self._socket.send(self._unwritten)
-            except self._would_block:
-                return
-            except OSError:  # reading returns what the server still sent, and the error
-                sent_bytes = len(self._unwritten)
-            self._unwritten = self._unwritten[sent_bytes:]
-
-    def close(self) -> None:
-        """Closes the connection, even while another thread is waiting for input."""
-        if self._process_id != os.getpid():  # after a fork, the connection belongs to the parent
-            return
-        with self.lock:
-            self.is_closed = True
-            if self._users:  # wakes them; the last one closes the socket
-                with suppress(OSError):  # reset by the server: they notice that, too
-                    _shut_down(self._socket)
-            else:
-                self._socket.close()
-
-
-def _shut_down(connection: Any) -> None:
-    """Goes past TLS, whose own `shutdown` discards state that another thread is using."""
-    if isinstance(connection, _socket.socket):
-        _socket.socket.shutdown(connection, socket.SHUT_RDWR)
-    elif hasattr(socket.socket, "shutdown"):  # gevent's
-        socket.socket.shutdown(connection, socket.SHUT_RDWR)
-    else:  # eventlet's, without TLS
-        connection.shutdown(socket.SHUT_RDWR)
-
-
 def _to_bytes(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else value
-
-
-_owners: set[ref[object]] = set()
-
-
-def _close_when_dropped(owner: object, connection: socket.socket) -> None:
-    """Not by `weakref.finalize`: at exit it walks a registry, which our threads would change meanwhile."""
-    owners = _owners  # the module's names may be gone by then
-
-    def close(reference: ref[object]) -> None:
-        owners.discard(reference)
-        connection.close()
-
-    owners.add(ref(owner, close))

@@ -1,0 +1,192 @@
+"""One connection of a `Client`: a non-blocking socket, read by the thread that waits for a response."""
+
+from __future__ import annotations
+
+import _socket
+import os
+import socket
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+from weakref import ref
+
+from miniraft.client.runtime.threads import clock
+from miniraft.client.transport.certificates import secure
+from miniraft.client.transport.forks import keep_from_children
+from miniraft.http.exchange import Caller
+from miniraft.http.http2.client import Http2Client
+from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES
+from miniraft.system import wait_for_socket
+
+if TYPE_CHECKING:
+    from miniraft.client.transport.sockets import Pool
+    from miniraft.http.http2.connection import Http2Settings
+
+_MAX_MESSAGE_BYTES: Final = MAX_WINDOW_BYTES - DEFAULT_WINDOW_BYTES - 1  # a range response may be large
+_READ_BYTES: Final = 256 * 1024
+MIN_STEP_TIMEOUT_SECONDS: Final = 0.1  # for a step that starts when the connect timeout is nearly over
+
+
+class SocketLink:
+    """A connection to a member. It is used inside `with`, which keeps `close` from freeing the socket."""
+
+    def __init__(
+        self, connection: socket.socket, pool: Pool, deadline: float, settings: Http2Settings
+    ) -> None:
+        """Waits for the server's first data, so that requests are sent only to a working server.
+
+        Raises OSError, which includes TimeoutError.
+        """
+        self.pool = pool
+        self.used_at = 0.0  # when it was opened, or its last call ended
+        endpoint, context = pool.endpoint, pool.context
+        self._longest_wait_ms = settings.ping_timeout_ms / 4
+        self._process_id = os.getpid()
+        # For the attributes below; not held while waiting for the socket. A signal handler may enter again.
+        self.lock = threading.RLock()
+        timeout = max(deadline - clock(), MIN_STEP_TIMEOUT_SECONDS)
+        self._socket = connection if context is None else secure(connection, endpoint, context, timeout)
+        self._would_block: tuple[type[OSError], ...] = (BlockingIOError,)
+        if context is not None:
+            import ssl
+
+            self._would_block = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
+        self._socket.setblocking(False)
+        keep_from_children(self._socket)
+        # A stream that is cancelled or interrupted just as it gets its connection drops it.
+        _close_when_dropped(self, self._socket)
+        self._unwritten = b""
+        self._received = self._is_waiting = self.is_closed = False
+        self._users = 0
+        self._error = "it does not speak gRPC"
+        authority = endpoint.partition("://")[2] if endpoint.startswith("http") else "localhost"
+        server = Caller("", 0, is_secure=context is not None)
+        self.http = Http2Client(lambda _: None, server, settings, _MAX_MESSAGE_BYTES, authority)
+        try:
+            self._wait_for_server(deadline)
+        except BaseException:
+            self.close()
+            raise
+
+    def __enter__(self) -> None:
+        with self.lock:
+            self._users += 1
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if self._process_id != os.getpid():
+            return
+        with self.lock:
+            self._users -= 1
+            # An interruption, such as KeyboardInterrupt, may have left a frame half read or half written.
+            if self.is_closed or (kind is not None and not self._is_waiting):
+                self.close()
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it can carry another call."""
+        return not self.is_closed and self.http.can_open_stream
+
+    def _wait_for_server(self, deadline: float) -> None:
+        while not self._received:
+            left = deadline - clock()
+            if left <= 0:
+                raise TimeoutError
+            self.run_once(left)
+        if self.http.is_over:
+            raise ConnectionError(self._error)
+
+    def run_once(self, timeout: float) -> None:
+        """Writes pending output, then waits for input, at most `timeout` seconds, and reads it.
+
+        May return earlier without input.
+        """
+        with self:
+            with self.lock:
+                self._is_waiting = False
+                if self.is_closed:
+                    return
+                self.write()
+                self._is_waiting = True
+            self._wait(timeout)
+            if self._process_id == os.getpid():
+                with self.lock:
+                    self._is_waiting = False
+                    self._read()
+
+    def _wait(self, timeout: float) -> None:
+        """Waits until the socket is ready, or until it is time to check for an unresponsive member."""
+        if getattr(self._socket, "pending", int)():  # already decrypted: poll() does not report it
+            return
+        wait_for_socket(
+            self._socket, min(timeout, self._longest_wait_ms / 1000), or_writable=bool(self._unwritten)
+        )
+
+    def _read(self) -> None:
+        if self.is_closed:  # during the wait
+            return
+        self._receive()
+        self.http.advance(int(clock() * 1000))
+        self.write()
+
+    def _receive(self) -> None:
+        try:
+            data = self._socket.recv(_READ_BYTES)
+        except self._would_block:
+            return
+        except OSError as error:
+            self._error = error.strerror or str(error)
+            self.http.end(self._error)
+        else:
+            self._error = self._error if data else "it closed the connection"
+            self.http.receive(data)
+        self._received = True
+
+    def write(self) -> None:
+        """Writes as much as the socket takes. The caller holds the lock."""
+        while not self.is_closed:
+            self._unwritten = self._unwritten or self.http.take_output()
+            if not self._unwritten:
+                return
+            try:
+                sent_bytes = self._socket.send(self._unwritten)
+            except self._would_block:
+                return
+            except OSError:  # reading returns what the server still sent, and the error
+                sent_bytes = len(self._unwritten)
+            self._unwritten = self._unwritten[sent_bytes:]
+
+    def close(self) -> None:
+        """Closes the connection, even while another thread is waiting for input."""
+        if self._process_id != os.getpid():  # after a fork, the connection belongs to the parent
+            return
+        with self.lock:
+            self.is_closed = True
+            if self._users:  # wakes them; the last one closes the socket
+                with suppress(OSError):  # reset by the server: they notice that, too
+                    _shut_down(self._socket)
+            else:
+                self._socket.close()
+
+
+def _shut_down(connection: Any) -> None:
+    """Goes past TLS, whose own `shutdown` discards state that another thread is using."""
+    if isinstance(connection, _socket.socket):
+        _socket.socket.shutdown(connection, socket.SHUT_RDWR)
+    elif hasattr(socket.socket, "shutdown"):  # gevent's
+        socket.socket.shutdown(connection, socket.SHUT_RDWR)
+    else:  # eventlet's, without TLS
+        connection.shutdown(socket.SHUT_RDWR)
+
+
+_owners: set[ref[object]] = set()
+
+
+def _close_when_dropped(owner: object, connection: socket.socket) -> None:
+    """Not by `weakref.finalize`: at exit it walks a registry, which our threads would change meanwhile."""
+    owners = _owners  # the module's names may be gone by then
+
+    def close(reference: ref[object]) -> None:
+        owners.discard(reference)
+        connection.close()
+
+    owners.add(ref(owner, close))

@@ -1,0 +1,143 @@
+"""Repeatable requests at slow and dead members, in virtual time; then both transports behind a firewall."""
+
+import math
+from contextlib import ExitStack
+
+import pytest
+
+from miniraft.client import Client, OutcomeUnknownError, UnavailableError
+from miniraft.client.runtime.threads import Threads
+from miniraft.client.transport import async_sockets, sockets
+from miniraft.client.transport.pending import ResumableTransport
+from miniraft.testing import Etcd
+from tests.client.clusters import BlockingAsyncClient
+from tests.client.relay import Relay
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
+
+# The seconds after a request until a member's response begins, stops growing, and is complete
+QUICK = (0, 0, 0)
+DEAD = (math.inf,) * 3
+SLOW_TO_BEGIN = (8, 8, 8)
+SLOW_TO_ARRIVE = (1, 8, 8)
+DIES_WHILE_SENDING = (0, 1, math.inf)
+
+
+class Members(ResumableTransport, Threads):
+    """The transport and the clock. `timings` are in the order of the calls."""
+
+    def __init__(self, timings):
+        self.timings = timings
+        self.calls = []
+        self.time = 0.0
+
+    def now(self):
+        return self.time
+
+    def begin(self, endpoint, *_):
+        self.calls.append(TimedCall(self, endpoint, self.timings[len(self.calls)]))
+        return self.calls[-1]
+
+    async def close(self):
+        assert all(call.is_closed for call in self.calls)
+
+
+class TimedCall:
+    has_begun = True
+    is_closed = False
+
+    def __init__(self, members, endpoint, timing):
+        self.members = members
+        self.endpoint = endpoint
+        self.begins, self.stalls, self.ends = (members.time + seconds for seconds in timing)
+
+    @property
+    def received_bytes(self):
+        return int(1000 * max(min(self.members.time, self.stalls) - self.begins, 0))
+
+    async def answer(self, timeout):
+        assert not self.is_closed
+        self.members.time += timeout
+        if self.members.time < self.ends:
+            raise TimeoutError
+        return b""
+
+    def close(self):
+        self.is_closed = True
+
+
+def client_of(members):
+    return Client("a.test:1,b.test:1,c.test:1", timeout=9, transport=members, runtime=members)
+
+
+@pytest.mark.parametrize(
+    ("timings", "seconds", "winner"),
+    [
+        ([SLOW_TO_ARRIVE], 8, 0),
+        ([SLOW_TO_BEGIN] * 3, 8, 0),
+        ([(4, 8, 8), DEAD], 8, 0),
+        ([DEAD, QUICK], 3, 1),
+        ([DEAD, DEAD, QUICK], 6, 2),
+        ([DIES_WHILE_SENDING, QUICK], 4, 1),
+    ],
+)
+def test_a_read_takes_the_first_answer_and_stays_with_that_member(timings, seconds, winner):
+    members = Members([*timings, QUICK])
+    with client_of(members) as client:
+        assert client.get("a") is None
+        assert members.time == pytest.approx(seconds, abs=0.2)
+        assert len(members.calls) == len(timings)
+        client.get("a")
+        assert members.calls[-1].endpoint == members.calls[winner].endpoint
+
+
+def test_progress_does_not_extend_the_users_deadline():
+    members = Members([(0, 20, 20)])
+    with client_of(members) as client, pytest.raises(UnavailableError, match="no complete answer within 9 s"):
+        client.get("a")
+    assert members.time == pytest.approx(9)
+
+
+def test_a_write_goes_to_one_member_only():
+    members = Members([DEAD])
+    with client_of(members) as client, pytest.raises(OutcomeUnknownError):
+        client.put("a", "1")
+
+
+# Real connections ---------------------------------------------------------------------------------
+@pytest.fixture(scope="module")
+def etcd():
+    with Etcd() as running:
+        yield running
+
+
+@pytest.fixture(params=[Client, BlockingAsyncClient])
+def connected(request, etcd):
+    """A client with an idle connection through each of three relays."""
+    with ExitStack() as stack:
+        relays = [stack.enter_context(Relay(etcd.endpoint.removeprefix("http://"))) for _ in range(3)]
+        addresses = [relay.address for relay in relays]
+        client = stack.enter_context(request.param(addresses, timeout=PATIENCE_SECONDS))
+        for address in addresses:
+            client.at(address).get("a")
+        yield client, relays
+
+
+def test_one_unanswered_request_closes_all_idle_connections(connected):
+    client, relays = connected
+    for relay in relays:
+        relay.forget()
+    with pytest.raises(OutcomeUnknownError):
+        client.within(0.5).put("a", "1")
+    until(lambda: not any(relay.connections for relay in relays))
+    client.put("a", "2")
+
+
+def test_a_connection_that_was_idle_for_long_is_not_used(connected, monkeypatch):
+    client, relays = connected
+    for relay in relays:
+        relay.forget()
+    for module in (sockets, async_sockets):
+        monkeypatch.setattr(module, "clock", lambda before=module.clock: before() + 60)
+    client.put("a", "3")
+    assert client.get("a").value == b"3"
