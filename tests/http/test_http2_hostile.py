@@ -44,6 +44,15 @@ def test_rapid_resets_close_the_connection():
     assert len(server.opened) <= 1001
 
 
+def test_calls_that_timed_out_during_a_pause_are_allowed_but_no_flood_after_them():
+    server = Server()
+    server.connection.advance(0)
+    server.connection.refill_reset_tokens(4000)
+    calls = [headers(stream) + frame(RST_STREAM, 0, stream, CANCEL) for stream in range(1, 12_001, 2)]
+    assert server.send(b"".join(calls[:4000])) == []
+    assert reason(server.send(b"".join(calls[4000:]))) is ErrorCode.ENHANCE_YOUR_CALM
+
+
 def test_many_late_cancellations_are_allowed():
     server = Server()
     streams = range(1, 20_001, 2)

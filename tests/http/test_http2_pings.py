@@ -11,8 +11,10 @@ from tests.http.wire import (
     GOAWAY,
     PING,
     RST_STREAM,
+    WINDOW_UPDATE,
     Frame,
     Server,
+    data,
     frame,
     headers,
     number,
@@ -113,6 +115,17 @@ def test_an_active_client_is_not_pinged():
     for second in range(0, 100, 9):
         server.connection.advance(second * 1000)
         assert server.send(frame(0xFA)) == []
+
+
+def test_a_slow_sender_hears_from_the_receiver_every_second():
+    """Its own pings wait behind the body, so it would otherwise take the receiver for dead."""
+    server = server_with_stream()
+    for second in range(1, 10):
+        server.send(data(1, bytes(16_384)))
+        server.connection.advance(second * 1000)
+        assert server.take() == [Frame(WINDOW_UPDATE, 0, 0, number(16_384))]
+    server.connection.advance(10_000)
+    assert server.take() == []
 
 
 # Closing ----------------------------------------------------------------------------------------

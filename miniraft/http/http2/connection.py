@@ -62,6 +62,11 @@ _MAX_UNCONSUMED_BYTES: Final = 256 * 1024 * 1024  # of bodies, over all streams 
 _MAX_HEADER_FRAMES: Final = 32  # for one field block (CVE-2024-27316 and similar attacks)
 _MAX_RESET_STREAMS: Final = 10_000  # remembered after a reset by this end; up to twice as many
 _MAX_ABUSE: Final = 1000  # between two calls of `advance`
+# Streams that are reset as soon as they are opened (CVE-2023-44487) have a token bucket, which gains one
+# each millisecond. Calls that timed out while this process or the network stood still look just the same.
+_FIRST_RESET_TOKENS: Final = 1000
+_MAX_RESET_TOKENS: Final = 100_000
+_PROGRESS_INTERVAL_MS: Final = 500
 _PING: Final = b"miniraft"
 _HEADERS_TIMEOUT_MS: Final = 10_000  # for a complete preface or field block
 _UNUSUAL_HEADERS: Final = END_HEADERS | PADDED | HAS_PRIORITY
@@ -102,7 +107,7 @@ class Http2Connection(Sender):
         self.latest_path = ""  # see ServerConnection
         self._settings = settings
         self._preface = preface
-        self._has_preface = False
+        self.has_preface = False
         self._buffer = bytearray()  # an incomplete frame or preface
         self._needed_bytes = len(preface) + HEAD_BYTES  # in `_buffer` before it is parsed; 0 when it is empty
         self._received_bytes = 0  # of bodies, since the last WINDOW_UPDATE for the connection
@@ -116,6 +121,9 @@ class Http2Connection(Sender):
         self._served_stream_id = MAX_STREAM_ID  # the highest, as announced by GOAWAY
         self._stream_id_before_receive = 0  # streams above it were opened by the current input
         self._abuse = 0
+        self._reset_tokens = _FIRST_RESET_TOKENS
+        self._refilled_ms: int | None = None
+        self._progress_due_ms = 0
         # Headers above the limit get an error response; above four times the limit they close the connection.
         self._max_block_bytes = 4 * settings.max_header_bytes
         # Times from `advance`
@@ -179,12 +187,32 @@ class Http2Connection(Sender):
             self._ping_sent_ms = now_ms
             self.output.append(PING_HEAD + _PING)
             self.schedule_flush()
+        self.refill_reset_tokens(now_ms)
+        self._report_progress(now_ms)
         self._check_stalled(now_ms)
+
+    def refill_reset_tokens(self, now_ms: int) -> None:
+        """Accounts for the time that has passed. After a pause, the driver calls this before `receive`."""
+        elapsed_ms = 0 if self._refilled_ms is None else now_ms - self._refilled_ms
+        if elapsed_ms >= 0:
+            self._reset_tokens = min(self._reset_tokens + elapsed_ms, _MAX_RESET_TOKENS)
+            self._refilled_ms = now_ms
+
+    def _report_progress(self, now_ms: int) -> None:
+        """Shows the sender of a large body that this end is alive: its pings are queued behind that body."""
+        if (
+            self._received_bytes >= DEFAULT_FRAME_BYTES
+            and now_ms >= self._progress_due_ms
+            and not self.is_over
+        ):
+            self._progress_due_ms = now_ms + _PROGRESS_INTERVAL_MS
+            self._update_connection_window()
+            self.schedule_flush()
 
     def _check_stalled(self, now_ms: int) -> None:
         """Closes a connection whose preface or field block stays incomplete."""
         unfinished: bytes | None = None
-        if not self._has_preface:
+        if not self.has_preface:
             unfinished = b""
         elif self._buffer[3:4] == bytes((HEADERS,)):
             unfinished = bytes(self._buffer[:HEAD_BYTES])
@@ -208,15 +236,15 @@ class Http2Connection(Sender):
             return b""
         held = self._buffer
         held += data
-        if not self._has_preface and not held.startswith(self._preface[: len(held)]):
+        if not self.has_preface and not held.startswith(self._preface[: len(held)]):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "this is not HTTP/2")  # 3.4
         if len(held) < self._needed_bytes:
             return b""
         data = bytes(held)
         held.clear()
         self._needed_bytes = 0
-        if not self._has_preface:
-            self._has_preface = True
+        if not self.has_preface:
+            self.has_preface = True
             data = data[len(self._preface) :]
             if data[3] != SETTINGS or data[4] & ACK:
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "the first frame must be SETTINGS")  # 3.4
@@ -427,7 +455,10 @@ class Http2Connection(Sender):
         stream = self.streams.get(stream_id)
         if stream is not None:
             if stream_id > self._stream_id_before_receive:
-                self.count_abuse("streams are reset immediately after they are opened")  # CVE-2023-44487
+                self._reset_tokens -= 1
+                if self._reset_tokens < 0:
+                    text = "streams are reset immediately after they are opened"
+                    raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, text)
             self._close_stream(stream, read_number(payload), "the other end reset the stream")
 
     # Other frames -----------------------------------------------------------------------------

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import contextmanager
-from time import perf_counter
+from time import monotonic
 from typing import TYPE_CHECKING, cast
 
 from miniraft.http.exchange import Caller
+from miniraft.http.http2 import Http2Connection
 from miniraft.server.network.garbage import ARRIVALS, CONNECTION_BYTES
 
 if TYPE_CHECKING:
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
 
 _CHECK_INTERVAL_SECONDS = 1.0
 _LONG_WORK_SECONDS = 0.1  # delays other clients and heartbeats
-_MAX_WAIT_MS = 10_000  # for the first bytes to arrive, and for the last ones to be sent
+_MAX_WAIT_MS = 10_000  # for the first bytes to arrive, and without progress in sending the last ones
 
 
 class SocketConnection(asyncio.Protocol):
@@ -36,6 +37,8 @@ class SocketConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._is_reading = True
         self._is_lost = False
+        self._refill_at = 0.0
+        self._unsent_bytes = 0  # at the last check, while closing
         self._waiting_since_ms = int(self._loop.time() * 1000)
         self._timer: asyncio.TimerHandle | None = None
 
@@ -71,14 +74,18 @@ class SocketConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         ARRIVALS.count(len(data))
-        began = perf_counter()
+        began = monotonic()
         if self.http is None:
             data = self.begin(data)
             if self.http is None:
                 return
+        if began >= self._refill_at:  # after a pause, input can come before the overdue timer
+            self._refill_at = began + _CHECK_INTERVAL_SECONDS
+            if isinstance(self.http, Http2Connection):
+                self.http.refill_reset_tokens(int(began * 1000))
         self.http.receive(data)
         self.write_output()
-        if (took := perf_counter() - began) > _LONG_WORK_SECONDS:
+        if (took := monotonic() - began) > _LONG_WORK_SECONDS:
             self.input_took_long(took)
 
     def input_took_long(self, seconds: float) -> None:
@@ -149,5 +156,8 @@ class SocketConnection(asyncio.Protocol):
             self._waiting_since_ms = now_ms
             self.http.advance(now_ms)
             self.write_output()
+        elif (unsent_bytes := self.transport.get_write_buffer_size()) != self._unsent_bytes:
+            self._unsent_bytes = unsent_bytes
+            self._waiting_since_ms = now_ms
         elif now_ms - self._waiting_since_ms >= _MAX_WAIT_MS:
             self.transport.abort()
