@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction", "public_key", "reads_packed_values")
+    __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction", "public_key", "reads_packed_values", "accepts_bulk_messages")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +19,7 @@ class Hello(_message.Message):
     INTRODUCTION_FIELD_NUMBER: _ClassVar[int]
     PUBLIC_KEY_FIELD_NUMBER: _ClassVar[int]
     READS_PACKED_VALUES_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_BULK_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     cluster_id: int
     member_id: int
     receiver_id: int
@@ -29,7 +30,8 @@ class Hello(_message.Message):
     introduction: Introduction
     public_key: bytes
     reads_packed_values: bool
-    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., public_key: _Optional[bytes] = ..., reads_packed_values: _Optional[bool] = ...) -> None: ...
+    accepts_bulk_messages: bool
+    def __init__(self, cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., receiver_id: _Optional[int] = ..., server_version: _Optional[str] = ..., member_name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., call_key: _Optional[bytes] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., public_key: _Optional[bytes] = ..., reads_packed_values: _Optional[bool] = ..., accepts_bulk_messages: _Optional[bool] = ...) -> None: ...
 
 class Introduction(_message.Message):
     __slots__ = ("cluster_id", "member_id", "name", "directory_id", "lineage", "is_established", "last_index", "has_leader", "records", "is_receiver_removed", "expected_id", "is_catching_up", "log", "has_other_entries", "held_index")

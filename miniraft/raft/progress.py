@@ -33,6 +33,7 @@ class ProgressView(NamedTuple):
 
 # The window also limits the bytes in flight, to this many AppendEntries of the maximum size.
 WINDOW_FULL_APPENDS = 8
+_BUSY_BYTES = 128 * 1024  # 10 ms at 100 Mbit/s
 
 
 class Progress:
@@ -48,6 +49,7 @@ class Progress:
         "_max_appends",
         "_max_bytes",
         "_repeat_probe",
+        "awaited_commit",
         "commit_sent",
         "inflight_bytes",
         "match",
@@ -71,6 +73,7 @@ class Progress:
         self.paused = False  # probe: waits for a reply before sending again
         self.reply_wanted = False  # an AppendEntries is due, even an empty one, to learn the match index
         self.commit_sent = 0  # the commit index that the follower reaches with the messages sent so far
+        self.awaited_commit = 0  # a read index that it got while busy, and may not know to be committed
         self.pending_snapshot = 0  # snapshot: the index of the snapshot being sent
         self.snapshot_index = 0  # of the last snapshot sent, until the follower has caught up
         self.snapshot_sent_at = 0  # tick
@@ -87,6 +90,11 @@ class Progress:
     def window_full(self) -> bool:
         """Whether no more entries may be sent until the follower replies."""
         return len(self._inflight) >= self._max_appends or self.inflight_bytes >= self._max_bytes
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether so much is in flight that a slow link to the follower would be congested."""
+        return self.inflight_bytes >= _BUSY_BYTES
 
     def wants_append(self, last_index: int) -> bool:
         """Returns whether an AppendEntries (or a snapshot) should be sent now."""

@@ -7,9 +7,9 @@ confirms all earlier rounds, and a late reply never confirms a later one.
 
 Two optimizations:
 - If no other round is open, heartbeats go only to as many followers as a majority needs, preferring those
-  that replied to the last round first. Three kinds of heartbeats still go to all followers: the periodic
-  ones, those of a round that starts while another is open, and those sent when a connection breaks. Each of
-  them confirms all open rounds. So a follower that has stopped delays a single read, by at most a heartbeat
+  that replied to the last round first. Heartbeats still go to all followers periodically, when a round starts
+  while another is open or a chosen follower is busy with large entries, and when a connection breaks. Each of
+  these confirms all open rounds. So a follower that has stopped delays a single read, by at most a heartbeat
   interval.
 - A follower that forwards a read confirms with that message that it still followed this leader after the
   read began. If the follower and the leader form a majority, no heartbeats are needed.
@@ -189,6 +189,10 @@ def _reply(raft: Raft, member_id: int, context: int, index: int) -> None:
         raft.read_states.append(ReadState(context, index))
     else:
         raft.messages.append(ReadIndexReply(raft.member_id, member_id, raft.term, context, index))
+        follower = raft.followers.get(member_id)
+        if follower is not None and follower.is_busy and index != FAILED:
+            follower.awaited_commit = index
+            raft.append_due = True
 
 
 # Follower ----------------------------------------------------------------------------------

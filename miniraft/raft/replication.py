@@ -70,7 +70,7 @@ def handle_append_reply(raft: Raft, message: AppendEntriesReply) -> None:
     follower.recently_active = True
     if follower.accepted(match_index, log.compacted_index) and match_index > log.committed:
         advance_commit(raft)
-    if follower.next <= log.last_index or follower.commit_sent < log.committed:
+    if follower.next <= log.last_index or follower.commit_sent < log.committed or follower.awaited_commit:
         raft.append_due = True
 
 
@@ -129,7 +129,7 @@ def send_due(raft: Raft) -> None:
         _send_heartbeats(raft, raft.followers.values())
     elif reads.heartbeats_due:
         reads.heartbeats_due = False
-        _send_heartbeats(raft, [raft.followers[member_id] for member_id in reads.recipients])
+        _send_heartbeats(raft, _read_recipients(raft))
     if raft.append_due:
         raft.append_due = False
         last_index, committed = raft.log.last_index, raft.log.committed
@@ -139,6 +139,20 @@ def send_due(raft: Raft) -> None:
                     _send_append(raft, follower)
             if follower.commit_sent < committed and follower.wants_commit():
                 _send_commit(raft, follower)
+            if 0 < follower.awaited_commit <= follower.match:
+                follower.awaited_commit = 0
+                _send_heartbeats(raft, (follower,))  # its commit index overtakes the entries in flight
+
+
+def _read_recipients(raft: Raft) -> Iterable[Progress]:
+    """Returns the followers that were chosen to confirm reads, or all if one of those is busy."""
+    chosen = []
+    for member_id in raft.reads.recipients:
+        follower = raft.followers[member_id]
+        if follower.is_busy:
+            return raft.followers.values()
+        chosen.append(follower)
+    return chosen
 
 
 def _send_heartbeats(raft: Raft, receivers: Iterable[Progress]) -> None:

@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASE = "702f3490"
+LAST_RELEASE = "d3505ad1"
 
 
 def put(member, key):

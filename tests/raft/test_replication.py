@@ -14,6 +14,7 @@ from miniraft.raft.message import (
     Heartbeat,
     HeartbeatReply,
     Message,
+    ReadIndex,
     RequestVote,
 )
 from miniraft.raft.state import ProposalDropped
@@ -133,6 +134,29 @@ def test_large_entries_are_sent_once_however_often_the_probe_is_repeated():
         assert not probe.entries
     sent = of_type(AppendEntries, ack(raft, 2, 0) + ack(raft, 2, 0))
     assert [entry.index for message in sent for entry in message.entries] == [1, 2]
+
+
+def leader_with_large_entries_in_flight():
+    raft = lead(member())
+    ack(raft, 2, 1)
+    ack(raft, 3, 1)
+    raft.propose([bytes(1_000_000)] * 2)
+    drain(raft)
+    return raft
+
+
+def test_a_read_is_not_left_to_one_congested_link():
+    raft = leader_with_large_entries_in_flight()
+    raft.read_index(1)
+    assert [message.receiver for message in of_type(Heartbeat, drain(raft))] == [2, 3]
+
+
+def test_a_reading_follower_learns_of_the_commit_ahead_of_large_entries():
+    raft = leader_with_large_entries_in_flight()
+    ack(raft, 3, 2)
+    assert not of_type(Heartbeat, step(raft, ReadIndex, 2, term=raft.term, context=1))
+    (heartbeat,) = of_type(Heartbeat, ack(raft, 2, 2))
+    assert (heartbeat.receiver, heartbeat.commit) == (2, 2)
 
 
 def test_a_silent_follower_is_probed_again_only_after_a_heartbeat_reply():

@@ -118,6 +118,11 @@ def connected(one, other):
     return one.transport.connected_since_ms(other.local.member_id) is not None
 
 
+async def bulk_stream(one, other):
+    """Waits for the stream that carries entries, which opens after the link is connected."""
+    return await eventually(lambda: one.transport._links[other.local.member_id]._bulk.stream)
+
+
 @asynccontextmanager
 async def pair(folder, **options):
     """Two members, 1 and 2, connected with each other."""

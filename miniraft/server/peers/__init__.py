@@ -1,7 +1,8 @@
 """The API between members (proto/miniraft/pb/peer.proto).
 
 transport.py        the connections to all peers, and which callers are accepted
-link.py             the connection to one peer, for Raft messages and requests
+link.py             the control and bulk connections to one peer
+outbox.py           the messages that wait for one of them
 server.py           the calls that this member serves
 pages.py            /members and /version, over plain HTTP
 handshake.py        the Hello that opens a call, and the reasons to refuse it

@@ -1,7 +1,4 @@
-"""Connects to other members, with the current contents of the certificate files.
-
-Messages and snapshots use separate connections, so that a snapshot does not delay heartbeats.
-"""
+"""Connects to other members, with the current contents of the certificate files."""
 
 from __future__ import annotations
 
@@ -20,6 +17,7 @@ if TYPE_CHECKING:
 # The methods of the peer API: see proto/miniraft/pb/peer.proto, and `member/host.py` for further requests.
 SERVICE = "/miniraft.peer.Peer/"
 MESSAGES = "Messages"
+BULK = "BulkMessages"
 INSTALL_SNAPSHOT = "InstallSnapshot"
 DESCRIBE = "Describe"
 CONFIRM = "Confirm"
@@ -38,6 +36,8 @@ PEER_HTTP2 = Http2Settings(
 # The largest message from a caller that has not identified itself as a member, and from a member.
 UNIDENTIFIED_MESSAGE_BYTES = 16 * 1024
 MEMBER_MESSAGE_BYTES = 255 * 1024 * 1024
+# How far a snapshot's sender may be ahead of the receiver's disk. Allows 40 MB/s at a round trip of 150 ms.
+SNAPSHOT_WINDOW_BYTES = 8 * 1024 * 1024
 
 
 async def prepare(url: str) -> set[str]:

@@ -153,6 +153,7 @@ class LocalMember:
             introduction=self.introduction(receiver_id),
             public_key=self.address_book.public_key(self.peer_urls),
             reads_packed_values=True,
+            accepts_bulk_messages=True,
         )
 
     @contextmanager

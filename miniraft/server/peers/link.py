@@ -1,4 +1,10 @@
-"""The connection that this member makes to a peer, with a stream of Raft messages and unary requests.
+"""The two connections that this member makes to a peer.
+
+The bulk connection carries `BULK_MESSAGES`: entries and forwarded proposals. The control connection carries
+all other Raft messages, and unary requests such as lease renewals. Two streams on one socket would not do:
+at 5 Mbit/s, a heartbeat would wait two seconds behind one large entry in the kernel's send buffer.
+
+The state of the link is that of the control connection:
 
     waiting --delay over, or the peer called--> connecting --Hello answered--> connected
        ^                                            |                              |
@@ -6,6 +12,9 @@
 
 Messages are buffered while the link is connecting, so that a vote is not lost because the stream is
 established a few milliseconds late. They are dropped while it is waiting; Raft tolerates message loss.
+
+The bulk connection is opened while the link is connected. Bulk messages use the control connection only if
+that fails, or if the peer runs a release before 0.9.0.
 """
 
 from __future__ import annotations
@@ -23,12 +32,14 @@ from miniraft.errors import Code
 from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
+from miniraft.raft.message import BULK_MESSAGES
 from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import Contact
 from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import (
+    BULK,
     CONFIRM,
     DESCRIBE,
     MEMBER_MESSAGE_BYTES,
@@ -39,6 +50,7 @@ from miniraft.server.peers.dialing import (
 )
 from miniraft.server.peers.finder import Finder
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
+from miniraft.server.peers.outbox import OpenStream, Outbox
 from miniraft.server.peers.questions import ask
 from miniraft.server.reporting import log
 from miniraft.urls import parse_url
@@ -76,6 +88,7 @@ _REFUSED_SECONDS = 10.0
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
 _DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
 _LOG_AGAIN_SECONDS = 600.0  # the same failure
+_UNCONFIRMED_WARNING_SECONDS = 5.0  # a shorter failure to call back is normal while members start
 
 
 def _is_unconfirmed(failure: Exception) -> bool:
@@ -85,7 +98,7 @@ def _is_unconfirmed(failure: Exception) -> bool:
 
 
 class PeerLink:
-    """Sends messages to one peer, over one stream at a time. Invariant: in order, each at most once."""
+    """Sends messages to one peer. Invariant: each at most once, and in order within a connection."""
 
     def __init__(
         self,
@@ -110,8 +123,9 @@ class PeerLink:
         self._refused_until = 0.0
         self._stream: Call | None = None  # set while messages can be sent
         self._is_connecting = True
-        self._pieces: list[bytes] = []  # of the next batch
-        self._pieces_bytes = 0
+        self._control = Outbox()
+        self._bulk = Outbox()
+        self._unconfirmed_since = math.inf  # since when the peer answers, but does not accept the call
         self._is_loss_reported = False
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
         self._connect_timeout_seconds = CONNECT_TIMEOUT_SECONDS
@@ -169,7 +183,7 @@ class PeerLink:
         return parse_url(route.url.rstrip("/")).host if address else ""
 
     async def dial_another(self, url: str) -> ClientConnection:
-        """Opens a second connection to the peer. Raises EtcdError, OSError and ValueError."""
+        """Opens a connection for a snapshot. Raises EtcdError, OSError and ValueError."""
         route, contact = self._route, self._contact
         if route is not None and not route.is_by_name and contact is not None and contact.url == url:
             return await self._finder.dial_proven(contact, route.connection.remote.host)
@@ -187,27 +201,25 @@ class PeerLink:
     def add(self, message: Message, encoder: MessageEncoder) -> None:
         """Buffers a message for the next `flush`; drops it if the buffer is full or the link is waiting."""
         if self._stream is not None:
-            has_room = self._stream.waiting_bytes + self._pieces_bytes < _MAX_BUFFERED_BYTES
+            limit_bytes = _MAX_BUFFERED_BYTES
         else:
-            has_room = self._is_connecting and self._pieces_bytes < _MAX_EARLY_BYTES
-        if has_room:
-            self._pieces_bytes += encoder.append(self._pieces, message)
-        else:
+            limit_bytes = _MAX_EARLY_BYTES if self._is_connecting else 0
+        outbox = self._bulk if type(message) in BULK_MESSAGES else self._control
+        if not outbox.add(message, encoder, limit_bytes):
             self._report_lost_messages()
 
     def flush(self) -> None:
-        """Sends all buffered messages immediately, in one write."""
-        stream, connection = self._stream, self._connection
-        if stream is not None and connection is not None and self._pieces:
-            connection.http.is_flush_scheduled = True  # written below, not in the loop's next flush
-            stream.send_message(*self._pieces)
-            connection.write_output()
-            self.statistics.sent_bytes += self._pieces_bytes
-            self._pieces, self._pieces_bytes = [], 0
-            self._is_loss_reported = False
+        """Sends all buffered messages immediately, in one write for each connection."""
+        for outbox in (self._control, self._bulk):
+            if outbox.size_bytes and (sent_bytes := outbox.flush()):
+                self.statistics.sent_bytes += sent_bytes
+                self._is_loss_reported = False
 
     def _report_lost_messages(self) -> None:
         self.statistics.sent_failures += 1
+        self._report_unreachable()
+
+    def _report_unreachable(self) -> None:
         if not self._is_loss_reported:
             self._is_loss_reported = True
             self._events.on_unreachable(self.peer.id)
@@ -239,7 +251,7 @@ class PeerLink:
     def _extend_connect_timeout(self) -> None:
         self._connect_timeout_seconds = min(2 * self._connect_timeout_seconds, MAX_CONNECT_TIMEOUT_SECONDS)
 
-    # The connection -------------------------------------------------------------------------
+    # The control connection -----------------------------------------------------------------
     async def _run(self) -> None:
         turn = repeats = 0
         while True:
@@ -255,6 +267,7 @@ class PeerLink:
                 url = url if self._route is None else self._route.url
                 connection, self._connection, self._route = self._connection, None, None
                 was_connected, self._stream = self._stream is not None, None
+                self._control.stream = self._bulk.stream = None
                 self._dialled.clear()
                 if connection is not None:
                     connection.close()
@@ -267,10 +280,12 @@ class PeerLink:
                 turn, repeats = turn + 1, 0
             if was_connected:
                 self._handle_disconnect(connection, failure)
-            if self._pieces:
-                self._pieces, self._pieces_bytes = [], 0
+            if self._control.clear() + self._bulk.clear():
                 self._report_lost_messages()
-            await self._handle_failure(url, failure, was_connected=was_connected)
+            if self._is_called_back_in_vain(connection, failure):
+                self._warn_of_blocked_port(url)
+            else:
+                await self._handle_failure(url, failure, was_connected=was_connected)
             if isinstance(failure, ConnectionRefusedError) or self.refusal is RefusalKind.NOT_READY:
                 self._backoff_seconds = min(self._backoff_seconds, MAX_PAUSE_WHILE_DOWN_SECONDS)
             await self._pause()
@@ -298,7 +313,8 @@ class PeerLink:
                 if url in self._listed_urls:
                     contact = Contact(url, connection.remote.host, answer.hello.public_key)
                     self._local.address_book.note(self.peer.id, contact, self._local.peers)
-                await self._run_stream(stream, route)
+                bulk_key = hello.call_key if answer.hello.accepts_bulk_messages else None
+                await self._run_stream(stream, route, bulk_key)
                 stream.check()
         except TimeoutError as error:
             failure = TimeoutError(str(error) or f"no answer within {self._connect_timeout_seconds:g} s")
@@ -327,11 +343,14 @@ class PeerLink:
     def _meet(self, peer: Introduction, url: str) -> Verdict | None:
         return self._local.meet(peer, is_listed=url in self._listed_urls, listed_id=self.peer.id)
 
-    async def _run_stream(self, stream: Call, route: Route) -> None:
-        """Uses the stream for messages until it ends."""
+    async def _run_stream(self, stream: Call, route: Route, bulk_key: bytes | None) -> None:
+        """Uses the stream until it ends. `bulk_key` opens a bulk stream; None: the peer accepts none."""
         self._finder.stop()
         stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         self._stream, self.refusal = stream, None
+        self._control.stream = OpenStream(stream, route.connection)
+        if bulk_key is None:
+            self._bulk.stream = self._control.stream
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
@@ -340,11 +359,14 @@ class PeerLink:
         self._log("info", "connected to peer", route.url, **found)
         self.flush()
         self._events.on_connected(self.peer.id)
-        measuring = asyncio.get_running_loop().create_task(self._measure(stream))
+        tasks = [asyncio.create_task(self._measure(stream))]
+        if bulk_key is not None:
+            tasks.append(asyncio.create_task(self._keep_bulk_stream(route, bulk_key)))
         try:
             await stream.read_into(self._on_reply)
         finally:
-            measuring.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def _measure(self, stream: Call) -> None:
         """Periodically requests an echo, to measure the round trip and to check that the peer is alive."""
@@ -370,6 +392,38 @@ class PeerLink:
                 await self._wake.wait()
         self._wake.clear()
 
+    # The bulk connection --------------------------------------------------------------------
+    async def _keep_bulk_stream(self, route: Route, call_key: bytes) -> None:
+        """Opens the bulk stream again whenever it breaks. Heartbeats go on meanwhile."""
+        while True:
+            try:
+                await self._run_bulk_stream(route, call_key)
+            except (CallError, OSError, ValueError) as error:
+                self._extend_connect_timeout()
+                self._bulk.stream = self._control.stream
+                self.flush()
+                await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
+                reason = f"{str(error) or 'timed out'}; large writes can delay heartbeats"
+                self._log("warn", "cannot open a second connection to peer", route.url, error=reason)
+            else:
+                self._bulk.stream = None
+                self._report_unreachable()
+                await asyncio.sleep(_MIN_PAUSE_SECONDS)
+
+    async def _run_bulk_stream(self, route: Route, call_key: bytes) -> None:
+        """Returns when the stream has ended. Raises CallError, OSError or ValueError if it does not open."""
+        async with asyncio.timeout(self._connect_timeout_seconds):
+            connection = await dial(route.url, self._tls, route.connection.remote.host)
+        with contextlib.closing(connection):
+            call = Call(connection.http, SERVICE + BULK)
+            hello = peer_pb2.Hello(member_id=self._local.member_id, call_key=call_key)
+            call.send_message(hello.SerializeToString())
+            async with asyncio.timeout(self._connect_timeout_seconds):
+                await call.read()
+            self._bulk.stream = OpenStream(call, connection)
+            self.flush()
+            await call.read_into(lambda _reply: None)
+
     # Failures -------------------------------------------------------------------------------
     def _handle_disconnect(self, connection: ClientConnection | None, failure: Exception) -> None:
         self.connected_at = 0.0
@@ -379,9 +433,23 @@ class PeerLink:
         is_shutting_down = isinstance(failure, CallError) and failure.code is Code.UNAVAILABLE
         if is_shutting_down or (connection is not None and connection.is_closed_by_peer):
             self._events.on_disconnected(self.peer.id)
-        if not self._is_loss_reported:
-            self._is_loss_reported = True
-            self._events.on_unreachable(self.peer.id)
+        self._report_unreachable()
+
+    def _is_called_back_in_vain(self, connection: ClientConnection | None, failure: Exception) -> bool:
+        """Records a failed attempt; returns whether the peer has long been up without confirming a call."""
+        if connection is None or not connection.http.has_preface or not _is_unconfirmed(failure):
+            self._unconfirmed_since = math.inf
+            return False
+        now = time.monotonic()
+        self._unconfirmed_since = min(self._unconfirmed_since, now)
+        return now - self._unconfirmed_since >= _UNCONFIRMED_WARNING_SECONDS
+
+    def _warn_of_blocked_port(self, url: str) -> None:
+        reason = (
+            f"it answers, but has not called this member back at {', '.join(self._local.peer_urls)}. "
+            "Members must reach each other in both directions: check the firewall, DNS and the peer URL"
+        )
+        self._log("warn", "peer cannot verify this member", url, error=reason)
 
     async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
         if self._local.recognition is not None:

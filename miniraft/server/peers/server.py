@@ -28,6 +28,7 @@ from miniraft.server.network.listener import Application
 from miniraft.server.peers.address_book import Claim
 from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
 from miniraft.server.peers.dialing import (
+    BULK,
     CONFIRM,
     CUT,
     DESCRIBE,
@@ -36,6 +37,7 @@ from miniraft.server.peers.dialing import (
     MESSAGES,
     PROVE,
     SERVICE,
+    SNAPSHOT_WINDOW_BYTES,
     UNIDENTIFIED_MESSAGE_BYTES,
 )
 from miniraft.server.peers.handshake import (
@@ -72,7 +74,7 @@ class PeerServer(Application):
     """The peer API, as the application of a listener.
 
     Invariants: `connection.session` is the id of the member that has identified itself on the connection, or
-    None; each member has at most one stream of messages and one snapshot transfer.
+    None; each member has at most one control stream, one bulk stream and one snapshot transfer.
     """
 
     max_message_bytes = UNIDENTIFIED_MESSAGE_BYTES
@@ -94,9 +96,11 @@ class PeerServer(Application):
         self._describe = describe
         self._tls = tls
         self._calls: dict[tuple[str, int], ServedCall] = {}  # of members, by method
+        self._hellos: dict[ServedCall, peer_pb2.Hello] = {}  # of the open control streams
         self._logged_at = 0.0
         self._methods = {
             SERVICE + MESSAGES: self._receive_messages,
+            SERVICE + BULK: self._receive_bulk_messages,
             SERVICE + INSTALL_SNAPSHOT: self._receive_snapshot,
             SERVICE + DESCRIBE: self._answer_describe,
             SERVICE + CONFIRM: self._answer_confirm,
@@ -138,13 +142,7 @@ class PeerServer(Application):
     # Identification -------------------------------------------------------------------------
     async def _admit(self, call: ServedCall, kind: type[_Opening]) -> tuple[PeerTransport, _Opening]:
         """Reads the first message of a call and checks the caller. Raises Refused, and EtcdError."""
-        try:
-            async with asyncio.timeout(_HELLO_SECONDS):
-                opening = kind.FromString(await call.read() or b"")
-        except TimeoutError:
-            raise EtcdError(Code.DEADLINE_EXCEEDED, "the call did not open with a Hello") from None
-        except DecodeError as error:
-            raise EtcdError(Code.INVALID_ARGUMENT, f"invalid Hello: {error}") from None
+        opening = await _read_opening(call, kind)
         hello = cast("peer_pb2.Hello", getattr(opening, "hello", opening))
         if self.transport is None and self._on_early_call is not None:
             with suppress(Refused):  # it is refused below, as not ready
@@ -162,7 +160,6 @@ class PeerServer(Application):
             self._log_refusal(refusal, call.connection.caller.host)
             raise
         call.connection.session = member_id
-        call.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         return transport, opening
 
     def _ready(self, expected: PeerTransport | None = None) -> PeerTransport:
@@ -203,32 +200,34 @@ class PeerServer(Application):
     async def _receive_messages(self, call: ServedCall) -> None:
         """Receives the messages of one member until its stream ends."""
         transport, hello = await self._admit(call, peer_pb2.Hello)
-        sender, local = hello.member_id, transport.local
+        sender = hello.member_id
+        # Entries of an earlier process must not arrive after this one's introduction.
+        if earlier := self._calls.get((BULK, sender)):
+            earlier.end(Code.ABORTED, "replaced by a newer call of the same member")
         statistics = transport.statistics_of(sender)
-
-        def on_batch(batch: bytes) -> None:
-            statistics.received_bytes += len(batch)
-            try:
-                messages, sent_at_ns = decode_batch(batch, sender, local.member_id)
-            except ValueError as error:
-                statistics.received_failures += 1
-                log.event("error", "a peer sent invalid messages", logger="peer", peer=name, error=str(error))
-                call.end(Code.INVALID_ARGUMENT, f"invalid batch of messages: {error}")
-                return
-            if messages:
-                transport.received(sender, messages)
-            if sent_at_ns:
-                echo = peer_pb2.MessageStreamReply(echo_sent_at_ns=sent_at_ns)
-                call.send_message(echo.SerializeToString())
-
+        statistics.server_version = hello.server_version
+        statistics.reads_packed_values = hello.reads_packed_values
         name = describe_member(sender, hello.member_name)
-        with self._replacing_earlier(MESSAGES, sender, call):
-            statistics.server_version = hello.server_version
-            statistics.reads_packed_values = hello.reads_packed_values
-            log.event("debug", "a peer opened its stream", logger="peer", peer=name)
-            reply = peer_pb2.MessageStreamReply(hello=local.hello(sender))
-            call.send_message(reply.SerializeToString())
-            await call.read_into(on_batch)
+        log.event("debug", "a peer opened its stream", logger="peer", peer=name)
+        reply = peer_pb2.MessageStreamReply(hello=transport.local.hello(sender))
+        self._hellos[call] = hello
+        try:
+            with self._replacing_earlier(MESSAGES, sender, call):
+                await _receive_batches(call, transport, hello, reply)
+        finally:
+            del self._hellos[call]
+
+    async def _receive_bulk_messages(self, call: ServedCall) -> None:
+        """Receives the entries of a member, which identifies itself by the secret of its control stream."""
+        claim = await _read_opening(call, peer_pb2.Hello)
+        transport = self._ready()
+        control = self._calls.get((MESSAGES, claim.member_id))
+        hello = self._hellos[control] if control is not None and control.is_writable else None
+        if hello is None or not hmac.compare_digest(claim.call_key, hello.call_key):
+            raise Refused(RefusalKind.UNCONFIRMED, "the call key is not that of an open stream of messages")
+        call.connection.session = hello.member_id
+        with self._replacing_earlier(BULK, hello.member_id, call):
+            await _receive_batches(call, transport, hello, peer_pb2.MessageStreamReply())
 
     async def _receive_snapshot(self, call: ServedCall) -> None:
         """Receives a snapshot into a file and passes that on."""
@@ -238,6 +237,7 @@ class PeerServer(Application):
             raise EtcdError(Code.INVALID_ARGUMENT, "the first message of a snapshot must have its metadata")
         snapshot = snapshot_from_pb(opening.snapshot)
         message = InstallSnapshot(sender, transport.local.member_id, opening.term, snapshot)
+        call.connection.allow_messages(SNAPSHOT_WINDOW_BYTES)
         call.send_message(peer_pb2.InstallSnapshotReply().SerializeToString())
         statistics = transport.statistics_of(sender)
         is_received = False
@@ -322,3 +322,43 @@ class PeerServer(Application):
             raise EtcdError(Code.UNAVAILABLE, "this member is still finding its cluster; try again")
         self.transport.events.cut(request.members)
         call.send_message(b"")
+
+
+async def _read_opening(call: ServedCall, kind: type[_Opening]) -> _Opening:
+    """Returns the first message of a call. Raises EtcdError."""
+    try:
+        async with asyncio.timeout(_HELLO_SECONDS):
+            return kind.FromString(await call.read() or b"")
+    except TimeoutError:
+        raise EtcdError(Code.DEADLINE_EXCEEDED, "the call did not open with a Hello") from None
+    except DecodeError as error:
+        raise EtcdError(Code.INVALID_ARGUMENT, f"invalid Hello: {error}") from None
+
+
+async def _receive_batches(
+    call: ServedCall, transport: PeerTransport, hello: peer_pb2.Hello, reply: peer_pb2.MessageStreamReply
+) -> None:
+    """Accepts a member's stream with `reply`, and passes its messages on until it ends."""
+    sender = hello.member_id
+    receiver = transport.local.member_id
+    statistics = transport.statistics_of(sender)
+
+    def on_batch(batch: bytes) -> None:
+        statistics.received_bytes += len(batch)
+        try:
+            messages, sent_at_ns = decode_batch(batch, sender, receiver)
+        except ValueError as error:
+            statistics.received_failures += 1
+            name = describe_member(sender, hello.member_name)
+            log.event("error", "a peer sent invalid messages", logger="peer", peer=name, error=str(error))
+            call.end(Code.INVALID_ARGUMENT, f"invalid batch of messages: {error}")
+            return
+        if messages:
+            transport.received(sender, messages)
+        if sent_at_ns:
+            echo = peer_pb2.MessageStreamReply(echo_sent_at_ns=sent_at_ns)
+            call.send_message(echo.SerializeToString())
+
+    call.connection.allow_messages(MEMBER_MESSAGE_BYTES)
+    call.send_message(reply.SerializeToString())
+    await call.read_into(on_batch)

@@ -1,6 +1,9 @@
 """Transfers a copy of the keyspace between members: one call, the file in chunks, then its hash.
 
-Files are read and written in threads; each end holds only a few chunks in memory.
+Files are read and written in threads; flow control limits the memory to SNAPSHOT_WINDOW_BYTES.
+
+Only the receiver judges progress: buffers along the path can block the sender for long while data still
+arrives. The sender notices a dead receiver by its pings.
 """
 
 from __future__ import annotations
@@ -42,8 +45,7 @@ async def send_snapshot_file(
 ) -> None:
     """Sends `message` and the data in `path`; returns once the receiver has synced all of it to disk.
 
-    Raises OSError if the file or the connection fails, TimeoutError if the transfer stalls, EtcdError if the
-    receiver reports an error.
+    Raises OSError if the file or the connection fails, EtcdError if the receiver reports an error.
     """
     loop = asyncio.get_running_loop()
     thread = ThreadPoolExecutor(1, "snapshot-read")
@@ -62,12 +64,10 @@ async def send_snapshot_file(
             await call.read()
         while chunk := await loop.run_in_executor(thread, next, chunks, b""):
             call.send_message(chunk)
-            async with asyncio.timeout(_STALL_SECONDS):
-                await call.drain()
+            await call.drain()
             call.check()
         call.end_requests()
-        async with asyncio.timeout(_STALL_SECONDS):
-            reply = peer_pb2.InstallSnapshotReply.FromString(await call.read() or b"")
+        reply = peer_pb2.InstallSnapshotReply.FromString(await call.read() or b"")
         if not reply.is_durable:
             raise ConnectionError("the receiver did not confirm that it has stored the snapshot")
     finally:

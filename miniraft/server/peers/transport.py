@@ -48,7 +48,7 @@ class PeerEvents:
         raise NotImplementedError
 
     def on_messages(self, messages: Sequence[Message]) -> None:
-        """Called with messages from a member of this cluster, in the order in which they were sent."""
+        """Called with messages from a member of this cluster. Control messages may overtake bulk ones."""
 
     def on_connected(self, member_id: int) -> None:
         """Called when the stream to a peer is open: both have accepted the other's introduction."""

@@ -15,7 +15,7 @@ from miniraft.raft.message import AppendEntriesReply, Heartbeat, RequestVote
 from miniraft.server.network.calls import Call, CallError, connect
 from miniraft.server.peers import link
 from miniraft.server.peers.codec import MessageEncoder
-from miniraft.server.peers.dialing import DESCRIBE, INSTALL_SNAPSHOT, MESSAGES, PEER_HTTP2, SERVICE
+from miniraft.server.peers.dialing import BULK, DESCRIBE, INSTALL_SNAPSHOT, MESSAGES, PEER_HTTP2, SERVICE
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import Authority
@@ -56,10 +56,10 @@ def forged_batch(sender, receiver, term):
     return b"".join(pieces)
 
 
-async def send_forged_batch(url, greeting, term=1 << 40):
+async def send_forged_batch(url, greeting, term=1 << 40, method=MESSAGES):
     """Tries to deliver forged messages to Raft; returns the reason for the refusal."""
     async with intruder(url) as connection:
-        call = Call(connection.http, SERVICE + MESSAGES)
+        call = Call(connection.http, SERVICE + method)
         call.send_message(greeting.SerializeToString())
         call.send_message(forged_batch(greeting.member_id, greeting.receiver_id, term))
         with pytest.raises(CallError) as refused:
@@ -71,6 +71,8 @@ def test_the_ids_of_a_member_are_not_enough_to_impersonate_it(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
             assert "did not make the call" in await send_forged_batch(one.url, hello(2, 1))
+            for claimed in (2, STRANGER):
+                assert "call key" in await send_forged_batch(one.url, hello(claimed, 1), method=BULK)
             assert "as a member of cluster" in await send_forged_batch(
                 one.url, hello(STRANGER, 1, peer_urls=[two.url])
             )

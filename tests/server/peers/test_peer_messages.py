@@ -12,7 +12,7 @@ from miniraft.raft.message import AppendEntries, AppendEntriesReply
 from miniraft.server.peers import link
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.transport import PeerTransport
-from tests.support.peer_ends import End, connected, member, pair
+from tests.support.peer_ends import End, bulk_stream, connected, member, pair
 from tests.support.waiting import eventually
 
 
@@ -86,8 +86,8 @@ def test_buffered_messages_keep_their_order(tmp_path):
 
 def test_a_batch_is_written_before_send_returns(tmp_path):
     async def scenario():
-        async with pair(tmp_path) as (one, _):
-            socket_transport = one.transport._links[2]._connection.transport
+        async with pair(tmp_path) as (one, two):
+            socket_transport = (await bulk_stream(one, two)).connection.transport
             written, write = [], socket_transport.write
             socket_transport.write = lambda data: (written.append(data), write(data))
             one.transport.send([append(1, 2, 1), append(1, 2, 2)])

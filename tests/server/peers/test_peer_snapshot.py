@@ -67,6 +67,23 @@ def test_a_large_snapshot_does_not_fill_the_memory(tmp_path):
     asyncio.run(scenario())
 
 
+def test_the_sender_may_be_only_a_few_megabytes_ahead_of_the_receivers_disk(tmp_path, monkeypatch):
+    windows = []
+    drain = snapshots.Call.drain
+
+    async def record_window(call):
+        windows.append(call.connection.initial_window_bytes)
+        await drain(call)
+
+    async def scenario():
+        async with pair(tmp_path) as (one, _):
+            assert await one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 1000))
+
+    monkeypatch.setattr(snapshots.Call, "drain", record_window)
+    asyncio.run(scenario())
+    assert 1_000_000 < max(windows) < 10_000_000
+
+
 def test_a_stalled_snapshot_transfer_does_not_block_messages(tmp_path, monkeypatch):
     may_write, add = threading.Event(), snapshots._SnapshotWriter.add
 

@@ -1,0 +1,118 @@
+"""Entries have a connection of their own, so that they cannot hold up anything else."""
+
+import asyncio
+
+import pytest
+
+from miniraft.member.host import ASK_LEASES
+from miniraft.raft.entry import Entry
+from miniraft.raft.message import (
+    AppendEntries,
+    CommitNotice,
+    ForwardProposals,
+    Heartbeat,
+    ReadIndex,
+    ReadIndexReply,
+    RequestVote,
+)
+from miniraft.server.peers import link
+from miniraft.server.peers.dialing import BULK
+from miniraft.server.peers.handshake import LocalMember
+from tests.support.free_ports import free_port
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.peer_ends import End, bulk_stream, member, pair
+from tests.support.waiting import eventually
+
+APPEND = AppendEntries(1, 2, 1, 0, 0, 0, [Entry(1, 1, 0, bytes(1_000_000))])
+FORWARD = ForwardProposals(1, 2, 1, 0, 1, 0, [Entry(0, 0, 0, bytes(1_000_000))])
+CONTROL = [
+    Heartbeat(1, 2, 1, 0),
+    RequestVote(1, 2, 2, 0, 0),
+    ReadIndex(1, 2, 1, 7),
+    ReadIndexReply(1, 2, 1, 7, 0),
+]
+
+
+@pytest.mark.parametrize("large", [APPEND, FORWARD], ids=["entries", "proposals"])
+def test_control_messages_and_lease_renewals_overtake_bulk_data(tmp_path, large):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            congested = (await bulk_stream(one, two)).connection
+            congested.pause_writing()
+            bulk = [large, large, CommitNotice(1, 2, 1, 1, 1)]
+            for message in bulk + CONTROL:
+                one.transport.send([message])
+            for asking, asked in ((one, 2), (two, 1)):
+                assert (
+                    await asking.transport.ask(asked, ASK_LEASES, b"ab", int(PATIENCE_SECONDS * 1000))
+                    == b"ba"
+                )
+            assert two.messages == CONTROL
+            congested.resume_writing()
+            await eventually(lambda: two.messages == CONTROL + bulk)
+            one.transport.send([large, large])
+            await eventually(lambda: two.messages == CONTROL + bulk + [large, large])
+            assert two.batches[-1] == [large], "a large message does not wait for the next one"
+
+    asyncio.run(scenario())
+
+
+def test_a_broken_bulk_connection_is_replaced_without_touching_the_control_connection(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            (await bulk_stream(one, two)).connection.transport.abort()
+            await eventually(lambda: one.unreachable == [2])
+            one.transport.send([APPEND])
+            await eventually(lambda: two.messages == [APPEND])
+            assert (BULK, 1) in two.server._calls
+            assert one.disconnected == []
+            assert one.transport.statistics[2].disconnections == 0
+
+    asyncio.run(scenario())
+
+
+def test_entries_use_the_control_connection_until_a_second_one_can_be_opened(tmp_path, monkeypatch):
+    async def fail(*_):
+        raise OSError("too many open files")
+
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            one.transport.send([APPEND])
+            await eventually(lambda: two.messages == [APPEND] and one.logged("too many open files"))
+            monkeypatch.undo()
+            await eventually(lambda: (BULK, 1) in two.server._calls)
+
+    monkeypatch.setattr(link, "dial", fail)
+    monkeypatch.setattr(link, "_MAX_BACKOFF_SECONDS", 0.01)
+    asyncio.run(scenario())
+
+
+def test_an_earlier_release_gets_everything_on_one_connection(tmp_path, monkeypatch):
+    def earlier_hello(*arguments, todays=LocalMember.hello):
+        hello = todays(*arguments)
+        hello.ClearField("accepts_bulk_messages")
+        return hello
+
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            one.transport.send([APPEND])
+            await eventually(lambda: two.messages == [APPEND])
+            assert (BULK, 1) not in two.server._calls
+
+    monkeypatch.setattr(LocalMember, "hello", earlier_hello)
+    asyncio.run(scenario())
+
+
+def test_a_member_whose_peer_port_is_unreachable_logs_the_cause(tmp_path, monkeypatch):
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            blocked = f"http://127.0.0.1:{free_port()}"
+            one.local.peer_urls = (blocked,)
+            two.transport.set_members([member(1, blocked)])
+            one.transport.set_members([two.member])
+            lines = await eventually(lambda: one.logged(f"has not called this member back at {blocked}"))
+            assert lines[0][0] == "warn"
+
+    monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
+    monkeypatch.setattr(link, "_UNCONFIRMED_WARNING_SECONDS", 0.01)
+    asyncio.run(scenario())
