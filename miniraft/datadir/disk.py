@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft import system
 from miniraft.advice import Advice, Setting
+from miniraft.datadir.file_view import FileView
 from miniraft.storage.log.disk import AppendFile, Disk
 
 if TYPE_CHECKING:
@@ -98,6 +99,11 @@ class RealDisk(Disk):
         """See `Disk.read`. Omits most of the preallocated space after the data."""
         with (self._folder / name).open("rb") as file:
             return read_written(file)
+
+    def view(self, name: str) -> FileView:
+        path = self._folder / name
+        with path.open("rb") as file:
+            return FileView(path, _written_bytes(file))
 
     def create(self, name: str, preallocate_bytes: int = 0) -> RealAppendFile:
         path = self._folder / name
@@ -213,12 +219,19 @@ def _write_rest(descriptor: int, rest: memoryview, offset: int) -> int:
 
 def read_written(file: BinaryIO) -> bytes:
     """Reads a log file that was just opened, without most of the preallocated space after its data."""
-    pieces = [file.read(_end_of_data(file.fileno()))]
+    size_bytes = _written_bytes(file)
+    file.seek(0)
+    return file.read(size_bytes)
+
+
+def _written_bytes(file: BinaryIO) -> int:
+    """Returns an offset in a log file after which there is only preallocated space."""
+    end = file.seek(_end_of_data(file.fileno()))
     # Some file systems have reported freshly written data as a hole. To lose no record that way, read
     # on until a piece is all zeros: there are no gaps between records.
     while (piece := file.read(_READ_BYTES)).strip(b"\0"):
-        pieces.append(piece)
-    return b"".join(pieces)
+        end += len(piece)
+    return end
 
 
 def _end_of_data(descriptor: int) -> int:

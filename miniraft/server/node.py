@@ -28,6 +28,7 @@ from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server.bridge import Background, resolve_with, run
 from miniraft.server.config import assembly
+from miniraft.server.keyspace.backpressure import Backpressure
 from miniraft.server.keyspace.maintenance import ClientSnapshot, Maintenance
 from miniraft.server.keyspace.shortage import ShortageWatch
 from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
@@ -118,6 +119,7 @@ class Node(Host, PeerEvents):
             assembly.commit_policy(config),
             self.storage_figures,
         )
+        self._backpressure = Backpressure(member.raft, self._committer)
         self._snapshots = SnapshotExchange(
             member,
             folder,
@@ -380,7 +382,7 @@ class Node(Host, PeerEvents):
                 self._snapshots.send([m for m in messages if isinstance(m, InstallSnapshot)])
                 messages = [m for m in messages if not isinstance(m, InstallSnapshot)]
                 break
-        self.transport.send(messages)
+        self.transport.send(self._backpressure.filter(messages))
 
     # Clock and disk ------------------------------------------------------------------------
     def _on_tick(self) -> None:
@@ -427,6 +429,7 @@ class Node(Host, PeerEvents):
         if self._failed:
             return
         self.member.store_committed(committed.index)
+        self._send([])  # releases an acknowledgement that has waited for this commit
         self._reporter.check_quota()
         self.wake()
 

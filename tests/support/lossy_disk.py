@@ -72,6 +72,9 @@ class LossyDisk:
         self._change_folder(lambda names: names.__setitem__(name, file))
         return LossyFile(self, name, file)
 
+    def view(self, name):
+        return self.read(name)
+
     def open_append(self, name):
         file = self.names[name]
         file.current = bytearray(file.seen())

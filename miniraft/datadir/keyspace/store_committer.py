@@ -80,6 +80,7 @@ class StoreCommitter:
         self.store = store
         self.committed = applied()  # nothing is uncommitted in a store just opened
         self.shortage: NoRoomError | None = None  # why the last commit failed
+        self.is_committing = False
         self.hash_slots = asyncio.Semaphore(MAX_READERS)
         self.export_slots = asyncio.Semaphore(MAX_READERS)
         self._no_room_seconds = _NO_ROOM_SECONDS
@@ -262,6 +263,7 @@ class StoreCommitter:
             self._timer.cancel()
             self._timer = None
         self._idle.clear()
+        self.is_committing = True
         self._task = self._loop.create_task(self._commit(commit, applied))
         return True
 
@@ -275,6 +277,7 @@ class StoreCommitter:
             commit.finish()
         except Exception as error:  # noqa: BLE001 (a member cannot run without a store)
             await self.in_thread(commit.abandon)
+            self.is_committing = False
             self._idle.set()
             if isinstance(error, NoRoomError):
                 self.store.retract_commit()
@@ -286,6 +289,7 @@ class StoreCommitter:
                     error if isinstance(error, OSError) else OSError(f"{type(error).__name__}: {error}")
                 )
             return
+        self.is_committing = False
         self._idle.set()
         self.shortage = None
         self.committed = applied

@@ -153,10 +153,11 @@ class LogCompactor:
     def committed(self, index: int, log: RaftLog) -> LogCompaction | None:
         """Returns the compaction that is due, if any, when the store is durable up to `index`."""
         config = self._config
-        if (
-            index - self._compacted_at < config.snapshot_count
-            and log.size_bytes(self._compacted_at, index) <= config.catchup_bytes
-        ):
+        is_too_large = (
+            log.size_bytes(log.compacted_index, index) > config.catchup_bytes
+            and log.size_bytes(self._compacted_at, index) > config.catchup_bytes // 8  # not after every entry
+        )
+        if index - self._compacted_at < config.snapshot_count and not is_too_large:
             return None
         first_index = max(index - config.catchup_entries, log.first_within(index, config.catchup_bytes) - 1)
         if first_index < self._changes[0].index:

@@ -32,7 +32,7 @@ from miniraft.storage.keyspace.results import OperationCounters, RangeResult
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from miniraft.pb.rpc_pb2 import Compare, DeleteRangeRequest
     from miniraft.storage.keyspace.key_index import Entry
@@ -44,6 +44,7 @@ if TYPE_CHECKING:
 
 _OF_ONE_KEY: Final = ("request_put", None)  # operations on one key; None: an empty RequestOp
 _RESTORED_AT_ONCE: Final = 128
+_RESTORED_BYTES_AT_ONCE: Final = 1024 * 1024
 _LEASE_TAG: Final = b"\x30"  # of a serialized pair's last field, a number of up to ten bytes
 _MAX_LEASE_BYTES: Final = 11
 _BY_VALUE: Final = RangeRequest.VALUE
@@ -73,8 +74,7 @@ class Pairs:
         """
         last = b""
         attached: dict[bytes, tuple[bytes, int]] = {}  # key -> (place, lease) of its last pair with one
-        stored = self.store.scan(Bucket.KEY)
-        while batch := list(islice(stored, _RESTORED_AT_ONCE)):
+        for batch in _in_batches(self.store.scan(Bucket.KEY)):
             places, pairs = zip(*batch, strict=True)
             self.index.restore(places, pairs, compact_revision)
             if len(self.leases):
@@ -307,3 +307,18 @@ class Pairs:
         if lease and self.leases.exists(lease):
             self._lease_of[key] = lease
             self.leases.attach(lease, key)
+
+
+def _in_batches(stored: Iterator[tuple[bytes, bytes]]) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yields the items of a scan in batches that are limited in number and in bytes."""
+    while True:
+        batch = []
+        size_bytes = 0
+        for item in islice(stored, _RESTORED_AT_ONCE):
+            batch.append(item)
+            size_bytes += len(item[1])
+            if size_bytes >= _RESTORED_BYTES_AT_ONCE:
+                break
+        if not batch:
+            return
+        yield batch

@@ -12,6 +12,17 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
+class FileContents(Protocol):
+    """The contents of a file: `bytes`, or an object that reads them on demand."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, part: slice, /) -> bytes: ...
+
+    def find(self, wanted: bytes, start: int, /) -> int:
+        """Returns the first offset of `wanted` from `start` on, or -1."""
+
+
 class AppendFile(Protocol):
     """A file open for appending."""
 
@@ -58,6 +69,10 @@ class Disk(Protocol):
 
         Raises FileNotFoundError.
         """
+
+    def view(self, name: str) -> FileContents:
+        """Like `read`, but need not hold the whole file in memory."""
+        return self.read(name)
 
     def create(self, name: str, preallocate_bytes: int = 0) -> AppendFile:
         """Creates an empty file. Its directory entry is durable once `sync_folder` returns.

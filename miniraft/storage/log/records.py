@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from miniraft.raft.entry import Entry
+    from miniraft.storage.log.disk import FileContents
 
 
 class WalMetadata(NamedTuple):
@@ -123,25 +124,26 @@ def encode_record(
     return b"".join((checked, _CHECKSUM.pack(checksum), body)), chain
 
 
-def decode_header(segment: bytes, offset: int) -> Header | None:
+def decode_header(segment: FileContents, offset: int) -> Header | None:
     """Returns the header at `offset`, or None if it is not valid.
 
     A valid header was written at exactly this offset, but the payload may still be damaged.
     """
-    if offset + HEADER_BYTES > len(segment):
+    encoded = segment[offset : offset + HEADER_BYTES]
+    if len(encoded) < HEADER_BYTES:
         return None
-    magic, kind, zero, length, zero_sectors, synced_offset, previous, chain, checksum = _HEADER.unpack_from(
-        segment, offset
+    magic, kind, zero, length, zero_sectors, synced_offset, previous, chain, checksum = _HEADER.unpack(
+        encoded
     )
     if magic != _MAGIC or zero != 0 or length > MAX_PAYLOAD_BYTES:
         return None
-    checked = segment[offset : offset + HEADER_BYTES - _CHECKSUM.size]
+    checked = encoded[: -_CHECKSUM.size]
     if checksum != extend(crc32c(_OFFSET.pack(offset)), checked):
         return None
     return Header(kind, length, zero_sectors, synced_offset, previous, chain)
 
 
-def decode_payload(segment: bytes, offset: int, header: Header) -> bytes | None:
+def decode_payload(segment: FileContents, offset: int, header: Header) -> bytes | None:
     """Returns the payload of the record at `offset`, or None if it is incomplete or damaged."""
     start = offset + HEADER_BYTES
     end = offset + header.record_bytes
@@ -154,7 +156,7 @@ def decode_payload(segment: bytes, offset: int, header: Header) -> bytes | None:
     return body[: header.length]
 
 
-def header_lost_sectors(segment: bytes, offset: int) -> bool:
+def header_lost_sectors(segment: FileContents, offset: int) -> bool:
     """Returns whether an invalid header looks as if one of its sectors was never written."""
     end = offset + HEADER_BYTES
     if end > len(segment):
@@ -164,7 +166,7 @@ def header_lost_sectors(segment: bytes, offset: int) -> bool:
     return any(piece and not any(piece) for piece in pieces)
 
 
-def payload_lost_sectors(segment: bytes, offset: int, header: Header) -> bool:
+def payload_lost_sectors(segment: FileContents, offset: int, header: Header) -> bool:
     """Returns whether an invalid payload looks as if some of its sectors were never written.
 
     This is the case if the file ends within it, or if more of its sectors are zero than when it was written.

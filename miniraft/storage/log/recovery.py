@@ -68,7 +68,7 @@ if TYPE_CHECKING:
 
     from miniraft.raft.entry import Entry
     from miniraft.raft.state import SnapshotMetadata
-    from miniraft.storage.log.disk import Disk
+    from miniraft.storage.log.disk import Disk, FileContents
     from miniraft.storage.log.records import Header
     from miniraft.storage.log.segment import Segment
 
@@ -166,7 +166,7 @@ def read_log(
     segments = segments_in(names)
     if not segments:
         raise WalError("there is no log in this folder: start the member with an empty data directory")
-    reader = SegmentReader(disk.read, segments[-1], expected)
+    reader = SegmentReader(disk.view, segments[-1], expected)
     head = reader.begin(segments[0], chain=None)
     replay = _Replay(head, decode)
     _replay_segment(reader, replay)
@@ -279,13 +279,15 @@ class SegmentReader:
     those of the last one.
     """
 
-    def __init__(self, read: Callable[[str], bytes], last: Segment, expected: WalMetadata | None) -> None:
-        """`read` returns the contents of a file, as `Disk.read` does."""
+    def __init__(
+        self, read: Callable[[str], FileContents], last: Segment, expected: WalMetadata | None
+    ) -> None:
+        """`read` returns the contents of a file, as `Disk.view` does."""
         self._read = read
         self._last = last
         self._metadata = expected  # None until the first segment is read, if unknown
         self._segment = last
-        self.data = b""
+        self.data: FileContents = b""
         self.offset = 0
         self.chain = 0
         self.synced_offset = 0
@@ -383,7 +385,7 @@ class SegmentReader:
         return 0
 
 
-def end_of_nonzero(data: bytes, start: int) -> int:
+def end_of_nonzero(data: FileContents, start: int) -> int:
     """Returns the end of the last non-zero byte of `data` after `start`, or `start` if there is none.
 
     Trailing zeros are compared in large blocks, because `rstrip` alone takes half a second for a segment.

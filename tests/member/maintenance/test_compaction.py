@@ -125,7 +125,8 @@ def test_large_entries_are_compacted_earlier_and_fewer_are_kept():
     log = log_to(100, data=bytes(10_000))
     assert compactor.committed(10, log) is None
     assert compactor.committed(11, log).first.index == 2
-    assert compactor.committed(20, log) is None
+    assert compactor.committed(12, log) is None
+    assert compactor.committed(13, log).first.index == 4, "the log exceeds its limit by an eighth at most"
     assert compactor.committed(90, log).first.index == 81
 
 
