@@ -1,0 +1,1 @@
+"""Compares miniraft with etcd on slow links between the members."""
