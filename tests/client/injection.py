@@ -35,7 +35,7 @@ from miniraft.client import (
 )
 from miniraft.client.runtime import threads
 from miniraft.client.runtime.sync_or_async import Feed, Handle
-from miniraft.client.transport import async_sockets, sockets
+from miniraft.client.transport import async_sockets, socket_link, sockets
 from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS
 from tests.client.relay import Relay
 from tests.support.patience import PATIENCE_SECONDS
@@ -349,7 +349,10 @@ class _Selector(selectors.DefaultSelector):
 
 
 def _install_hooks():
-    sockets.wait_for_socket, threads._block = _hooked(sockets.wait_for_socket), _hooked(threads._block)
+    socket_link.wait_for_socket, threads._block = (
+        _hooked(socket_link.wait_for_socket),
+        _hooked(threads._block),
+    )
     monotonic, clock_gettime = time.monotonic, time.clock_gettime
     time.monotonic = lambda: monotonic() + _skipped_seconds
     time.clock_gettime = lambda clock: clock_gettime(clock) + _skipped_seconds

@@ -153,15 +153,16 @@ class LogCompactor:
     def committed(self, index: int, log: RaftLog) -> LogCompaction | None:
         """Returns the compaction that is due, if any, when the store is durable up to `index`."""
         config = self._config
-        is_too_large = (
-            log.size_bytes(log.compacted_index, index) > config.catchup_bytes
-            and log.size_bytes(self._compacted_at, index) > config.catchup_bytes // 8  # not after every entry
-        )
+        slack_bytes = config.catchup_bytes // 8  # so that not every large entry causes a compaction
+        excess_bytes = log.size_bytes(log.compacted_index, index) - config.catchup_bytes
+        is_too_large = excess_bytes > 0 and log.size_bytes(self._compacted_at, index) > slack_bytes
         if index - self._compacted_at < config.snapshot_count and not is_too_large:
             return None
         first_index = max(index - config.catchup_entries, log.first_within(index, config.catchup_bytes) - 1)
-        if first_index < self._changes[0].index:
-            return None  # the configuration at that index is unknown; a later compaction will get past it
+        if first_index < self._changes[0].index:  # before the member's start: the configuration is unknown
+            if excess_bytes <= slack_bytes:
+                return None  # a later compaction will get past it
+            first_index = self._changes[0].index
         available = self._at(index)
         while len(self._changes) > 1 and self._changes[1].index <= first_index:
             self._changes.popleft()

@@ -130,6 +130,13 @@ def test_large_entries_are_compacted_earlier_and_fewer_are_kept():
     assert compactor.committed(90, log).first.index == 81
 
 
+def test_the_size_limit_also_holds_after_a_restart():
+    compactor = compactor_of(10_000, 5_000, SnapshotMetadata(10, 1, OLD), catchup_bytes=100_000)
+    log = log_to(100, data=bytes(10_000))
+    assert compactor.committed(11, log) is None
+    assert compactor.committed(13, log).first.index == 10
+
+
 def test_an_entry_larger_than_catchup_bytes_is_not_kept():
     compactor = compactor_of(100, 50, SnapshotMetadata(1, 1, OLD), catchup_bytes=100)
     assert compactor.committed(2, log_to(2, data=bytes(1000))).first.index == 2
