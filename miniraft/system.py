@@ -170,6 +170,19 @@ def max_resident_bytes() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if IS_MACOS else 1024)
 
 
+def use_one_malloc_arena() -> None:
+    """Lets each thread reuse the memory that others have allocated and freed. Call it before they start.
+
+    With glibc's arena for each thread, the log that a thread reads at startup costs up to 90 MB for good.
+    """
+    if IS_LINUX and "MALLOC_ARENA_MAX" not in os.environ:
+        import ctypes
+
+        arena_max = -8  # M_ARENA_MAX
+        if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none
+            mallopt(arena_max, 1)
+
+
 def die_with_parent(parent: int) -> None:
     """Lets Linux kill this process when the parent dies. Other systems have no equivalent."""
     if not IS_LINUX:

@@ -60,6 +60,7 @@ from miniraft.server.start.replacement import replace_keyspace
 from miniraft.server.start.root_password import PASSWORD_VARIABLE, RootPassword
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
+from miniraft.system import use_one_malloc_arena
 from miniraft.version import RELEASE, SERVER_VERSION
 
 if TYPE_CHECKING:
@@ -354,6 +355,7 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
 
     If the keyspace turns out to be damaged, starts the member again with a copy of another member's.
     """
+    use_one_malloc_arena()
     raise_descriptor_limit()
     loop = asyncio.get_running_loop()
     placement = placement or _placement_for(config)

@@ -349,10 +349,8 @@ class _Selector(selectors.DefaultSelector):
 
 
 def _install_hooks():
-    socket_link.wait_for_socket, threads._block = (
-        _hooked(socket_link.wait_for_socket),
-        _hooked(threads._block),
-    )
+    socket_link.wait_for_socket = _hooked(socket_link.wait_for_socket)
+    threads._block = _hooked(threads._block)
     monotonic, clock_gettime = time.monotonic, time.clock_gettime
     time.monotonic = lambda: monotonic() + _skipped_seconds
     time.clock_gettime = lambda clock: clock_gettime(clock) + _skipped_seconds
