@@ -7,11 +7,14 @@ COPY pyproject.toml /source/
 RUN groupadd --gid 10001 miniraft \
     && useradd --uid 10001 --gid miniraft --no-create-home --home-dir /var/lib/miniraft miniraft \
     && install -d -o miniraft -g miniraft -m 0700 /var/lib/miniraft \
-    && install -d -o miniraft -g miniraft -m 0755 /certs \
+    && install -d -o miniraft -g miniraft -m 0755 /certs /cluster \
     && touch /source/README.md /source/LICENSE \
     && pip install '/source[s3]'
 # etcd's names, so that manifests and `kubectl exec` lines written for etcd's image work with this one.
 RUN cd /usr/local/bin && ln -s miniraft etcd && ln -s etcdctl-py etcdctl && ln -s etcdutl-py etcdutl
+# Where Compose files for etcd usually mount their data. A new named volume gets the owner of its mount point.
+RUN install -d -o miniraft -g miniraft -m 0755 \
+    /bitnami/etcd /bitnami/etcd/data /data /etcd /etcd-data /etcd_data /var/etcd /var/lib/etcd
 COPY . /source
 # Members cannot write bytecode, so it is compiled here. The import compiles the standard library modules in use,
 # which the base image ships without bytecode.
@@ -21,10 +24,12 @@ RUN python -m compileall -q /source && python -c 'import miniraft.server.server'
 ARG USER_ID=10001
 USER $USER_ID
 EXPOSE 2379 2380
-# Checks /readyz on the metrics listener, which has no TLS; a member without a leader is not healthy. The start period
-# allows for five members starting at once on a small machine; a member that is ready earlier is healthy immediately.
-# Bash runs the check because starting Python for it would use more processor time than an idle member.
+# Checks /readyz on a Unix socket, so it works with any ports and TLS settings; a member without a leader is not healthy.
+# The start period allows for five members starting at once on a small machine; a member that is ready earlier is
+# healthy immediately. `-IS` and `_socket` avoid imports that would use more CPU time than an idle member.
+ENV MINIRAFT_HEALTH_SOCKET=/dev/shm/miniraft-health
 HEALTHCHECK --interval=3s --timeout=10s --start-period=600s --retries=3 \
-    CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/2381 && echo $'GET /readyz HTTP/1.0\\r\\n\\r' >&3 && grep -q '200 OK' <&3"]
-CMD ["miniraft", "--data-dir=/var/lib/miniraft/data", "--listen-client-urls=http://0.0.0.0:2379", \
-     "--advertise-client-urls=http://127.0.0.1:2379", "--listen-metrics-urls=http://127.0.0.1:2381"]
+    CMD ["python", "-ISc", "import _socket, sys; member = _socket.socket(_socket.AF_UNIX); \
+member.connect('/dev/shm/miniraft-health'); member.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); \
+sys.exit(b' 200 OK' not in member.recv(4096))"]
+CMD ["python", "-m", "miniraft.image"]

@@ -17,7 +17,7 @@
 #   docker compose exec view miniraft view heal
 #   docker compose down
 #
-# Five members, with separate data; only `up` and `run` need the two files:
+# Grow the cluster to five members. `up` without the second file shrinks it to three again. Both keep the keys.
 #
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
@@ -48,6 +48,7 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER_STATE: new
   ETCD_INITIAL_CLUSTER_TOKEN: miniraft-compose
   ETCD_SELF_HEAL: "true"  # a member whose volume was deleted gets its place back
+  MINIRAFT_COMPOSE_DIR: /cluster  # says whether n4 and n5 are wanted: see miniraft/server/start/compose.py
   ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
@@ -64,16 +65,25 @@ x-environment: &environment
   ETCDCTL_ENDPOINTS: https://localhost:2379
 
 services:
-  # Creates missing certificates and exits. Delete the volume `certs` to get new ones.
+  # Runs before the members, and exits. Creates missing certificates: delete the volume `certs` to get new ones.
+  # Also tells the leader to remove the members in RETIRE, unless they are running.
   certs:
     image: miniraft
     build: .
     pull_policy: build  # on each `up`, because another clone may have built an image with this name
-    command: miniraft certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
+    command:
+      - sh
+      - -c
+      - |
+        for name in $$RETIRE; do flock --nonblock /cluster/$$name truncate --size 0 /cluster/$$name; done
+        exec miniraft certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
+    environment:
+      RETIRE: n4 n5
     healthcheck:
       disable: true
     volumes:
       - certs:/certs
+      - cluster:/cluster
 
   # The page. Whoever reaches it acts with the client's certificate, so publish it on 127.0.0.1 only.
   view:
@@ -106,6 +116,7 @@ services:
       - "127.0.0.1:${PORT_N1:-23791}:2379"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster
       - n1:/var/lib/miniraft
 
   n2:
@@ -124,6 +135,7 @@ services:
       - "127.0.0.1:${PORT_N2:-23792}:2379"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster
       - n2:/var/lib/miniraft
 
   n3:
@@ -142,6 +154,7 @@ services:
       - "127.0.0.1:${PORT_N3:-23793}:2379"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster
       - n3:/var/lib/miniraft
 
   # Started only by docker-compose.five.yml. They are listed here so that `down` always removes them too.
@@ -152,6 +165,7 @@ services:
     environment:
       <<: *environment
       ETCD_NAME: n4
+      ETCD_INITIAL_CLUSTER: &five n1=https://n1:2380,n2=https://n2:2380,n3=https://n3:2380,n4=https://n4:2380,n5=https://n5:2380
       ETCD_ADVERTISE_CLIENT_URLS: https://n4:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://n4:2380
       ETCD_CERT_FILE: /certs/n4-server.crt
@@ -162,6 +176,7 @@ services:
       - "127.0.0.1:${PORT_N4:-23794}:2379"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster
       - n4:/var/lib/miniraft
 
   n5:
@@ -171,6 +186,7 @@ services:
     environment:
       <<: *environment
       ETCD_NAME: n5
+      ETCD_INITIAL_CLUSTER: *five
       ETCD_ADVERTISE_CLIENT_URLS: https://n5:2379
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://n5:2380
       ETCD_CERT_FILE: /certs/n5-server.crt
@@ -181,10 +197,12 @@ services:
       - "127.0.0.1:${PORT_N5:-23795}:2379"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster
       - n5:/var/lib/miniraft
 
 volumes:
   certs:
+  cluster:
   n1:
   n2:
   n3:

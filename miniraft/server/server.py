@@ -127,6 +127,7 @@ class RunningServer:
     async def prepare(self) -> None:
         """Starts everything, but serves only viewers. Raises StartError after stopping what was started."""
         try:
+            await self.placement.prepare_directory()
             try:
                 await self._start(self._damage)
             except DisownedError as error:
@@ -396,6 +397,10 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
 def _placement_for(config: ServerConfig) -> Placement:
     if not (config.self_heal or config.statefulset):
         return ByFlags()
+    if shared := os.environ.get("MINIRAFT_COMPOSE_DIR"):
+        from miniraft.server.start.compose import ComposeHeal
+
+        return ComposeHeal(config, Path(shared))
     from miniraft.server.start.self_heal import SelfHeal  # slow to import
 
     return SelfHeal(config)

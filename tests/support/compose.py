@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import http.client
 import json
 import os
 import shutil
@@ -61,9 +62,9 @@ class ComposeCluster:
     def members(self):
         return list(self.ports)
 
-    def compose(self, *arguments, check=True, timeout=900):
+    def compose(self, *arguments, check=True, timeout=900, files=()):
         command = ["docker", "compose", "--project-name", self.project]
-        for file in self.files:
+        for file in files or self.files:
             command += ["--file", str(file)]
         result = subprocess.run(
             [*command, *arguments],
@@ -85,7 +86,7 @@ class ComposeCluster:
         """Starts all members and waits until each serves."""
         self.compose("up", "--detach")
         if self.context is None:
-            self._load_certificates()
+            self.load_certificates()
         self._wait_for_all()
 
     def resume(self):
@@ -119,7 +120,7 @@ class ComposeCluster:
         assert result.returncode == 0 or not check, result.stderr
         return result
 
-    def _load_certificates(self):
+    def load_certificates(self):
         """Copies the CA and the client certificate out of a member, as a user on the host would."""
         self.docker("cp", f"{self.container(self.members[0])}:/certs/.", str(self.folder))
         context = ssl.create_default_context(cafile=str(self.folder / "ca.crt"))
@@ -137,7 +138,7 @@ class ComposeCluster:
         except urllib.error.HTTPError as error:
             with error:
                 raise NotAcknowledged(f"{name}{path}: {error.read().decode()}") from error
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, http.client.HTTPException) as error:
             raise NotAcknowledged(f"{name}{path}: {error}") from error
 
     def put(self, name, key, value, timeout_seconds=20.0):

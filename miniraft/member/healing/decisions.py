@@ -52,6 +52,9 @@ class Wanted(NamedTuple):
     statefulset: str = ""  # if set, its other pods are not wanted; otherwise nobody is unwanted
     leaving: Mapping[str, tuple[str, ...]] = {}  # not wanted, but may have data: such pods, and callers
     is_complete: bool = False  # no other member is wanted, and these only at these URLs
+    # Under Compose, n4 and n5. They may vanish at any time, so the others must be a majority without them.
+    optional: Collection[str] = ()
+    retired: Collection[str] = ()  # the optional members that are to be removed
 
     def name_of(self, member: MemberInfo) -> str:
         """Returns the name under which a listed member is wanted, or ""."""
@@ -64,7 +67,9 @@ class Wanted(NamedTuple):
         return urls is not None and set(urls).isdisjoint(member.peer_urls)
 
     def is_surplus(self, name: str) -> bool:
-        """Whether this is a pod beyond the size of the StatefulSet, or a name that a complete list lacks."""
+        """Whether this member is retired, a pod beyond the StatefulSet's size, or not in a complete list."""
+        if name in self.retired:
+            return True
         may_go = self.is_complete or ordinal_of(name, self.statefulset) is not None
         return may_go and bool(self.members) and name not in self.members
 
@@ -118,6 +123,7 @@ class Holding(NamedTuple):
     last_index: int = 0
     is_alone: bool = False  # its member list has no other member
     is_removed: bool = False  # it has applied its own removal
+    is_optional: bool = False  # see `Wanted`; the others may have been restored while it was retired
 
     @classmethod
     def of(cls, member: Member) -> Holding:
@@ -150,7 +156,7 @@ class Holding(NamedTuple):
     def may_give_way(self) -> bool:
         """Whether it yields even to a cluster with another history: no other member has depended on it."""
         is_new = not self.directory.is_established and (self.is_alone or not self.applied_index)
-        return is_new or self.is_removed
+        return is_new or self.is_removed or self.is_optional
 
 
 def is_disowned(held: Holding, seen: Sighting) -> bool:
@@ -357,8 +363,13 @@ def _promotions(wanted: Wanted, now: Situation) -> Iterable[Step]:
 def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
     listed = {wanted.name_of(member) for member in now.members}
     learners = [member for member in now.members if member.is_learner]
+    voters = {wanted.name_of(member) for member in voters_of(now.members)}
+    awaited = sorted(wanted.members.keys() - voters - set(wanted.optional))
     for name in wanted.members:
         if name in listed or not _is_empty(name, now):
+            continue
+        if name in wanted.optional and awaited:
+            yield Step(Change.NONE, name, reason=f"it joins after {', '.join(awaited)}")
             continue
         if len(learners) < now.max_learners:
             yield Step(Change.ADD, name, reason="it is wanted, and its data directory is empty")
@@ -374,7 +385,7 @@ def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
 def _departures(wanted: Wanted, now: Situation) -> Iterable[Step]:
     surplus = [one for one in now.members if wanted.is_surplus(one.name) and not wanted.name_of(one)]
     reason = f"the StatefulSet has {len(wanted.members)} replicas"
-    if wanted.is_complete:
+    if not wanted.statefulset:
         reason = f"the wanted members are {', '.join(wanted.members)}"
     # The leader goes first, to a member that stays: so the one that commits a removal is there to tell of it.
     if leader := next((member for member in surplus if member.id == now.leader_id), None):

@@ -132,6 +132,7 @@ class Healer:
         others = {**wanted.leaving, **self._with_data, **_without_pods(self._callers, wanted)}
         wanted = wanted._replace(leaving=others)
         if held is not None:
+            held = held._replace(is_optional=self._name in wanted.optional)
             return decisions.place_for_held(self._name, wanted, sightings, held)
         place = decisions.place_for_empty(self._name, wanted, sightings, may_found=self._may_found)
         if place.start is Start.FOUND and wanted.statefulset:
@@ -208,7 +209,7 @@ class Healer:
         wanted = await self._around.read_wanted()
         if wanted is None or wanted.statefulset or wanted.is_complete:
             return
-        if missing := sorted(self._last_listed.keys() - wanted.members.keys()):
+        if missing := sorted(self._last_listed.keys() - {*wanted.members, *wanted.optional}):
             self._around.log(
                 "warn",
                 f"self-heal: --initial-cluster lacks {', '.join(missing)}. If this member loses its data "
@@ -301,12 +302,15 @@ class Healer:
         member = service.member
         if member.raft.leader:
             return False
-        if any(decisions.is_disowned(Holding.of(member), seen) for seen in sightings.values()):
+        held = Holding.of(member)._replace(is_optional=self._name in wanted.optional)
+        if any(decisions.is_disowned(held, seen) for seen in sightings.values()):
             return True
         voters = [listed.name for listed in member.cluster.members() if not listed.is_learner]
         if surplus := sorted(filter(wanted.is_surplus, voters)):
             size = 1 + max(decisions.ordinal_of(name, wanted.statefulset) or 0 for name in surplus)
             fix = f"scale the StatefulSet to {size}, wait until its pods are ready, then scale it down"
+            if wanted.retired:
+                fix = "start all five members with docker-compose.five.yml, then shrink the cluster again"
             self._report(f"there is no leader, and {', '.join(surplus)} are still voters", fix)
         elif empty := sorted(name for name, seen in sightings.items() if seen.is_empty):
             reason = f"there is no leader to give the empty members a place: {', '.join(empty)}"
@@ -364,7 +368,7 @@ def _with_members(wanted: Wanted, kept: Addresses) -> Wanted:
     others = {
         name: urls
         for name, urls in kept.items()
-        if name not in wanted.members and known_urls.isdisjoint(urls)
+        if name not in wanted.members and name not in wanted.retired and known_urls.isdisjoint(urls)
     }
     return wanted._replace(members={**wanted.members, **others})
 

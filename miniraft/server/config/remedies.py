@@ -29,8 +29,11 @@ def remedy(number: int | None, *folders: str) -> str:
     quoted, user = shlex.join(filter(None, folders)), os.geteuid()
     create = "" if all(map(os.path.exists, filter(None, folders))) else f"mkdir -p {quoted}; "
     mode = f"; chmod -R u+rwX {quoted}" if number == errno.EACCES else ""
+    in_container = ""
+    if os.environ.get("MINIRAFT_HEALTH_SOCKET"):  # only the image sets it
+        in_container = " (etcd's image runs as root: in a Compose file, add `user: root`)"
     return (
-        f"run as the owner of the member's files, or give them to user {user}: "
+        f"run as the owner of the member's files{in_container}, or give them to user {user}: "
         f"{create}chown -R {user} {quoted}{mode}"
     )
 

@@ -3,6 +3,7 @@
 ports.py           opens the ports, with `client_listeners.py` and `self_signed.py`
 placement.py       how the member comes to belong to a cluster: `by_flags.py`, or `self_heal.py`
 statefulset.py     reads the number of pods from Kubernetes, for `self_heal.py`
+compose.py         self-healing for three or five containers; `compose_volume.py` opens older volumes
 bootstrap.py       opens or creates the log and the keyspace
 replacement.py     replaces a damaged keyspace by another member's
 readiness.py       waits until the member may serve clients

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,7 @@ from miniraft.api.responses.memory import ResponseMemory
 from miniraft.server.config import assembly
 from miniraft.server.network.descriptors import ClientSlots
 from miniraft.server.network.listener import Listener
+from miniraft.server.network.sockets import ListenError
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
@@ -19,6 +21,8 @@ if TYPE_CHECKING:
     from miniraft.api.metrics.figures import Metrics
     from miniraft.member.service import Service
     from miniraft.server.config.settings import ServerConfig
+
+HEALTH_VARIABLE = "MINIRAFT_HEALTH_SOCKET"  # set by the container image, for its health check
 
 
 class ClientListeners:
@@ -32,7 +36,8 @@ class ClientListeners:
         self._http = self._listener(config.listen_client_http_urls, "--listen-client-http-urls")
         self._monitoring = self._listener(config.listen_metrics_urls, "--listen-metrics-urls")
         self._apis: dict[Listener, ClientApi] = {}
-        self._listeners = (self._grpc, self._http, self._monitoring)
+        self._monitors = [self._monitoring]
+        self._listeners = [self._grpc, self._http, self._monitoring]
 
     def _listener(self, urls: Sequence[str], flag: str) -> Listener:
         config = self._config
@@ -43,6 +48,19 @@ class ClientListeners:
         """Binds all listeners. Raises ListenError."""
         for listener in self._listeners:
             listener.bind()
+        if path := os.environ.get(HEALTH_VARIABLE):
+            self._bind_health_socket(path)
+
+    def _bind_health_socket(self, path: str) -> None:
+        """A member can serve without it, as the second member in one container must."""
+        try:
+            listener = self._listener([f"unix://{path}"], HEALTH_VARIABLE)
+            listener.bind()
+        except ListenError as error:
+            log.event("warn", "the container's health check cannot reach this member", error=str(error))
+            return
+        self._monitors.append(listener)
+        self._listeners.append(listener)
 
     @property
     def urls(self) -> list[str]:
@@ -54,13 +72,14 @@ class ClientListeners:
 
         Without a `service`, only /livez succeeds, until the next call brings one.
         """
-        if isinstance(self._monitoring.application, MonitoringApi) and service is not None:
-            self._monitoring.application.attach(service)
-            return
-        self._monitoring.application = MonitoringApi(service, metrics)
-        await self._monitoring.start()
-        for url in self._monitoring.urls:
-            log.event("info", "serving metrics", address=url)
+        for listener in self._monitors:
+            if isinstance(listener.application, MonitoringApi) and service is not None:
+                listener.application.attach(service)
+                continue
+            listener.application = MonitoringApi(service, metrics)
+            await listener.start()
+            for url in listener.urls:
+                log.event("info", "serving metrics", address=url)
 
     async def start(
         self, service: Service, metrics: Metrics, on_blocking_request: Callable[[float, str], None]

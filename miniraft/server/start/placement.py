@@ -67,6 +67,9 @@ class Placement(ABC):
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:  # noqa: B027 (optional)
         """Called when a member of some cluster has called, and this one does not run yet."""
 
+    async def prepare_directory(self) -> None:  # noqa: B027 (optional)
+        """Called before each run locks the data directory. Raises OSError."""
+
     @abstractmethod
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
         """Called once the ports are open. Returns the configuration for this run."""
