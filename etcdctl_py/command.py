@@ -137,7 +137,10 @@ class Context(NamedTuple):
         try:
             return flags.parse(words)
         except FlagError as error:
-            notes = (f"Run '{self.path} --help' for its flags.", *self._flag_advice(error.unknown, words))
+            advice = self._flag_advice(error.unknown, words)
+            if error.may_be_argument and not advice and not isinstance(self.command, Group):
+                advice = ["If a key or value begins with a dash, write -- before it, after all flags."]
+            notes = (f"Run '{self.path} --help' for its flags.", *advice)
             raise CommandError(str(error), notes=notes) from None
 
     def _flag_advice(self, unknown: str, words: list[str]) -> list[str]:

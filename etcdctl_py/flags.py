@@ -20,9 +20,10 @@ class FlagError(Exception):
     The message is etcdctl's.
     """
 
-    def __init__(self, message: str, unknown: str = "") -> None:
+    def __init__(self, message: str, unknown: str = "", *, is_malformed: bool = False) -> None:
         super().__init__(message)
         self.unknown = unknown
+        self.may_be_argument = is_malformed or bool(unknown)  # such as -5, or -----BEGIN
 
 
 class Kind(NamedTuple):
@@ -139,7 +140,7 @@ class FlagSet:
     def _parse_long(self, word: str, rest: list[str], given: dict[str, Any]) -> None:
         name, equals, value = word[2:].partition("=")
         if not name or name.startswith("-"):
-            raise FlagError(f"bad flag syntax: {word}")
+            raise FlagError(f"bad flag syntax: {word}", is_malformed=True)
         flag = self.by_name.get(name)
         if flag is None:
             raise FlagError(f"unknown flag: --{name}", name)

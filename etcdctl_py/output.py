@@ -192,9 +192,11 @@ def _row(cells: Iterable[str]) -> str:
 
 
 def _width(text: str) -> int:
-    from unicodedata import east_asian_width
+    if text.isascii():
+        return len(text)
+    from wcwidth import width  # slow to import
 
-    return sum(2 if east_asian_width(character) in "WF" else 1 for character in text)
+    return width(text)
 
 
 def _centre(text: str, width: int) -> str:

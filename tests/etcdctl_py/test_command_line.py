@@ -312,6 +312,11 @@ def test_hints_follow_the_error_and_are_indented():
     assert all(hint.startswith("  ") for hint in hints)
 
 
+@pytest.mark.parametrize("value", ["-5", "-Xmx1g", "-----BEGIN CERTIFICATE-----"])
+def test_the_error_for_a_value_with_a_leading_dash_says_how_to_pass_it(value):
+    assert "write -- before it" in run_ours("put", "a", value).error_text
+
+
 def test_a_hint_names_an_option_by_the_variable_it_came_from():
     """A hint that named the flag would cause another error: a flag and its variable conflict."""
     closed = f"127.0.0.1:{free_port()}"

@@ -1,12 +1,16 @@
 """The terminal view: rendering, key input and the merged event log."""
 
 import re
+import unicodedata
 
+import pytest
+
+from miniraft.view.model.clusters import Responder, mismatch_words
 from miniraft.view.model.events import EventLog, moment
 from miniraft.view.model.state import Answer, ClusterView, MemberView, ViewEvent, quorum_words
 from miniraft.view.terminal.plain import agrees, status_line
+from miniraft.view.terminal.prompt import MAX_TYPED, KeyParser
 from miniraft.view.terminal.render import render
-from miniraft.view.terminal.screen import KeyParser
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
@@ -108,10 +112,21 @@ def test_a_member_without_an_answer_or_leader_says_so():
     )
 
 
+def test_a_restore_of_some_members_is_shown_above_everything_else():
+    same = {"url1": Responder("n1", 0xAB, "old"), "url2": Responder("n2", 0xAB, "old")}
+    assert mismatch_words(same | {"url3": Responder("n3", 0xAB, None)}) == ""
+    words = mismatch_words(same | {"url3": Responder("n3", 0xAB, "new")})
+    assert render(VIEW._replace(mismatch=words), 80, 24, colour=False)[:3] == [
+        "Split brain: the endpoints belong to 2 different clusters.",
+        "Cluster ab: n1 (url1), n2 (url2)",
+        "Cluster ab, with a different history: n3 (url3)",
+    ]
+
+
 def typed(keys):
     line = KeyParser()
-    found = [line.feed(key) for key in keys]
-    return [action for action in found if action], line
+    found = [command for key in keys for command in line.feed(key)]
+    return found + line.pause(), line
 
 
 def test_two_keys_are_a_command():
@@ -123,9 +138,18 @@ def test_two_keys_are_a_command():
     assert line.hint == "kill which member? type its number"
 
 
-def test_stray_keys_do_not_block_a_command():
-    assert typed("xk1")[0] == [("kill", "1")]
-    assert typed("x" * 50 + "q")[0] == [("quit", "")]
+@pytest.mark.parametrize(
+    "text",
+    ["etcdctl-py put k1 v1", "put question why", "k3s kubectl", "query", "exit code 1", "x" * 500 + "q"],
+)
+def test_another_programs_line_does_nothing(text):
+    assert typed(text)[0] == []
+    commands, line = typed(text + "\n")
+    assert commands == []
+    assert "in a second terminal" in line.hint
+
+
+def test_a_hint_says_early_that_a_line_is_no_command():
     assert typed("ü")[1].hint == "no such command; Esc clears the line"
     assert typed("kil")[1].hint == ""
 
@@ -136,13 +160,32 @@ def test_a_line_is_a_command_too():
     assert typed("resume n1\r")[0] == [("resume", "n1")]
     assert typed("pausx\x7fe n1\n")[0] == [("pause", "n1")]
     assert typed("\n")[0] == []
-    assert typed("nonsense\n")[0] == [("nonsense", "")]
+    assert typed("k2\nquit\n")[0] == [("kill", "2"), ("quit", "")]
 
 
 def test_escape_and_backspace_undo_input():
     assert typed("k\x1bs1")[0] == [("stop", "1")]
     assert typed("k\x7fs1")[0] == [("stop", "1")]
-    assert typed("x" * 500)[1].text == "x" * 40
+
+
+def test_a_line_that_is_too_long_is_not_run_in_part():
+    commands, line = typed("kill n1" + " " * MAX_TYPED + "kill n2\n")
+    assert (commands, line.hint) == ([], "not run: a command has at most 200 characters")
+
+
+@pytest.mark.parametrize("text", ["설정", "a設", "🙂", "e\u0301"])
+def test_lines_are_measured_in_columns(text):
+    def columns(line):
+        spacing = [letter for letter in line if not unicodedata.combining(letter)]
+        return sum(1 + (unicodedata.east_asian_width(letter) == "W") for letter in spacing)
+
+    event = ViewEvent(moment(1), "n1", text * 90)
+    view = VIEW._replace(members=(member(1)._replace(name=text * 4), member(2)), events=(event,))
+    for width in (1, 41, 80):
+        lines = render(view, width, 24, typed=text * 50, colour=False)
+        assert max(map(columns, lines)) <= width
+    assert [columns(line) for line in lines if line.endswith("…") and ":01.000" in line] == [80]
+    assert len({columns(line.partition("running")[0]) for line in lines if "running" in line}) == 1
 
 
 def test_events_are_merged_by_time():

@@ -171,6 +171,22 @@ def test_a_real_etcd_that_starts_after_the_viewer(tmp_path):
                 assert terminal.finish(PATIENCE_SECONDS) == 0
 
 
+@pytest.mark.slow
+def test_endpoints_of_two_clusters_are_reported_first_even_if_the_names_are_equal(tmp_path):
+    with EtcdCluster(1) as first, EtcdCluster(1) as second:
+        urls = [first.url("n1"), second.url("n1")]
+        endpoints = f"--endpoints={','.join(urls)}"
+        with Terminal(*VIEW, endpoints, "--no-web", environment=ENVIRONMENT | {"TERM": "xterm"}) as terminal:
+            terminal.expect("Split brain: the endpoints belong to 2 different clusters", PATIENCE_SECONDS)
+        with viewing(tmp_path, endpoints, "--listen=0") as viewer:
+            viewer.wait_for("^event .* Split brain")
+            records = visit(page_of(viewer))[0]["records"]
+            text = next(record["text"] for record in records if record["kind"] == "mismatch")
+            assert re.findall(r"(?m)^Cluster \w+: n1 \((.*)\)$", text) == sorted(urls)
+            second.kill("n1")
+            viewer.wait_for("^event .* belong to one cluster again")
+
+
 def test_compose_behind_a_published_port(tmp_path):
     words = (f"--endpoints=127.0.0.1:{free_port()}", "--compose-file=my five.yml", "--listen=0.0.0.0:0")
     with viewing(tmp_path, *words) as viewer:

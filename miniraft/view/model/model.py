@@ -13,6 +13,7 @@ from miniraft.local.membership import MemberStanding, Standing
 from miniraft.local.partitions import link
 from miniraft.pb.observer_pb2 import LEADER
 from miniraft.view.model import partitions, records, roster
+from miniraft.view.model.clusters import Responder, mismatch_words
 from miniraft.view.model.elections import RaftState
 from miniraft.view.model.events import CausalOrder, EventLog, moment
 from miniraft.view.model.records import History
@@ -52,6 +53,8 @@ class Model:
         self._hold_ms = hold_ms
         self._tracks: dict[str, Track] = {}
         self._names: dict[int, str] = {}
+        self._responders: dict[str, Responder] = {}  # by URL, because two clusters may use the same names
+        self._mismatch = ""
         self._order = CausalOrder(hold_ms)
         self._noted: list[ViewEvent] = []
         self._recorded: dict[tuple[str, str], tuple[float, Record]] = {}  # the last of each kind and member
@@ -108,6 +111,14 @@ class Model:
                 self._guessed_term = told.step.term
             self._order.add(told, now_ms)
         return track.name
+
+    def found_at(self, url: str, state: State | None) -> None:
+        """Notes which member answers at a URL, whichever cluster it belongs to. None: no member does."""
+        if state is None:
+            self._responders.pop(url, None)
+        else:
+            lineage = state.lineage if state.start_id else None
+            self._responders[url] = Responder(self.name_in(state, url), state.cluster_id, lineage)
 
     def silent(self, name: str, now_ms: float) -> None:
         """Notes that a member does not answer."""
@@ -172,7 +183,7 @@ class Model:
             number = track.number or (members[-1].number + 1 if members else 1)
             members.append(self._member_view(track, number, listed.get(track.name)))
         view = ClusterView("", tuple(members), self.events.newest_last(), links=tuple(sorted(self.links)))
-        return view._replace(sides=partitions.sides(view))
+        return view._replace(sides=partitions.sides(view), mismatch=self._mismatch)
 
     def standing(self) -> Standing:
         """Returns what a change of members goes by."""
@@ -198,6 +209,7 @@ class Model:
 
     def advance(self, now_ms: float) -> list[ViewEvent]:
         """Records all that has changed, and returns the new events in order."""
+        self._follow_mismatch(now_ms)
         self._follow_cluster(now_ms)
         self._follow_links(now_ms)
         view = self.view()
@@ -315,6 +327,17 @@ class Model:
 
     def _is_foreign(self, track: Track) -> bool:
         return bool(track.state and self._latest and track.state.cluster_id != self._latest[0].cluster_id)
+
+    def _follow_mismatch(self, now_ms: float) -> None:
+        text = mismatch_words(self._responders)
+        if text == self._mismatch:
+            return
+        self._mismatch = text
+        self._record({"kind": "mismatch", "time": now_ms, "text": text}, now_ms)
+        if text:
+            self._say(now_ms, "", text.replace("\n", " | "), "problem")
+        else:
+            self._say(now_ms, "", "the endpoints that answer belong to one cluster again", "event")
 
     def _follow_cluster(self, now_ms: float) -> None:
         """Takes the member list and the writes from the member that has applied the most."""

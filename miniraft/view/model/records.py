@@ -20,6 +20,7 @@ Of the cluster:
 
 membership  members: [{name, id (hex), url, learner, started}]: its own list
 cuts        links: [[a, b]], sides: [{members, voters, total, needs}]; both empty when healed
+mismatch    text: a warning while the endpoints belong to different clusters, then empty
 
 A source may add other kinds: `message` in the playground, `kubernetes` in the lab.
 """

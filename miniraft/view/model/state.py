@@ -101,6 +101,7 @@ class ClusterView(NamedTuple):
     page_url: str = ""  # of the page for the browser, or empty
     links: tuple[tuple[str, str], ...] = ()  # those that are cut
     sides: tuple[Side, ...] = ()  # empty unless a link is cut
+    mismatch: str = ""  # a warning of several lines, if the endpoints belong to different clusters
 
     def member(self, text: str) -> MemberView:
         """Finds a member by name, else by number. Raises ClusterError."""

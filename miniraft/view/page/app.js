@@ -98,6 +98,7 @@ function scene() {
 
 function drawHeader(moment) {
   const known = connected || !playback.live;
+  setText(byId("mismatch"), (known && views.history.latest("mismatch", moment.time)?.text) || "");
   const founding = known && isFounding(moment, views.history, shownTime() ?? sourceNow());
   setExplained(byId("leads"), founding ? "electing the first leader …" : known ? leaderWords(moment) : ENDED);
   setClass(byId("leads"), founding || (known && moment.leader) ? "" : known && moment.refusing.length ? "warn" : "bad");

@@ -97,6 +97,7 @@ class Tracker:
 
     def unfollow(self, url: str) -> None:
         """Stops following a URL."""
+        self._model.found_at(url, None)
         if (target := self.targets.pop(url, None)) and target.task:
             target.task.cancel()
 
@@ -203,6 +204,7 @@ class Tracker:
         if target.member_id not in (0, state.member_id):
             self._lose(target, ConnectionFailure(Code.UNAVAILABLE, "another member answers there"))
             raise _Elsewhere
+        self._model.found_at(target.url, state)
         if is_taken:
             target.name, target.failure = name, None
             raise _Elsewhere
@@ -218,6 +220,7 @@ class Tracker:
     def _lose(self, target: Target, failure: RpcFailure) -> None:
         was_live, target.is_live, target.failure = target.is_live, False, failure
         target.failures += 1
+        self._model.found_at(target.url, None)
         answered = target.name if was_live else target.refuser
         self._note_refusal(target, failure)
         if answered and not target.refuser:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from datetime import datetime
 from math import inf
-from textwrap import wrap
 from typing import TYPE_CHECKING
+
+import wcwidth
 
 from miniraft.view.model.state import partition_words, printable, quorum_words, refusal_words
 
@@ -53,7 +54,7 @@ def render(
     more: Sequence[str] = (),
     help_: Sequence[str] = HELP,
 ) -> list[str]:
-    """Renders the view as `height` lines of at most `width` visible characters.
+    """Renders the view as `height` lines of at most `width` columns.
 
     `more` follows the members. The last lines have what the user has typed so far, and the result of the
     last command.
@@ -62,6 +63,7 @@ def render(
     titles, *rows = _table(view, width)
     revision = "" if view.refusing and not view.revision else f"; revision {view.revision}"
     head = [
+        *(paint(part, _BOLD + _RED) for part in _wrapped(view.mismatch, width) if part),
         paint(_fit(_title(view), width), _BOLD),
         paint(
             _fit(_headline(view) + revision, width),
@@ -123,7 +125,7 @@ def _member_cells(member: MemberView) -> list[str]:
 def status_text(view: ClusterView) -> str:
     """Returns a table of the members, and a line with the leader and the number of members that may fail."""
     lines = (*_table(view), printable(_headline(view)), refusal_words(view), partition_words(view))
-    return "\n".join(filter(None, lines))
+    return "\n".join(filter(None, (view.mismatch, *lines)))
 
 
 def _member_line(member: MemberView, line: str, paint: _Paint) -> str:
@@ -143,11 +145,12 @@ def _table(view: ClusterView, width: float = inf) -> list[str]:
     table = [[name for name, _ in _COLUMNS], *([*map(printable, _member_cells(one))] for one in view.members)]
     rows = [""] * len(table)
     for column, (_, least) in enumerate(_COLUMNS if view.folder else _COLUMNS[:-1]):
-        needed = max(len(cells[column]) for cells in table)
-        if len(rows[0]) + needed > width:
+        needed = max(wcwidth.width(cells[column]) for cells in table)
+        if wcwidth.width(rows[0]) + needed > width:
             break
         rows = [
-            row + cells[column].ljust(max(least, needed) + 1) for row, cells in zip(rows, table, strict=True)
+            row + wcwidth.ljust(cells[column], max(least, needed) + 1)
+            for row, cells in zip(rows, table, strict=True)
         ]
     return [row.rstrip() for row in rows]
 
@@ -160,7 +163,7 @@ def _event_line(event: ViewEvent, width: int, paint: _Paint) -> str:
 
 def event_text(event: ViewEvent) -> str:
     """Formats an event as a line: local time, member, text."""
-    return f"{local_time(event.time)} {event.member or '-':4} {event.text}"
+    return f"{local_time(event.time)} {wcwidth.ljust(event.member or '-', 4)} {event.text}"
 
 
 def local_time(time: str) -> str:
@@ -169,14 +172,16 @@ def local_time(time: str) -> str:
 
 
 def _wrapped(text: str, width: int) -> list[str]:
-    """Wraps a text into lines of at most `width` characters."""
-    return [_fit(part, width) for line in text.split("\n") for part in wrap(line, width) or [line]]
+    """Wraps a text into lines of at most `width` columns."""
+    lines = map(printable, text.split("\n"))
+    widest = max(width, 2)  # a wide character must fit
+    return [_fit(part, width) for line in lines for part in wcwidth.wrap(line, widest) or [line]]
 
 
 def _fit(text: str, width: int) -> str:
     """Cuts a text to a width, and replaces control characters."""
     text = printable(text)
-    return text if len(text) <= width else text[: max(0, width - 1)] + "…"
+    return text if wcwidth.width(text) <= width else wcwidth.clip(text, 0, max(0, width - 1)) + "…"
 
 
 if TYPE_CHECKING:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import shutil
 import signal
 import sys
@@ -13,6 +14,7 @@ import tty
 from typing import TYPE_CHECKING
 
 from miniraft.local.state import ClusterError
+from miniraft.view.terminal.prompt import Command, KeyParser
 from miniraft.view.terminal.render import HELP, VIEWER_HELP, render
 from miniraft.view.web.session import carry_out
 
@@ -22,66 +24,11 @@ if TYPE_CHECKING:
     from miniraft.view.model.state import ViewEvent
     from miniraft.view.sources.source import Source
 
-KEYS = {"k": "kill", "s": "stop", "p": "pause", "c": "resume", "r": "restart"}
+PAUSE_SECONDS = 0.6  # without a key, after which a shortcut runs
 REDRAW_SECONDS = 0.08
 _ENTER = "\x1b[?1049h\x1b[?25l"  # alternate screen, cursor hidden
 _LEAVE = "\x1b[?25h\x1b[?1049l"
-_MAX_TYPED = 40
-_WORDS = (*KEYS.values(), "add", "remove", "replace", "partition", "heal", "exit")
-
-
-class KeyParser:
-    """Parses typed keys into commands: a letter and a member's number (`k2`), or a line (`kill n2`).
-
-    `feed` returns a command such as ("kill", "2") or ("quit", ""), or None while it is incomplete.
-    """
-
-    def __init__(self) -> None:
-        self.text = ""
-        self.hint = ""
-
-    def feed(self, key: str) -> tuple[str, str] | None:
-        """Processes one key."""
-        self.hint = ""
-        if key in ("\x03", "\x04"):
-            return "quit", ""
-        if key == "\x1b":
-            self.text = ""
-        elif key in ("\x7f", "\b"):
-            self.text = self.text[:-1]
-        elif key in ("\r", "\n"):
-            return self._words()
-        elif key.isprintable():
-            self.text = (self.text + key)[-_MAX_TYPED:]
-            return self._keys()
-        return None
-
-    def _keys(self) -> tuple[str, str] | None:
-        """Returns a quit, or a key with a number, ignoring stray keys before it. Lines wait for Enter."""
-        if self.text.partition(" ")[0] in _WORDS and " " in self.text:
-            return None  # a name may have any letters
-        if self.text.endswith("q"):
-            self.text = ""
-            return "quit", ""
-        key, number = self.text[-2:-1], self.text[-1]
-        if key in KEYS and number.isdigit():
-            self.text = ""
-            return KEYS[key], number
-        if self.text in KEYS:
-            self.hint = f"{KEYS[self.text]} which member? type its number"
-        elif not any(word.startswith(self.text.split(" ")[0]) for word in _WORDS):
-            self.hint = "no such command; Esc clears the line"
-        return None
-
-    def _words(self) -> tuple[str, str] | None:
-        """Returns the command of a typed line such as `kill n2`."""
-        words = self.text.split()
-        self.text = ""
-        if not words:
-            return None
-        if words[0] in ("quit", "exit"):
-            return "quit", ""
-        return KEYS.get(words[0], words[0]), " ".join(words[1:])
+_FUNCTION_KEY = re.compile(r"\x1b(\[[0-9;]*[@-~]|O.)")  # also arrows, and colours in pasted text
 
 
 class Screen:
@@ -91,6 +38,7 @@ class Screen:
         self._source = source
         self._quit = quit_
         self._typed = KeyParser()
+        self._pause: asyncio.TimerHandle | None = None
         self._message = message
         self._scheduled = False
         self._drawn: object = None  # None while it does not have the terminal
@@ -149,13 +97,19 @@ class Screen:
         if not content:
             self._quit()  # the terminal was closed
             return
-        text = content.decode("utf-8", "replace")
-        if text.startswith("\x1b") and len(text) > 1:
-            return  # an arrow or a function key
-        for key in text:
-            action = self._typed.feed(key)
-            if action is not None:
-                self._do(*action)
+        for key in _FUNCTION_KEY.sub("", content.decode("utf-8", "replace")):
+            self._run(self._typed.feed(key))
+        if self._pause is not None:
+            self._pause.cancel()
+        self._pause = asyncio.get_running_loop().call_later(PAUSE_SECONDS, self._on_pause)
+
+    def _on_pause(self) -> None:
+        if self._drawn is not None:
+            self._run(self._typed.pause())
+
+    def _run(self, commands: list[Command]) -> None:
+        for command in commands:
+            self._do(*command)
         self.changed([])
 
     def _do(self, command: str, member: str) -> None:

@@ -1,0 +1,39 @@
+"""Detects endpoints that belong to different clusters, as after a restore of only some members."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.view.model.roster import by_name
+from miniraft.view.model.state import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+
+class Responder(NamedTuple):
+    """The member that answers at an endpoint."""
+
+    name: str
+    cluster_id: int
+    lineage: str | None  # None if it reports only its status
+
+
+def mismatch_words(responders: Mapping[str, Responder]) -> str:
+    """Returns a warning with one line for each cluster; empty if there is only one. The keys are URLs."""
+    # A restore may keep the cluster ID, but changes the lineage.
+    has_lineages = all(member.lineage is not None for member in responders.values())
+    clusters: dict[tuple[int, str | None], list[str]] = {}
+    for url, member in sorted(responders.items(), key=lambda pair: (by_name(pair[1].name), pair[0])):
+        origin = (member.cluster_id, member.lineage if has_lineages else None)
+        clusters.setdefault(origin, []).append(printable(f"{member.name} ({url})"))
+    if len(clusters) < 2:
+        return ""
+    lines = [f"Split brain: the endpoints belong to {len(clusters)} different clusters."]
+    described = set()
+    for (cluster_id, _), members in clusters.items():
+        note = ", with a different history" if cluster_id in described else ""
+        described.add(cluster_id)
+        lines.append(f"Cluster {cluster_id:x}{note}: {', '.join(members)}")
+    lines.append("Check the endpoints, or restore all members from the same snapshot.")
+    return "\n".join(lines)
