@@ -149,6 +149,9 @@ class Retry:
         needed = _MIN_ATTEMPT_SECONDS if self._repeatable else self._timeout * _MIN_WRITE_ATTEMPT_SHARE
         if left < needed:
             text = f"{self} (gave up after {round(self._timeout, 3):g} s)"
+            if not failure.sent and errors.NoLeader.message in self._problems.values():
+                # Report the cause, whichever member happened to be tried last.
+                raise explain(UnavailableError(Code.UNAVAILABLE, errors.NoLeader.message), text) from None
             raise explain(UnavailableError(failure.code, failure.message), text) from None
         return verdict, min(self._delay(), left / 2)
 

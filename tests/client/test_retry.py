@@ -88,6 +88,14 @@ def test_the_backoff_grows_after_each_round():
     assert delays[:3] == [0.0, 0.0, 0.05]
 
 
+def test_no_leader_is_reported_even_if_a_member_that_is_down_was_tried_last():
+    _, attempts = retry("ab", timeout=1.0)
+    attempts.failed(unavailable(errors.NoLeader.message), "a", 0.0)
+    with pytest.raises(UnavailableError) as error:
+        attempts.failed(unavailable("Connection refused", sent=False), "b", 0.99)
+    assert error.value.message == errors.NoLeader.message
+
+
 def test_the_last_error_names_every_member_and_its_failure():
     _, attempts = retry("ab", timeout=1.0)
     attempts.failed(unavailable("Connection refused", sent=False), "a", 0.0)
