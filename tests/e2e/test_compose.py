@@ -15,8 +15,9 @@ import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
 from tests.documentation.pages import blocks
+from tests.e2e.compose_walk import Walk
 from tests.support.browser import open_panels, running_browser, wait_for_text
-from tests.support.compose import ComposeCluster, NotAcknowledged, require_docker
+from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -83,8 +84,9 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
-        (quick_start,) = (one for one in blocks((clone / "README.md").read_text()) if "Docker" in one.title)
-        (clone / "quick-start.md").write_text(f"```console\n{quick_start.text}```\n")
+        three, five = (one for one in blocks((clone / "README.md").read_text()) if "Docker" in one.title)
+        (clone / "quick-start.md").write_text(f"```sh\n{three.text}```{three.notes}\n")
+        assert five.text in (clone / "docs/operating/docker.md").read_text()
         type_in(clone, environment, clone / "quick-start.md")
         type_in(clone, environment, "docs/operating/docker.md")
     finally:
@@ -315,11 +317,47 @@ def test_backup_and_restore_with_the_real_tools(healthy):
         "--name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER "
         "--initial-advertise-peer-urls $ETCD_INITIAL_ADVERTISE_PEER_URLS"
     )
-    for name in healthy.members:
+    for name in healthy.members[:3]:  # n4 and n5 keep the data of the former cluster, and must give it up
         healthy.compose("run", "--rm", "--no-deps", "-T", *mounts, name, "sh", "-c", restore)
     healthy.resume()
     assert {healthy.get(name, "restored") for name in healthy.members} == {"yes"}
     healthy.put_soon(healthy.members, "restored", "and written")
+
+
+def test_mixing_the_commands_for_three_and_five_members_keeps_one_cluster(healthy):
+    """One fixed sequence of compose_walk.py."""
+    walk = Walk(healthy, healthy.files[2:])
+    with walk.writing():
+        walk.run(3, "kill", "n1", "n2")
+        walk.run(3, "up", "-d", "n1", "n2")
+        walk.check(5)
+        walk.run(3, "up", "-d")
+        walk.check(3)
+        walk.kill_leader(3)
+        walk.run(5, "up", "-d")
+        walk.check(5)
+
+
+def test_the_image_in_place_of_etcds(cluster, tmp_path):
+    """`cluster` has built the image."""
+    project = ComposeCluster("miniraft-test-image", [], {}, 0, tmp_path)
+    project.files = [ROOT / "tests/e2e/etcd_style.yml"]
+    working = ("defaults", "variables", "flags")
+    try:
+        project.compose("up", "--detach")
+        project.compose("up", "--wait", f"--wait-timeout={PATIENCE_SECONDS:.0f}", *working)
+        for name, data in zip(
+            working, ("/var/lib/miniraft/data", "/bitnami/etcd/data", "/etcd-data"), strict=True
+        ):
+            script = f"etcdctl --command-timeout=60s put a b && test -d {data}/member"
+            project.docker("exec", project.container(name), "sh", "-c", script)
+        for name, fix in (("volume-of-root", "user: root"), ("password", "MINIRAFT_ROOT_PASSWORD_FILE")):
+            assert project.docker("wait", project.container(name)).stdout == "1\n"
+            assert fix in project.compose("logs", name).stdout
+        until(lambda: "waiting for a majority" in project.compose("logs", "no-quorum").stdout, project.logs)
+        assert project.compose("ps", "--format={{.Health}}", "no-quorum").stdout == "starting\n"
+    finally:
+        project.destroy()
 
 
 def test_a_member_can_be_stopped_while_it_starts(cluster):

@@ -31,9 +31,9 @@ def remedy(number: int | None, *folders: str) -> str:
     mode = f"; chmod -R u+rwX {quoted}" if number == errno.EACCES else ""
     in_container = ""
     if os.environ.get("MINIRAFT_HEALTH_SOCKET"):  # only the image sets it
-        in_container = " (etcd's image runs as root: in a Compose file, add `user: root`)"
+        in_container = "unlike etcd's image, this one does not run as root: add `user: root` in Compose, "
     return (
-        f"run as the owner of the member's files{in_container}, or give them to user {user}: "
+        f"{in_container}run as the owner of the member's files, or give them to user {user}: "
         f"{create}chown -R {user} {quoted}{mode}"
     )
 

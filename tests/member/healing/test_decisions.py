@@ -159,3 +159,15 @@ def test_a_pod_is_moved_only_once_it_answers_at_its_own_address():
 def test_members_added_by_hand_are_left_alone():
     assert step(Wanted(wanted(3).members), [*voters(4), member(4, is_learner=True)])[0] is Change.NONE
     assert step(wanted(3), [*voters(3), member(3)._replace(name="backup")])[0] is Change.NONE
+
+
+def test_optional_members_join_only_after_all_others_vote():
+    goal = Wanted(wanted(5).members, optional=("db-3", "db-4"))
+    assert step(goal, voters(2), empty=[3, 4]) == (Change.NONE, "db-3")
+    assert step(goal, voters(3), empty=[3, 4]) == (Change.ADD, "db-3")
+
+
+def test_an_optional_member_that_is_down_is_removed_only_once_it_is_retired():
+    goal = Wanted(wanted(3).members, optional=("db-3", "db-4"))
+    assert step(goal, voters(5), down=[3, 4]) == (Change.NONE, "")
+    assert step(goal._replace(retired=["db-4"]), voters(5), down=[3, 4]) == (Change.REMOVE, "db-4")
