@@ -270,12 +270,22 @@ def test_an_isolated_leader_catches_up_after_reconnecting(healthy):
     )
 
 
-def test_killing_and_recreating_all_containers_loses_no_write(cluster):
-    with Writer(cluster, "all-") as writer:
-        cluster.docker("kill", *map(cluster.container, cluster.members))
-    cluster.compose("down")
-    cluster.up()
-    writer.check_nothing_lost(cluster.members)
+def test_killing_recreating_and_resizing_keep_one_cluster_and_every_write(cluster):
+    """One fixed sequence of compose_walk.py."""
+    walk = Walk(cluster, cluster.files[2:])
+    up = ("up", "-d", "--no-build")
+    with walk.writing():
+        until(lambda: len(walk.acknowledged) >= 5, "the first writes")
+        walk.run(3, "kill")
+        walk.run(3, "down")
+        walk.run(3, *up)
+        walk.check(3)
+        walk.kill_leader(3)
+        walk.run(5, *up)
+        walk.check(5)
+        walk.run(3, "kill", "n1", "n2")
+        walk.run(3, *up, "n1", "n2")
+        walk.check(5)
 
 
 def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(healthy):
@@ -322,20 +332,6 @@ def test_backup_and_restore_with_the_real_tools(healthy):
     healthy.resume()
     assert {healthy.get(name, "restored") for name in healthy.members} == {"yes"}
     healthy.put_soon(healthy.members, "restored", "and written")
-
-
-def test_mixing_the_commands_for_three_and_five_members_keeps_one_cluster(healthy):
-    """One fixed sequence of compose_walk.py."""
-    walk = Walk(healthy, healthy.files[2:])
-    with walk.writing():
-        walk.run(3, "kill", "n1", "n2")
-        walk.run(3, "up", "-d", "n1", "n2")
-        walk.check(5)
-        walk.run(3, "up", "-d")
-        walk.check(3)
-        walk.kill_leader(3)
-        walk.run(5, "up", "-d")
-        walk.check(5)
 
 
 def test_the_image_in_place_of_etcds(cluster, tmp_path):

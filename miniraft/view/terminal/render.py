@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from datetime import datetime
 from math import inf
 from typing import TYPE_CHECKING
@@ -174,8 +175,9 @@ def local_time(time: str) -> str:
 def _wrapped(text: str, width: int) -> list[str]:
     """Wraps a text into lines of at most `width` columns."""
     lines = map(printable, text.split("\n"))
+    wrap = textwrap.wrap if text.isascii() else wcwidth.wrap  # the latter also breaks inside URLs
     widest = max(width, 2)  # a wide character must fit
-    return [_fit(part, width) for line in lines for part in wcwidth.wrap(line, widest) or [line]]
+    return [_fit(part, width) for line in lines for part in wrap(line, widest) or [line]]
 
 
 def _fit(text: str, width: int) -> str:
