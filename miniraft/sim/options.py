@@ -42,7 +42,7 @@ class Options:
     max_append_bytes: int = 4_096
     max_inflight_appends: int = 8
     max_probe_bytes: int = 8_192
-    quota_bytes: int = 0  # 0: etcd's default, which no run comes near
+    quota_bytes: int = 0  # 0: etcd's default, and no alarm is ever raised
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
     varies_members: bool = False  # see `cluster/variation.py`
     quick_start: bool = False  # as in `server/`, a start does not wait for ticks and timeouts
@@ -390,7 +390,7 @@ def _draw_sizes_and_clients(random: Random) -> Options:
         check_quorum=random.random() < 0.8,
         max_append_bytes=random.choice((1, 256, 4_096, 1_048_576)),
         max_inflight_appends=random.choice((1, 4, 256)),
-        quota_bytes=random.choice((0, 0, 0, 0, 0, 10_000)),
+        quota_bytes=random.choice((0, 0, 0, 10**9, 10**9, 10_000)),
         lineage=random.choice((0, 0, 1)),
         clients=random.randrange(2, 7),
         keys=random.choice((1, 3, 3, 10, 10, 200)),

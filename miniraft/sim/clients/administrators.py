@@ -27,6 +27,7 @@ _CHANGE_PAUSE_US = (20_000, 300_000)
 _RETRY_US = (50_000, 200_000)
 _DOWN_MS = (300, 700)
 _RESTRICTIONS = (
+    rpc.AlarmRequest,
     rpc.AuthEnableRequest,
     rpc.AuthUserDeleteRequest,
     rpc.AuthUserRevokeRoleRequest,
@@ -53,6 +54,7 @@ class Administrators:
             self._clients.start(self._manage_users())
         if self._options.quota_bytes:
             self._clients.start(self._free_space())
+            self._clients.start(self._raise_alarm())
 
     # Users ------------------------------------------------------------------------------------
     async def _manage_users(self) -> None:
@@ -114,6 +116,12 @@ class Administrators:
         return random.choices([request for request, _ in changes], [share for _, share in changes])[0]
 
     # Space ------------------------------------------------------------------------------------
+    async def _raise_alarm(self) -> None:
+        """Raises NOSPACE once, so that members far from their quota meet an alarm too."""
+        safety_us = self._options.safety_ms * 1000
+        if await self._clients.pause(safety_us // 2, safety_us):
+            await self._request(rpc.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
+
     async def _free_space(self) -> None:
         """Frees space and disarms the alarms whenever the quota blocks writes."""
         while True:
