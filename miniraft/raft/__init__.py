@@ -12,10 +12,12 @@ the generator passed in. Start reading with `message.py` and `raft.py`:
     following.py    log replication on a follower
     proposals.py    appending proposals, and forwarding them to the leader
     read_index.py   linearizable reads without a log entry
+    recovery.py     a member that restarts on a stale data directory
     log.py          the log in memory, and how much of it is durable
     narration.py    log messages for the events in observation.py
 
 The paper is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014). The thesis
 is Ongaro's; it describes pre-vote (9.6), leadership transfer (3.10), membership changes (4) and read index
-(6.4). Rules of the paper's figure 2 are quoted where they are implemented.
+(6.4). Rules of the paper's figure 2 are quoted where they are implemented. A rule that is in neither the
+paper nor the thesis is marked "Our addition".
 """

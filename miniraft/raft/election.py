@@ -1,4 +1,4 @@
-"""Elections: section 5.2, the election restriction (5.4.1) and pre-vote (thesis 9.6).
+"""Leader election: section 5.2, the election restriction (5.4.1) and pre-vote (thesis 9.6).
 
     follower --timeout--> pre-candidate --majority--> candidate --majority--> leader
         ^                       |                         |                     |
@@ -93,8 +93,8 @@ def set_leader(raft: Raft, leader: int) -> None:
 def leader_disconnected(raft: Raft) -> None:
     """Starts an election soon instead of waiting for the timeout: the leader's process has probably ended.
 
-    The followers whose connections closed now consider the leader dead and grant each other's pre-votes. They
-    still campaign at random times. The next message from the leader restores the normal timeout.
+    Our addition. The followers whose connections closed now consider the leader dead and grant each other's
+    pre-votes. They still campaign at random times. The leader's next message restores the normal timeout.
     """
     if raft.role != Role.FOLLOWER or raft.leader == NO_MEMBER:
         return
@@ -120,7 +120,8 @@ def may_campaign(raft: Raft) -> bool:
     """Returns whether this member may campaign.
 
     It may not while a committed membership change is unapplied. Its membership could then be two changes
-    older than another leader's, and quorums that are two changes apart need not overlap.
+    older than another leader's, and quorums that are two changes apart need not overlap. For example, A, B
+    and C grow by D and then by E. A and B are a majority of the first three, and C, D and E of all five.
     """
     if raft.recovery is not None and len(raft.config.voters) == 1:
         return False  # see recovery.py
@@ -134,8 +135,8 @@ def may_campaign(raft: Raft) -> bool:
 def campaign_first(raft: Raft, connected: Container[int]) -> None:
     """Starts a new cluster's first election without a timeout, if this member is the one to do so.
 
-    That is the lowest id among a connected majority, so that members that start together do not split the
-    votes. If it fails, the timeouts take over.
+    Our addition. That is the lowest id among a connected majority, so that members that start together do not
+    split the votes. If it fails, the timeouts take over.
     """
     voters = raft.config.voters
     present = [voter for voter in voters if voter == raft.member_id or voter in connected]
@@ -200,7 +201,7 @@ def _start(raft: Raft, role: str, term: int) -> None:
 def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     """Counts a reply to this candidate's (or pre-candidate's) vote request."""
     if not raft.is_own(message.start_id):
-        return  # an old copy may campaign in the same term again, with another log
+        return  # a member on a stale data directory may campaign in the same term again
     if not message.granted:
         learn_commit(raft, message.commit, message.commit_term)
     if not may_campaign(raft):
@@ -219,12 +220,15 @@ def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
 def learn_commit(raft: Raft, index: int, term: int) -> None:
     """Advances the commit index to `index`, if this log has that entry with the same `term` (log matching).
 
-    Voters include this entry when they refuse a vote. Otherwise a leader that removed itself from a cluster
-    of two could block the remaining member forever: that member needs its vote until it learns of the commit,
-    and never gets it if the removed member's log is longer.
+    Our addition: vote requests and refusals carry the sender's last committed entry. A membership change
+    takes effect only once a member knows that it is committed, and without a leader nobody else tells it.
 
-    Candidates include it too. Otherwise a promoted learner that has the longest log and has missed the commit
-    would refuse its vote, and never campaign itself; and such a voter would ask only the old voters.
+    Why refusals do: A leads A and B, commits its own removal, and steps down before B learns of the commit.
+    B still needs A's vote, which A refuses if its log is longer. The refusal tells B that it now votes alone.
+
+    Why requests do: A leads A and B, commits the promotion of the learner C, and dies. B knows of the commit,
+    and C does not. If C's log is longer, it refuses B its vote, but as a learner it never campaigns. B's
+    request tells C that it is a voter.
     """
     if index > raft.log.committed and raft.log.term(index) == term:
         raft.log.commit_to(index)

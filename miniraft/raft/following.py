@@ -52,7 +52,8 @@ def handle_append_entries(raft: Raft, message: AppendEntries) -> None:
     last_new = previous + len(entries)
     if message.commit > log.committed:
         # Figure 2, AppendEntries 5: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit,
-        # index of last new entry)". Beyond that entry the logs may differ.
+        # index of last new entry)". Beyond that entry the logs may differ: if the message ends at 5 and
+        # leaderCommit is 7, this log's entries 6 and 7 may still be those of a deposed leader.
         log.commit_to(min(message.commit, last_new))
     acknowledge(raft, last_new)
 
@@ -104,7 +105,8 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
 
     Figure 2, AppendEntries 3: "If an existing entry conflicts with a new one (same index but different
     terms), delete the existing entry and all that follow it". Without a conflict nothing is deleted, because
-    the message may have been overtaken by one with more entries.
+    the message may have been overtaken by one with more entries: if entries 4 to 6 were acknowledged, a late
+    message with only entry 4 must not remove 5 and 6.
     """
     log = raft.log
     known = log.count_known(previous, entries)

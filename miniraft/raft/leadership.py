@@ -1,7 +1,9 @@
 """Check-quorum, leadership transfer and membership changes on the leader.
 
 A leader steps down if it does not hear from a majority (check-quorum, thesis 6.2), and transfers leadership
-if its disk stalls. For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
+if its disk stalls (our addition).
+
+For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
 is as long as its own, and tells the target to start an election immediately. It repeats that with every tick:
 the message may be lost, and a target that has yet to apply a membership change, such as its own promotion,
 ignores it. If the target has not taken over within an election timeout, the leader aborts the transfer.

@@ -1,4 +1,4 @@
-"""The log in memory, and how much of it is durable.
+"""The log in memory, and how much of it is durable (sections 5.3 and 7).
 
     compacted | first_index ... applied ... delivered ... committed ... last_index
 

@@ -1,5 +1,7 @@
 """Proposals: the leader appends them to its log, other members forward them to the leader.
 
+Our addition: the paper (section 8) redirects clients to the leader, and detects retries by client sessions.
+
 A member may propose the same payload again only if the first proposal can no longer be committed. There are
 two ways to know that, and neither requires a record of applied proposals:
 
@@ -7,12 +9,14 @@ two ways to know that, and neither requires a record of applied proposals:
 drops forwarded proposals of other terms. So once a member has applied an entry of a later term, none of its
 unapplied proposals from earlier terms will ever be committed: the logs of all later leaders contain that
 entry (leader completeness) and the same entries before it (log matching), all of which this member has
-applied. Terms in a log never decrease, so no entry of an earlier term follows.
+applied. Terms in a log never decrease, so no entry of an earlier term follows. For example, B forwards a put
+in term 3, and then applies entry 8 of term 3 and entry 9 of term 4 without meeting it. It proposes it again.
 
 **A refusal.** Within a term, forwarded proposals may be lost, delayed or duplicated, and the leader may
 reject them because too much is uncommitted. So a follower numbers these messages, and each names the previous
 one. The leader accepts a message only if it has accepted the previous one and has seen no higher number.
 Otherwise it replies with the last number that it accepted, and accepts none of the later ones in flight.
+If message 5 is lost, the leader answers 6 with "I have 4". A late 5 is refused too, so B may repeat both.
 Each process of a follower numbers its own messages, and names itself in them by `Raft.start_id`.
 """
 

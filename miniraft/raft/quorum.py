@@ -1,4 +1,8 @@
-"""Majorities: the quorum size, the index that a majority has reached, and the count of votes."""
+"""Majorities: the quorum size, the index that a majority has reached, and the count of votes.
+
+Any two majorities share a voter, so each election meets every earlier commit (sections 5.2 and 5.4). If five
+voters have stored their logs up to 9, 7, 7, 4 and 2, a majority has reached index 7.
+"""
 
 from __future__ import annotations
 

@@ -5,7 +5,10 @@ until it has applied it. A round of heartbeats confirms the leadership once a ma
 requests since the last Ready share a round. Rounds have unique, increasing numbers: a reply to one also
 confirms all earlier rounds, and a late reply never confirms a later one.
 
-Two optimizations:
+Why confirm: A is partitioned and still believes that it leads, while B is elected and commits x=2. Without
+the round, A would answer x=1 after a client has seen x=2. Now no majority replies, and the read waits.
+
+Our additions, both optimizations:
 - If no other round is open, heartbeats go only to as many followers as a majority needs, preferring those
   that replied to the last round first. Heartbeats still go to all followers periodically, when a round starts
   while another is open or a chosen follower is busy with large entries, and when a connection breaks. Each of

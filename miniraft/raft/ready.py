@@ -1,4 +1,13 @@
-"""The writes, messages and committed entries that Raft hands to the application, and their order."""
+"""The writes, messages and committed entries that Raft hands to the application, and their order.
+
+Figure 2 requires term, vote and log to be "updated on stable storage before responding to RPCs". Raft does no
+I/O, so it expresses that by two lists: `messages` may leave at once, `messages_after_persist` only after the
+sync. Otherwise B could vote for A, restart without that vote, and vote for C in the same term: two leaders.
+
+A leader's AppendEntries promise nothing about its own disk, so it writes in parallel with its followers
+(thesis 10.2.1). Our addition: an entry is applied only once it is also on this member's disk, so that the
+keyspace is never ahead of the log after a crash.
+"""
 
 from __future__ import annotations
 

@@ -1,10 +1,13 @@
-"""How a member that may have forgotten votes and entries, such as an old copy, becomes whole again.
+"""How a member that may have forgotten votes and entries rejoins safely.
+
+Our addition: Raft assumes that stable storage never goes back in time, but restoring a volume does that. Say
+A and B commit entry 9, and B is rolled back to entry 5. B and C could now elect a leader without entry 9.
 
     follower                                           leader
     answers heartbeats with   -- RecoveryRequest -->   stops counting the follower,
     nothing else              <-- RecoveryReply ---    and appends an empty entry: the barrier
     replicates as usual
-    is whole once the barrier is committed and on its disk; the leader then counts it again
+    has recovered once the barrier is committed and on its disk; the leader then counts it again
 
 Meanwhile its votes, acknowledgements and confirmations count only if every voter agrees (`quorum.is_quorum`).
 
@@ -21,7 +24,7 @@ Why that is safe, as long as every majority has a member that forgot nothing:
   leader of an earlier release ignores the request, and so never counts the member.
 - **A crash.** The application records `Raft.recovery` before it writes anything else, and resumes it.
 - **All voters** elect only the most up-to-date log, which has whatever any of them has, and none of them is
-  in a later term. So the winner is whole, and a cluster of two loses nothing. If a majority has forgotten,
+  in a later term. So the winner lacks nothing, even in a cluster of two. If a majority has forgotten,
   the winner has all that is left. A member that recovers is elected in no other way.
 - **Membership.** "All voters" must not be those of an outdated membership. So that rule is suspended for a
   candidate with an unapplied change in its log, and for a leader with one that is committed or inherited.

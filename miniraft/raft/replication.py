@@ -101,7 +101,12 @@ def advance_commit(raft: Raft) -> None:
 
     Figure 2: "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     log[N].term == currentTerm: set commitIndex = N". Entries of earlier terms are never committed by
-    counting replicas, only indirectly by a later entry (5.4.2, figure 8).
+    counting replicas, only indirectly by a later entry (5.4.2, figure 8). In this example, with the term of
+    each entry, A leads term 4 and has copied its entry 2 to B:
+
+        A  1 2 4        Entry 2 is on a majority. But if A dies now, C wins B's vote, because its last term
+        B  1 2          is higher, and overwrites that entry. Once B also has A's entry of term 4, C cannot
+        C  1 3          win, and both entries are committed.
     """
     own_id, own_match, followers = raft.member_id, raft.durability.index, raft.followers
     matches = [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]

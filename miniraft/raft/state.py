@@ -1,4 +1,8 @@
-"""The persistent state of a member, the cluster's configuration, Raft's settings and its two exceptions."""
+"""The persistent state of a member, the cluster's configuration, Raft's settings and its exceptions.
+
+`HardState` has currentTerm and votedFor of figure 2. As in etcd, it also stores the commit index, which the
+paper keeps in memory: a membership change takes effect when it is applied, and a restart must not undo it.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,7 @@ class ConfigState(NamedTuple):
 class HardState(NamedTuple):
     """What must be durable before any message that depends on it is sent (figure 2, "persistent state").
 
-    `commit` may lag behind. It only saves a restarted member from learning the commit index again.
+    `commit` may lag behind, but not behind an applied membership change.
     """
 
     term: int
