@@ -30,21 +30,21 @@ nav:
       - Your first cluster: learning/first-cluster.md
       - The playground: learning/playground.md
       - Open the playground: playground/index.html
-      - Why a majority: learning/majority.md
+      - Quorum and cluster size: learning/majority.md
       - Everyday commands: learning/guide.md
-      - A Kubernetes control plane in HA: learning/kubernetes.md
+      - Kubernetes high availability: learning/kubernetes.md
       - Drills for the CKA exam: learning/drills.md
   - Programming:
       - The Python client: programming/client.md
-      - What the client guarantees: programming/client-guarantees.md
-      - An etcd in your tests: programming/testing.md
+      - Client guarantees: programming/client-guarantees.md
+      - Testing with pytest: programming/testing.md
       - Inside your program: programming/embed.md
   - Operating any etcd:
-      - Getting a cluster back: operating/recovery.md
+      - Disaster recovery: operating/recovery.md
       - I deleted something: operating/undo.md
       - etcd does not start: operating/does-not-start.md
-      - What is wrong: operating/doctor.md
-      - What fills the database: operating/du.md
+      - Troubleshooting with doctor: operating/doctor.md
+      - Disk usage: operating/du.md
       - Backups: operating/backups.md
       - Opening a backup: operating/open.md
       - Watch any cluster: operating/view.md
@@ -52,12 +52,12 @@ nav:
       - Docker: operating/docker.md
       - On Kubernetes, with Helm: operating/helm.md
       - From Bitnami's chart: operating/from-bitnami.md
-      - Members by hand: operating/members.md
-      - In etcd's place: operating/in-etcds-place.md
-      - Moving from etcd, and back: operating/from-etcd.md
-      - Certificates: operating/certificates.md
+      - Clustering and reconfiguration: operating/members.md
+      - Running under systemd or kubeadm: operating/in-etcds-place.md
+      - Migrating from etcd: operating/from-etcd.md
+      - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
-      - Who does it: operating/top.md
+      - Load by client and prefix: operating/top.md
       - Automatic defragmentation: operating/defragment.md
       - Upgrade: operating/upgrade.md
   - Reference:

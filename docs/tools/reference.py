@@ -45,7 +45,7 @@ _USED_IN = {
     "drill": "learning/drills.md",
     "doctor": "operating/doctor.md",
     "view": "operating/view.md",
-    "ls": "programming/client.md#large-ranges-folders-and-keys-that-expire",
+    "ls": "programming/client.md#pagination-folders-and-ttls",
     "du": "operating/du.md",
     "history": "operating/undo.md",
     "revert": "operating/undo.md",
@@ -54,12 +54,12 @@ _USED_IN = {
     "rescue": "operating/does-not-start.md",
     "certs": "operating/certificates.md",
     "top": "operating/top.md",
-    "gateway": "operating/members.md#one-address-for-all-members",
+    "gateway": "operating/members.md#gateway",
     "embed": "programming/embed.md",
 }
 _EXPLAINED_IN = {
     "auto-defragment": "operating/defragment.md",
-    "force-new-cluster": "operating/recovery.md#go-on-without-a-majority",
+    "force-new-cluster": "operating/recovery.md#recover-from-quorum-loss",
     "quota-backend-bytes": "reference/limits.md",
     "self-heal": "reference/membership.md#self-healing",
     "statefulset": "reference/membership.md#in-a-statefulset",

@@ -67,7 +67,7 @@ class Programs:
 
 @on_one_cluster
 def test_a_lock(cluster, client):
-    sell = recipe("A lock")["sell"]
+    sell = recipe("Distributed locks")["sell"]
     client.put("stock/lamp", "20")
     outcomes = []
 
@@ -92,7 +92,7 @@ def test_a_lock(cluster, client):
 @on_one_cluster
 def test_an_election(cluster, client):
     with Programs(cluster) as programs:
-        lead = recipe("An election")["lead"]
+        lead = recipe("Leader election")["lead"]
         turns = []
 
         def work(leadership):
@@ -114,9 +114,7 @@ def test_a_configuration(cluster, client):
     with Programs(cluster) as programs:
         seen = []
         cluster.put("config/level", "1")
-        programs.start(
-            "app", recipe("A configuration that is always current")["follow_configuration"], seen.append
-        )
+        programs.start("app", recipe("Dynamic configuration")["follow_configuration"], seen.append)
         until(lambda: seen == [{"config/level": "1"}])
         cluster.kill(cluster.leader())
         cluster.put("config/color", "red")
@@ -126,7 +124,7 @@ def test_a_configuration(cluster, client):
 @on_one_cluster
 def test_a_service_registry(cluster, client):
     with Programs(cluster) as programs:
-        register = recipe("A service registry")["register"]
+        register = recipe("Service discovery")["register"]
         with client.mirror(prefix("services/web/")) as services:
             for address in ("10.0.0.1", "10.0.0.2"):
                 programs.start(address, register, "web", address, 3)
@@ -139,7 +137,7 @@ def test_a_service_registry(cluster, client):
 @on_one_cluster
 def test_a_work_queue(cluster, client):
     with Programs(cluster) as programs:
-        work = recipe("A work queue")["work"]
+        work = recipe("Work queue")["work"]
         done = []
 
         def handle(job):
