@@ -91,7 +91,7 @@ view:
 resources:
   requests:
     cpu: 100m
-    memory: 256Mi
+    memory: 256Mi  # enough for 100,000 revisions: see "Sizing memory" in docs/reference/limits.md
 podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
