@@ -53,7 +53,8 @@ MOVED: dict[str, tuple[str, ...]] = {
         "Errand=client.runtime.short_timeouts:BackgroundRequest",
     ),
     "client.expiring": ("client.leases.expiring",),
-    "client.forks": ("client.transport.forks",),
+    "client.forks": ("client.transport.socket_link",),
+    "client.transport.forks": ("client.transport.socket_link",),
     "client.history": ("client.watches.continuity", "History=client.watches.continuity:Continuity"),
     "client.lease": ("client.leases.lease",),
     "client.life": (

@@ -11,13 +11,11 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
-from miniraft.client.hedging import HedgedCalls
-from miniraft.client.retry import Retry, Verdict
+from miniraft.client.retry import HedgedCalls, Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
 from miniraft.client.runtime.waiting import Flag
-from miniraft.client.transport.interfaces import RpcFailure
-from miniraft.client.transport.pending import ResumableTransport
+from miniraft.client.transport.interfaces import ResumableTransport, RpcFailure
 from miniraft.errors import Code
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import pytest
 from miniraft.client import Client, OutcomeUnknownError, UnavailableError
 from miniraft.client.runtime.threads import Threads
 from miniraft.client.transport import async_sockets, sockets
-from miniraft.client.transport.pending import ResumableTransport
+from miniraft.client.transport.interfaces import ResumableTransport
 from miniraft.testing import Etcd
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay

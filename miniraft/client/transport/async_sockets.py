@@ -19,7 +19,6 @@ from miniraft.client.runtime.asynchronous import EventLoop, call_in, running_loo
 from miniraft.client.runtime.threads import clock
 from miniraft.client.transport import sockets
 from miniraft.client.transport.endpoints import connect, host_and_port
-from miniraft.client.transport.forks import keep_from_children
 from miniraft.client.transport.interfaces import (
     CONNECT_TIMEOUT_SECONDS,
     DIAGNOSIS_INTERVAL_SECONDS,
@@ -27,10 +26,11 @@ from miniraft.client.transport.interfaces import (
     RENEWAL_PATH,
     ConnectionFailure,
     LimitedStream,
+    ResumableTransport,
     RpcFailure,
     closed_failure,
 )
-from miniraft.client.transport.pending import ResumableTransport
+from miniraft.client.transport.socket_link import keep_from_children
 from miniraft.errors import Code
 from miniraft.http.exchange import Caller
 from miniraft.http.grpc import GrpcClientCall

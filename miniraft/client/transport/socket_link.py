@@ -8,11 +8,10 @@ import socket
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
-from weakref import ref
+from weakref import WeakValueDictionary, ref
 
 from miniraft.client.runtime.threads import clock
 from miniraft.client.transport.certificates import secure
-from miniraft.client.transport.forks import keep_from_children
 from miniraft.http.exchange import Caller
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES
@@ -190,3 +189,33 @@ def _close_when_dropped(owner: object, connection: socket.socket) -> None:
         connection.close()
 
     owners.add(ref(owner, close))
+
+
+# Forks --------------------------------------------------------------------------------------
+_sockets: WeakValueDictionary[int, socket.socket] = WeakValueDictionary()
+
+
+def keep_from_children(connection: socket.socket) -> None:
+    """Makes a connection look closed in every child that is forked from now on.
+
+    Otherwise the child could take responses that the parent waits for, and would keep the connection open
+    after the parent has died.
+    """
+    _sockets[id(connection)] = connection
+
+
+def _disconnect_all() -> None:
+    """Replaces the descriptors. Closing them would let new files take numbers that a wait is still using."""
+    connections = [connection for connection in _sockets.values() if connection.fileno() >= 0]
+    _sockets.clear()
+    if connections:
+        with suppress(OSError):  # no descriptor is left
+            dead, other_end = socket.socketpair()
+            with dead, other_end:
+                dead.setblocking(False)
+                for connection in connections:
+                    os.dup2(dead.fileno(), connection.fileno(), inheritable=False)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disconnect_all)

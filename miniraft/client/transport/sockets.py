@@ -28,10 +28,10 @@ from miniraft.client.transport.interfaces import (
     RENEWAL_PATH,
     ConnectionFailure,
     LimitedStream,
+    ResumableTransport,
     RpcFailure,
     closed_failure,
 )
-from miniraft.client.transport.pending import ResumableTransport
 from miniraft.client.transport.socket_link import MIN_STEP_TIMEOUT_SECONDS, SocketLink
 from miniraft.errors import Code
 from miniraft.http.grpc import GrpcClientCall
