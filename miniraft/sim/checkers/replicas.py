@@ -15,6 +15,7 @@ from miniraft.sim.world import Observer, Violation
 from miniraft.storage.leases import Lessor
 
 if TYPE_CHECKING:
+    from miniraft.member.auth.permissions import UserPermissions
     from miniraft.member.effects import Effects
     from miniraft.member.member import Member
     from miniraft.sim.checkers.model import Model
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 _INTERVAL_ENTRIES = 16  # all members are compared at its multiples, or after the batch that contains one
+_SAMPLED_KEYS = (b"a", b"key0", b"key1", b"key3")
 
 _State = dict[str, object]
 
@@ -73,9 +75,17 @@ def _state(leases: Lessor, users: AuthStore, alarms: Alarms, cluster: Cluster) -
         "authentication": (users.enabled, users.revision),
         "users": {name: users.user(name) for name in users.users()},
         "roles": {name: [*users.role_permissions(name)] for name in users.roles()},
+        "permissions": {name: _allowed(users.permissions(name)) for name in users.users()},
         "alarms": alarms.all(),
         "members": (cluster.members(), cluster.version),
     }
+
+
+def _allowed(permissions: UserPermissions | None) -> list[tuple[bool, bool]]:
+    """Samples a user's permissions, which a member caches."""
+    if permissions is None:
+        return []
+    return [(permissions.may_read(key, b""), permissions.may_write(key, b"")) for key in _SAMPLED_KEYS]
 
 
 def _compare(server: SimServer, state: _State, source: str, expected: _State) -> None:

@@ -108,7 +108,7 @@ class Administrators:
             (rpc.AuthUserChangePasswordRequest(name=user, password=PASSWORD), 1),
             (rpc.AuthUserDeleteRequest(name=user), 5),
             (rpc.AuthUserAddRequest(name=user, password=PASSWORD), 2),
-            (rpc.AuthRoleDeleteRequest(role=_ROLES[1]), 2),
+            (rpc.AuthRoleDeleteRequest(role=_ROLES[1]), 4),
             (rpc.AuthRoleAddRequest(name=_ROLES[1]), 3),
             (rpc.AuthDisableRequest(), 2),
             (rpc.AuthEnableRequest(), 2),
