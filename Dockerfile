@@ -32,4 +32,4 @@ HEALTHCHECK --interval=3s --timeout=10s --start-period=600s --retries=3 \
     CMD ["python", "-ISc", "import _socket, sys; member = _socket.socket(_socket.AF_UNIX); \
 member.connect('/dev/shm/miniraft-health'); member.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); \
 sys.exit(b' 200 OK' not in member.recv(4096))"]
-CMD ["python", "-m", "miniraft.image"]
+CMD ["python", "-m", "miniraft.server.image"]

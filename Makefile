@@ -81,7 +81,7 @@ test-long: $(VENV)/installed-dev
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
 test-drills: $(VENV)/installed-dev
-	MINIRAFT_DRILL_MATRIX=1 $(BIN)/pytest tests/drills/test_drills.py tests/drills/course_lines.py tests/kubernetes/test_*_drill*.py
+	MINIRAFT_DRILL_MATRIX=1 $(BIN)/pytest tests/learn/drills/test_drills.py tests/learn/drills/course_lines.py tests/kubernetes/test_*_drill*.py
 
 test-chart: $(VENV)/installed-dev
 	$(BIN)/pytest -m '$(LONG)' tests/chart

@@ -23,7 +23,7 @@ from benchmarks import machine
 from benchmarks.clusters import make_certificate, spawn
 from benchmarks.environment import find_etcd, interrupt_on_signals, missing, systems
 from miniraft.client import Client, put
-from miniraft.progress import Progress
+from miniraft.common.progress import Progress
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

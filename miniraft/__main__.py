@@ -11,14 +11,14 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from miniraft.commands import CLIENT, COMMANDS, near_miss, overview
-from miniraft.program import report_output_error
-from miniraft.system import exit_on_windows
+from miniraft.cli.overview import CLIENT, COMMANDS, near_miss, overview
+from miniraft.common.program import report_output_error
+from miniraft.common.system import exit_on_windows
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.commands import Command
+    from miniraft.cli.overview import Command
     from miniraft.server.config.load import Loaded
 
 
@@ -73,16 +73,15 @@ def _show(text: str) -> int:
 
 def _run_command(command: Command, words: list[str]) -> int:
     if command.module == CLIENT:
-        from etcdctl_py.__main__ import main as run_process
-        from etcdctl_py.cli import run_tool
+        from miniraft.cli.invocation import run_process, run_tool
 
         run_process(run_tool, [command.name, *words])
     exit_on_windows(f"miniraft {command.name}")
     if command.name != "cluster":
         return int(import_module(command.module).main(words))
     gc.set_threshold(100_000)  # rare collections: most objects belong to imported modules
-    from miniraft.cluster.command import main as cluster_main
-    from miniraft.lab.extension import Kubernetes
+    from miniraft.learn.cluster.command import main as cluster_main
+    from miniraft.learn.lab.extension import Kubernetes
 
     return cluster_main(words, [Kubernetes()])
 
@@ -151,7 +150,7 @@ def _start(loaded: Loaded, words: list[str]) -> int:
     from miniraft.datadir.layout import is_etcds_directory
 
     if is_etcds_directory(Path(config.data_directory)):
-        from miniraft.migrate.takeover.start import take_over_at_start
+        from miniraft.tools.migrate.takeover.start import take_over_at_start
 
         if not take_over_at_start(config):
             return 1

@@ -11,11 +11,12 @@ TYPE_CHECKING = False  # every program imports this module, and `typing` is slow
 if TYPE_CHECKING:
     from collections.abc import Callable
     from importlib.machinery import ModuleSpec
-    from types import ModuleType
+    from types import CodeType, ModuleType
 
 # Earlier path: today's modules, and "earlier name=module:name" for what was renamed.
-# A path is below `miniraft`, unless it begins with `etcdctl_py`.
+# A path is below `miniraft`, unless it begins with `etcdctl_py`. "path.*" is a package with all its modules.
 MOVED: dict[str, tuple[str, ...]] = {
+    "advice": ("common.advice",),
     "api.access": ("api.web.browser_access",),
     "api.auth": ("api.services.auth",),
     "api.cluster": ("api.services.cluster",),
@@ -54,7 +55,6 @@ MOVED: dict[str, tuple[str, ...]] = {
     ),
     "client.expiring": ("client.leases.expiring",),
     "client.forks": ("client.transport.socket_link",),
-    "client.transport.forks": ("client.transport.socket_link",),
     "client.history": ("client.watches.continuity", "History=client.watches.continuity:Continuity"),
     "client.lease": ("client.leases.lease",),
     "client.life": (
@@ -73,8 +73,10 @@ MOVED: dict[str, tuple[str, ...]] = {
     "client.sync_or_async": ("client.runtime.sync_or_async",),
     "client.threads": ("client.runtime.threads",),
     "client.transport": ("client.transport.interfaces", "Event=client.transport.interfaces:Signal"),
+    "client.transport.forks": ("client.transport.socket_link",),
     "client.waiting": ("client.runtime.waiting",),
     "client.watch": ("client.watches.watch",),
+    "cluster.*": ("learn.cluster",),
     "cluster.elections": ("view.model.elections",),
     "cluster.events": ("local.logs", "view.model.events", "LogTail=local.logs:MemberLog"),
     "cluster.fork_server": ("local.fork_server",),
@@ -93,7 +95,8 @@ MOVED: dict[str, tuple[str, ...]] = {
     "cluster.web.observer": ("view.model.model",),
     "cluster.web.records": ("view.model.records",),
     "cluster.web.requests": ("view.model.requests",),
-    "cluster.web.server": ("view.web.server", "view.sources.member_client", "cluster.page"),
+    "cluster.web.server": ("view.web.server", "view.sources.member_client", "learn.cluster.page"),
+    "commands": ("cli.overview",),
     "datadir.committed_state": ("datadir.keyspace.committed_state",),
     "datadir.lmdb_commit": ("datadir.keyspace.lmdb_commit",),
     "datadir.lmdb_file": ("datadir.keyspace.lmdb_file",),
@@ -101,12 +104,45 @@ MOVED: dict[str, tuple[str, ...]] = {
     "datadir.packing": ("datadir.keyspace.packing",),
     "datadir.store_committer": ("datadir.keyspace.store_committer",),
     "datadir.uncommitted": ("datadir.keyspace.uncommitted",),
-    "etcdctl_py.survey": ("etcdctl_py.du.reading",),
-    "etcdctl_py.usage": ("etcdctl_py.du.totals",),
-    "lab.drills.plane": ("lab.drills.kubernetes", "Plane=lab.drills.kubernetes:DrillKubernetes"),
+    "etcdctl_py.backups.*": ("tools.backup",),
+    "etcdctl_py.cbor": ("cli.keys.cbor",),
+    "etcdctl_py.cli": ("run_tool=cli.invocation:run_tool", "TOOLS_ROOT=cli.invocation:TOOLS_ROOT"),
+    "etcdctl_py.cluster": ("cli.cluster",),
+    "etcdctl_py.command": ("cli.command",),
+    "etcdctl_py.command_lines": ("cli.command_lines",),
+    "etcdctl_py.commands.backup": ("tools.backup.command",),
+    "etcdctl_py.commands.doctor": ("tools.doctor.command",),
+    "etcdctl_py.commands.du": ("tools.du.command",),
+    "etcdctl_py.commands.help": ("cli.help",),
+    "etcdctl_py.commands.history": ("tools.undo.history",),
+    "etcdctl_py.commands.revert": ("tools.undo.revert",),
+    "etcdctl_py.commands.top": ("tools.top",),
+    "etcdctl_py.console": ("cli.console",),
+    "etcdctl_py.doctor.*": ("tools.doctor",),
+    "etcdctl_py.du.*": ("tools.du",),
+    "etcdctl_py.endpoints": ("cli.cluster",),
+    "etcdctl_py.failure": ("cli.failure",),
+    "etcdctl_py.flags": ("cli.flags",),
+    "etcdctl_py.kubernetes": ("cli.keys.kubernetes",),
+    "etcdctl_py.mistakes": ("cli.mistakes",),
+    "etcdctl_py.options": ("cli.options",),
+    "etcdctl_py.output": ("cli.output",),
+    "etcdctl_py.roots": ("cli.keys.roots",),
+    "etcdctl_py.selection": ("cli.keys.selection",),
+    "etcdctl_py.source": ("tools.undo.source",),
+    "etcdctl_py.splits": ("cli.splits",),
+    "etcdctl_py.survey": ("tools.du.reading",),
+    "etcdctl_py.usage": ("tools.du.totals",),
+    "etcdctl_py.values": ("cli.keys.values",),
+    "etcdutl": ("tools.migrate.etcdutl.__main__",),
+    "fetch": ("common.fetch",),
+    "gotext": ("common.gotext",),
+    "histogram": ("common.histogram",),
+    "lab.*": ("learn.lab",),
+    "lab.drills.plane": ("learn.lab.drills.kubernetes", "Plane=learn.lab.drills.kubernetes:DrillKubernetes"),
     "lab.launch": (),
-    "lab.plan": ("lab.settings", "Plan=lab.settings:Settings"),
-    "lab.plane": ("lab.installation", "Plane=lab.installation:Installation"),
+    "lab.plan": ("learn.lab.settings", "Plan=learn.lab.settings:Settings"),
+    "lab.plane": ("learn.lab.installation", "Plane=learn.lab.installation:Installation"),
     "lab.tail": ("local.logs",),
     "member.alarms": ("member.maintenance.alarms",),
     "member.bootstrap": ("member.start.bootstrap",),
@@ -136,6 +172,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "member.remedies": ("member.identity.remedies",),
     "member.report": ("member.monitoring.report",),
     "member.restore": ("member.start.restore",),
+    "migrate.*": ("tools.migrate",),
     "migrate.bolt": ("etcd_files.bolt",),
     "migrate.bolt.meta": ("etcd_files.bolt.meta",),
     "migrate.bolt.pages": ("etcd_files.bolt.pages",),
@@ -146,27 +183,33 @@ MOVED: dict[str, tuple[str, ...]] = {
     "migrate.snapshot.changed_store": ("etcd_files.snapshot.changed_store",),
     "migrate.snapshot.contents": ("etcd_files.snapshot.contents",),
     "migrate.snapshot.export": ("etcd_files.snapshot.export",),
-    "migrate.snapshot.restore": ("migrate.restore", "etcd_files.snapshot.importing"),
+    "migrate.snapshot.restore": ("tools.migrate.restore", "etcd_files.snapshot.importing"),
     "migrate.snapshot.status": ("etcd_files.snapshot.status",),
     "migrate.takeover": ("etcd_files",),
     "migrate.takeover.entries": ("etcd_files.log.entries",),
-    "migrate.takeover.etcd_files": ("migrate.takeover.reading",),
+    "migrate.takeover.etcd_files": ("tools.migrate.takeover.reading",),
     "migrate.takeover.membership": ("etcd_files.log.membership",),
     "migrate.takeover.wal": ("etcd_files.log.wal",),
-    "past": ("open", "PastError=etcd_files:FilesError"),
-    "past.command": ("open.command", "replay.command_line"),
-    "past.continuity": ("open.continuity",),
-    "past.databases": ("open.databases", "etcd_files.directory"),
-    "past.description": ("open.description",),
-    "past.etcd_rules": ("replay.etcd_rules", "etcd_files.versions"),
-    "past.evidence": ("open.evidence",),
-    "past.log": ("replay.log", "etcd_files.directory"),
-    "past.opening": ("open.opening",),
-    "past.partial": ("open.partial",),
-    "past.replay": ("replay.replay",),
-    "past.serving": ("open.serving",),
-    "past.verdict": ("open.verdict",),
-    "past.writes": ("replay.writes",),
+    "open.*": ("tools.open",),
+    "past": ("tools.open", "PastError=etcd_files:FilesError"),
+    "past.command": ("tools.open.command", "tools.replay.command_line"),
+    "past.continuity": ("tools.open.continuity",),
+    "past.databases": ("tools.open.databases", "etcd_files.directory"),
+    "past.description": ("tools.open.description",),
+    "past.etcd_rules": ("tools.replay.etcd_rules", "etcd_files.versions"),
+    "past.evidence": ("tools.open.evidence",),
+    "past.log": ("tools.replay.log", "etcd_files.directory"),
+    "past.opening": ("tools.open.opening",),
+    "past.partial": ("tools.open.partial",),
+    "past.replay": ("tools.replay.replay",),
+    "past.serving": ("tools.open.serving",),
+    "past.verdict": ("tools.open.verdict",),
+    "past.writes": ("tools.replay.writes",),
+    "playground.*": ("learn.playground",),
+    "program": ("common.program",),
+    "progress": ("common.progress",),
+    "replay.*": ("tools.replay",),
+    "rescue.*": ("tools.rescue",),
     "rescue.reading.files": ("etcd_files.salvage.files",),
     "rescue.reading.pages": ("etcd_files.salvage.pages",),
     "server.assembly": ("server.config.assembly",),
@@ -247,6 +290,10 @@ MOVED: dict[str, tuple[str, ...]] = {
         "storage.keyspace.earlier_keys",
         "PastKeys=storage.keyspace.earlier_keys:EarlierKeys",
     ),
+    "system": ("common.system",),
+    "tasks": ("common.tasks",),
+    "urls": ("common.urls",),
+    "version": ("common.version",),
     "view.caller": ("view.sources.caller",),
     "view.counted_writes": ("view.sources.counted_writes",),
     "view.elections": ("view.model.elections",),
@@ -272,6 +319,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "view.state": ("view.model.state", "Event=view.model.state:ViewEvent"),
     "view.track": ("view.model.track",),
     "view.writes": ("view.model.writes",),
+    "wire": ("common.wire",),
 }
 
 
@@ -297,11 +345,32 @@ def forward(path: str) -> Callable[[str], object]:
     return find
 
 
+def _in_moved_package(path: str) -> ModuleSpec | None:
+    """Returns today's module if the path is in a package that has moved as a whole."""
+    below = package = path.removeprefix("miniraft.")
+    while package and f"{package}.*" not in MOVED:
+        package = package.rpartition(".")[0]
+    if not package:
+        return None
+    from importlib.util import find_spec
+
+    try:
+        return find_spec(full_path(MOVED[f"{package}.*"][0]) + below.removeprefix(package))
+    except ModuleNotFoundError:  # its parent had left the package before
+        return None
+
+
+def _rows(path: str) -> tuple[str, ...]:
+    rows = MOVED.get(path.removeprefix("miniraft."), ())
+    today = _in_moved_package(path)
+    return rows if today is None else (today.name.removeprefix("miniraft."), *rows)
+
+
 def _contents(path: str) -> dict[str, object]:
     from importlib import import_module
 
     names: dict[str, object] = {}
-    for row in reversed(MOVED[path.removeprefix("miniraft.")]):
+    for row in reversed(_rows(path)):
         earlier, _, place = row.rpartition("=")
         home, _, name = place.partition(":")
         found = vars(import_module(full_path(home)))
@@ -315,12 +384,21 @@ class Importer:
     def find_spec(self, path: str, *_where: object) -> ModuleSpec | None:
         """See `importlib.abc.MetaPathFinder`."""
         below = path.removeprefix("miniraft.")
-        if below not in MOVED or full_path(below) != path:
+        if full_path(below) != path:
+            return None
+        today = _in_moved_package(path)
+        if today is None and below not in MOVED:
             return None
         from importlib.machinery import ModuleSpec
 
         is_package = any(other.startswith(f"{below}.") for other in MOVED)
+        is_package |= today is not None and today.submodule_search_locations is not None
         return ModuleSpec(path, self, is_package=is_package)  # type: ignore[arg-type]
+
+    def get_code(self, path: str) -> CodeType:
+        """Returns what `python -m` runs for an earlier path."""
+        program = f"import runpy; runpy.run_module({full_path(_rows(path)[0])!r}, {{}}, '__main__', True)"
+        return compile(program, path, "exec")
 
     def create_module(self, _spec: ModuleSpec) -> None:
         """See `importlib.abc.Loader`."""

@@ -12,9 +12,9 @@ from pathlib import Path
 ROOT = Path(__file__).parents[1]
 # These have no types, and are not checked. Add no file to this list.
 UNCHECKED = {
-    "miniraft/playground/snapshot.mjs",
+    "miniraft/learn/playground/snapshot.mjs",
     *(
-        f"miniraft/playground/page/{name}"
+        f"miniraft/learn/playground/page/{name}"
         for name in ("connection.js", "shell.js", "start.mjs", "tab.js", "worker.js")
     ),
     *(

@@ -26,16 +26,22 @@ IO_BUILTINS = {"open", "input", "print"}
 
 
 def read_packages():
-    """Returns ({package: packages it may import}, the packages without I/O, the modules shared by all)."""
+    """Returns ({package: packages it may import}, the packages without I/O)."""
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
-    rows = re.findall(r"^\| `miniraft/(\w+)/` \|[^|]*\|([^|]*)\|([^|]*)\|$", text, re.MULTILINE)
-    allowed = {package: set(re.findall(r"`(\w+)`", imports)) for package, imports, _ in rows}
+    rows = re.findall(r"^\| `miniraft/([\w/]+)/` \|[^|]*\|([^|]*)\|([^|]*)\|$", text, re.MULTILINE)
+    allowed = {package: set(re.findall(r"`([\w/]+)`", imports)) for package, imports, _ in rows}
     without_io = [package for package, _, io in rows if io.strip() == "none"]
-    shared = re.search(r"^(`advice`.*?) are small modules", text, re.MULTILINE)[1]
-    return allowed, without_io, set(re.findall(r"`(\w+)`", shared))
+    return allowed, without_io
 
 
-ALLOWED, WITHOUT_IO, SHARED_MODULES = read_packages()
+ALLOWED, WITHOUT_IO = read_packages()
+SHARED = {"common", "errors", "moved"}
+
+
+def package_of(module):
+    """Returns the row of the table that a module of miniraft belongs to."""
+    parts = module.split(".")[1:3]
+    return "/".join(parts) if "/".join(parts) in ALLOWED else parts[0]
 
 
 def sources(package):
@@ -104,22 +110,32 @@ def modules(node, path):
 
 
 def wrong_imports(package):
-    allowed = ALLOWED[package] | {package} | (SHARED_MODULES if package != "raft" else set())
+    allowed = ALLOWED[package] | {package} | (SHARED if package != "raft" else set())
     for path in sources(package):
+        if package_of(module_of(path)) != package:
+            continue
         for module, line, *_ in read(path).imports:
             parts = module.split(".")
-            if parts[0] == "miniraft" and len(parts) > 1 and parts[1] not in allowed:
+            if parts[0] == "miniraft" and len(parts) > 1 and package_of(module) not in allowed:
                 yield f"{path.relative_to(ROOT)}:{line} imports {module}"
             if parts[0] in {"etcdctl_py", "tests", "benchmarks"} - allowed:
                 yield f"{path.relative_to(ROOT)}:{line} imports {module}"
 
 
 def test_every_folder_is_in_the_table():
-    folders = {path.parent.name for path in MINIRAFT.glob("*/*.py")}
+    folders = {path.parent.name for path in MINIRAFT.glob("*/*.py")} - {"learn"}
+    for group in ("learn", "tools"):
+        folders |= {f"{group}/{path.parent.name}" for path in MINIRAFT.glob(f"{group}/*/*.py")}
     assert folders == set(ALLOWED)
 
 
-@pytest.mark.parametrize("package", ["member", "api", "server", "client", "sim", "etcd_files"])
+def test_the_tree_has_at_most_25_entries():
+    assert len({path.relative_to(MINIRAFT).parts[0] for path in sources("")} | {"py.typed"}) <= 25
+
+
+@pytest.mark.parametrize(
+    "package", ["member", "api", "server", "client", "sim", "etcd_files", "tools", "learn"]
+)
 def test_a_large_package_lists_its_folders(package):
     contents = ast.get_docstring(ast.parse((MINIRAFT / package / "__init__.py").read_text()))
     folders = {path.parent.name for path in (MINIRAFT / package).glob("*/*.py")}
@@ -129,7 +145,7 @@ def test_a_large_package_lists_its_folders(package):
 def test_the_folders_of_the_server_import_only_those_below_them():
     listed = re.findall(r"^    (\w+)/ ", (MINIRAFT / "server" / "__init__.py").read_text(), re.MULTILINE)
     top, *below = listed
-    order = ["gateway", "server", "signals", top, "node", "timers", *below, "bridge", "process"]
+    order = ["image", "gateway", "server", "signals", top, "node", "timers", *below, "bridge", "process"]
     found = [
         f"{path.relative_to(ROOT)}:{line} imports {module}"
         for path in sources("server")
@@ -160,17 +176,17 @@ def test_imports_follow_the_table(package):
 
 
 def test_shared_modules_import_only_each_other():
-    for name in SHARED_MODULES:
+    for name in SHARED - {"common"}:
         for module, line, *_ in read(MINIRAFT / f"{name}.py").imports:
             parts = module.split(".")
-            assert parts[0] != "miniraft" or parts[1] in SHARED_MODULES, f"{name}.py:{line} imports {module}"
+            assert parts[0] != "miniraft" or parts[1] in SHARED, f"{name}.py:{line} imports {module}"
 
 
 def test_the_command_line_client_does_not_import_the_server():
     for path in sorted((ROOT / "etcdctl_py").rglob("*.py")):
         for module, line, *_ in read(path).imports:
             parts = module.split(".")
-            known = {"client", "pb", *SHARED_MODULES}
+            known = {"client", "cli", "pb", *SHARED}
             assert parts[0] != "miniraft" or set(parts[1:2]) <= known, f"{path}:{line} {module}"
 
 
@@ -187,7 +203,7 @@ def test_only_a_process_chooses_the_signals():
     """Front ends handle the signals that they get, but name none of those that control another process."""
     sending = re.compile(r"signal\.SIG(KILL|STOP|CONT)\b")
     found = {str(path.relative_to(ROOT)) for path in all_sources() if sending.search(path.read_text())}
-    assert {path for path in found if not path.startswith("miniraft/local/")} == {"miniraft/system.py"}
+    assert {path for path in found if not path.startswith("miniraft/local/")} == {"miniraft/common/system.py"}
 
 
 def test_the_view_only_observes():
@@ -204,7 +220,7 @@ def test_the_view_only_observes():
     imported = {module for path in sources("view") for module, *_ in read(path).imports}
     assert {one for one in imported if one.startswith("miniraft.local")} <= without_io
     heirs = re.compile(r"^class \w+\(.*\b(Source|LiveSource|Model)\b", re.MULTILINE)
-    front_ends = [path for package in ("cluster", "lab", "playground") for path in sources(package)]
+    front_ends = sources("learn")
     assert [path for path in front_ends if heirs.search(path.read_text())] == []
 
 
@@ -229,7 +245,7 @@ def test_there_are_no_import_cycles():
         visit(name)
 
 
-@pytest.mark.parametrize("package", [*WITHOUT_IO, "rescue/judging", "etcd_files/log"])
+@pytest.mark.parametrize("package", [*WITHOUT_IO, "tools/rescue/judging", "etcd_files/log"])
 def test_packages_without_io_import_nothing_that_does_io(package):
     found = []
     for path in sources(package):

@@ -9,7 +9,7 @@ import pytest
 import etcdctl_py
 import miniraft
 
-ONLY_IN_A_BROWSER = {"miniraft.playground.worker"}
+ONLY_IN_A_BROWSER = {"miniraft.learn.playground.worker"}
 
 
 def public_methods(module):

@@ -23,8 +23,8 @@ from typing import Any
 from benchmarks import machine
 from benchmarks.embed.instance import IN_FLIGHT
 from benchmarks.environment import interrupt_on_signals
+from miniraft.common.program import install_command
 from miniraft.embed import new_secret
-from miniraft.program import install_command
 from miniraft.testing.resources import HeldPorts
 
 SYSTEMS = ("miniraft", "PySyncObj", "PySyncObj, tuned")

@@ -20,7 +20,7 @@ from benchmarks.kubernetes.schedule import API_SERVERS, WARM_UP, Action, Schedul
 from benchmarks.kubernetes.shapes import BUSY, EVENTS
 from benchmarks.loads import percentile
 from benchmarks.measure import wait_until_quiet
-from miniraft.progress import Progress
+from miniraft.common.progress import Progress
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from docs.tools import client_reference
 from docs.tools.reference import PAGES, Undescribed
-from miniraft.playground.build import build as build_playground
+from miniraft.learn.playground.build import build as build_playground
 
 ROOT = Path(__file__).parents[2]
 PREPARED = ROOT / "build" / "docs"
@@ -23,7 +23,7 @@ PREPARED = ROOT / "build" / "docs"
 ELSEWHERE = {"CONTRIBUTING.md": "contributing.md"}
 # On a code host these links lead to the source, on the site to what is made from it.
 GENERATED = {
-    "miniraft/playground/build.py": "playground/index.html",
+    "miniraft/learn/playground/build.py": "playground/index.html",
     "miniraft/client/client.py": "reference/client.md",
 }
 

@@ -17,25 +17,25 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from etcdctl_py import options
 from etcdctl_py.cli import ROOT as ETCDCTL
-from etcdctl_py.cli import TOOLS
-from etcdctl_py.command import Group
-from etcdctl_py.doctor.logs.table import MESSAGES
-from miniraft.cluster.command import extended
-from miniraft.commands import COMMANDS, GROUPS
-from miniraft.lab.extension import Kubernetes
-from miniraft.migrate.etcdutl.commands import ROOT as ETCDUTL
+from miniraft.cli import options
+from miniraft.cli.command import Group
+from miniraft.cli.invocation import TOOLS
+from miniraft.cli.overview import COMMANDS, GROUPS
+from miniraft.learn.cluster.command import extended
+from miniraft.learn.lab.extension import Kubernetes
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.usage import shown_default
 from miniraft.server.config.values import FEATURE_GATES
 from miniraft.testing import Etcd
+from miniraft.tools.doctor.logs.table import MESSAGES
+from miniraft.tools.migrate.etcdutl.commands import ROOT as ETCDUTL
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from etcdctl_py.command import Command
-    from etcdctl_py.flags import Flag
+    from miniraft.cli.command import Command
+    from miniraft.cli.flags import Flag
 
 LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "operating" / "does-not-start.md"
 COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"

@@ -8,18 +8,18 @@ import time
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcdctl_py.cluster import in_parallel
-from etcdctl_py.command import Group
-from etcdctl_py.command_lines import shell_word
-from etcdctl_py.console import to_bytes, to_text
-from etcdctl_py.failure import CommandError, ExitCode, SilentExit
-from etcdctl_py.flags import string, switch
+from miniraft.cli.cluster import in_parallel
+from miniraft.cli.command import Group
+from miniraft.cli.command_lines import shell_word
+from miniraft.cli.console import to_bytes, to_text
+from miniraft.cli.failure import CommandError, ExitCode, SilentExit
+from miniraft.cli.flags import string, switch
 from miniraft.client import EtcdError, prefix, rpcs
 from miniraft.client import messages as pb
-from miniraft.gotext import quote
+from miniraft.common.gotext import quote
 
 if TYPE_CHECKING:
-    from etcdctl_py.cli import Invocation
+    from miniraft.cli.invocation import Invocation
 
 
 class PerfLoad(NamedTuple):

@@ -5,21 +5,21 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.command import Group
-from etcdctl_py.console import to_text
-from etcdctl_py.failure import CommandError, ExitCode, bad_arguments
-from etcdctl_py.flags import switch
-from etcdctl_py.output import Output, plain, unsupported
+from miniraft.cli.command import Group
+from miniraft.cli.console import to_text
+from miniraft.cli.failure import CommandError, ExitCode, bad_arguments
+from miniraft.cli.flags import switch
+from miniraft.cli.output import Output, plain, unsupported
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.gotext import NumberError, parse_int
+from miniraft.common.gotext import NumberError, parse_int
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from google.protobuf.message import Message
 
-    from etcdctl_py.cli import Invocation
+    from miniraft.cli.invocation import Invocation
     from miniraft.client.connection import Answer
     from miniraft.client.rpcs import Rpc
 

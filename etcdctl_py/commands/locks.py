@@ -6,18 +6,18 @@ import signal
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from etcdctl_py.command import command
 from etcdctl_py.commands.keys import show_pairs, show_range_fields
-from etcdctl_py.console import to_bytes
-from etcdctl_py.failure import CommandError, SilentExit, bad_arguments
-from etcdctl_py.flags import number, switch
+from miniraft.cli.command import command
+from miniraft.cli.console import to_bytes
+from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
+from miniraft.cli.flags import number, switch
 from miniraft.client import LeaseExpiredError, rpcs
 from miniraft.client import messages as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdctl_py.cli import Invocation
+    from miniraft.cli.invocation import Invocation
     from miniraft.client import Sync
     from miniraft.client.leases.lock import Place
 

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from etcdctl_py.cluster import in_parallel
-from etcdctl_py.command import Group, command
-from etcdctl_py.failure import CommandError, bad_arguments
-from etcdctl_py.flags import number, string, switch
-from etcdctl_py.output import go_bool, name_of, plain, unsupported
-from miniraft.advice import Advice, Setting
+from miniraft.cli.cluster import in_parallel
+from miniraft.cli.command import Group, command
+from miniraft.cli.failure import CommandError, bad_arguments
+from miniraft.cli.flags import number, string, switch
+from miniraft.cli.output import go_bool, name_of, plain, unsupported
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
+from miniraft.common.advice import Advice, Setting
+from miniraft.common.gotext import NumberError, format_duration, humanize_bytes, parse_uint
 from miniraft.errors import PermissionDenied
-from miniraft.gotext import NumberError, format_duration, humanize_bytes, parse_uint
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from google.protobuf.message import Message
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.cluster import Cluster
-    from etcdctl_py.output import Output
+    from miniraft.cli.cluster import Cluster
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output
     from miniraft.client.rpcs import Rpc
 
 _CLUSTER = switch("cluster", "use all endpoints from the cluster's member list")

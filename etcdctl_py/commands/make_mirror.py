@@ -8,20 +8,20 @@ from threading import Event as Signal
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from etcdctl_py.cluster import connect
-from etcdctl_py.command import command
 from etcdctl_py.commands.watch import receive_each
-from etcdctl_py.console import to_bytes
-from etcdctl_py.failure import bad_arguments
-from etcdctl_py.flags import number, string, switch, unsigned
+from miniraft.cli.cluster import connect
+from miniraft.cli.command import command
+from miniraft.cli.console import to_bytes
+from miniraft.cli.failure import bad_arguments
+from miniraft.cli.flags import number, string, switch, unsigned
 from miniraft.client import messages as pb
 from miniraft.client import prefix, rpcs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.cluster import Cluster
+    from miniraft.cli.cluster import Cluster
+    from miniraft.cli.invocation import Invocation
     from miniraft.client import Event
 
 _PAGE = 1000

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.command import Group
-from etcdctl_py.failure import CommandError, ExitCode, bad_arguments
-from etcdctl_py.flags import string, switch
-from etcdctl_py.output import go_bool, plain
+from miniraft.cli.command import Group
+from miniraft.cli.failure import CommandError, ExitCode, bad_arguments
+from miniraft.cli.flags import string, switch
+from miniraft.cli.output import go_bool, plain
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.gotext import NumberError, parse_uint, quote_text
+from miniraft.common.gotext import NumberError, parse_uint, quote_text
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.output import Output
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output
     from miniraft.client.rpcs import Rpc
 
 
@@ -93,7 +93,7 @@ def _show_hexadecimal_json(output: Output, answer: pb.MemberListResponse) -> Non
 )
 def add(call: Invocation) -> None:
     """Add a member."""
-    from miniraft.urls import parse_url
+    from miniraft.common.urls import parse_url
 
     arguments, peer_urls = call.arguments, call.flags["peer-urls"]
     if not arguments:

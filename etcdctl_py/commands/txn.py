@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from etcdctl_py.command import command
 from etcdctl_py.commands.keys import (
     delete,
     delete_request,
@@ -20,19 +19,20 @@ from etcdctl_py.commands.keys import (
     show_put_fields,
     show_range_fields,
 )
-from etcdctl_py.console import to_bytes, to_text
-from etcdctl_py.failure import CommandError, ExitCode
-from etcdctl_py.flags import HELP, FlagError, FlagSet, switch
+from miniraft.cli.command import command
+from miniraft.cli.console import to_bytes, to_text
+from miniraft.cli.failure import CommandError, ExitCode
+from miniraft.cli.flags import HELP, FlagError, FlagSet, switch
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.gotext import NumberError, parse_int, quote_text, unquote
+from miniraft.common.gotext import NumberError, parse_int, quote_text, unquote
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.command import Command
-    from etcdctl_py.output import Output, Show
+    from miniraft.cli.command import Command
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output, Show
 
 Parsed = TypeVar("Parsed")
 

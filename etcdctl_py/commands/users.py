@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.command import Group
-from etcdctl_py.console import to_bytes, to_text
-from etcdctl_py.failure import CommandError, bad_arguments
-from etcdctl_py.flags import FROM_KEY, PREFIX, string, switch
-from etcdctl_py.output import go_bool, name_of
 from miniraft import errors
+from miniraft.cli.command import Group
+from miniraft.cli.console import to_bytes, to_text
+from miniraft.cli.failure import CommandError, bad_arguments
+from miniraft.cli.flags import FROM_KEY, PREFIX, string, switch
+from miniraft.cli.output import go_bool, name_of
 from miniraft.client import key_range, prefix, rpcs
 from miniraft.client import messages as pb
 from miniraft.client.keyspace import Keys
-from miniraft.gotext import quote_text
+from miniraft.common.gotext import quote_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from google.protobuf.message import Message
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.output import Output
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output
     from miniraft.client.rpcs import Rpc
 
 

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from etcdctl_py.command import command
-from etcdctl_py.console import to_bytes, to_text
-from etcdctl_py.failure import CommandError, ExitCode, SilentExit, bad_arguments
-from etcdctl_py.flags import PREFIX, FlagError, FlagSet, number, switch
-from etcdctl_py.output import name_of, plain
+from miniraft.cli.command import command
+from miniraft.cli.console import to_bytes, to_text
+from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_arguments
+from miniraft.cli.flags import PREFIX, FlagError, FlagSet, number, switch
+from miniraft.cli.output import name_of, plain
 from miniraft.client import messages as pb
 from miniraft.client import prefix
 from miniraft.client.keyspace import Keys
-from miniraft.gotext import quote
-from miniraft.system import WAIT_SLICE_SECONDS
+from miniraft.common.gotext import quote
+from miniraft.common.system import WAIT_SLICE_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from queue import SimpleQueue
 
-    from etcdctl_py.cli import Invocation
-    from etcdctl_py.output import Output
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output
     from miniraft.client import Sync
     from miniraft.client.watches.watch import ResumingFeed, WatchResponses
 

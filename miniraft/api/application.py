@@ -16,10 +16,10 @@ from miniraft.api.operations import OPERATIONS
 from miniraft.api.web.browser_access import ANY, FOREIGN_ORIGIN, AccessControl
 from miniraft.api.web.gateway import PLAIN_TEXT, Gateway, is_gateway_path
 from miniraft.api.web.pages import NOT_FOUND, Information, Monitoring, Response
+from miniraft.common.tasks import Cancelled, Task
 from miniraft.http.exchange import Receiver
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
-from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence

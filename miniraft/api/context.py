@@ -10,8 +10,8 @@ from miniraft.api.request_log import request_fields
 from miniraft.api.responses.encoding import HeaderWriter, WatchResponses
 from miniraft.api.responses.memory import ResponseMemory
 from miniraft.api.services.renewals import SharedRenewals
+from miniraft.common.histogram import BatchedHistogram, Histogram, exponential
 from miniraft.errors import Code, DeadlineExceeded, EtcdError, KnownError, NoLeader, ServerStopped
-from miniraft.histogram import BatchedHistogram, Histogram, exponential
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.api.call import client_error
+from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import Code, EtcdError, KnownError, NoLeader
-from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 from google.protobuf.message import DecodeError, Message
 
 from miniraft.api.callers import user_of
+from miniraft.common.gotext import format_duration, quote
 from miniraft.errors import Code
-from miniraft.gotext import format_duration, quote
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

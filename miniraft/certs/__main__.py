@@ -14,8 +14,8 @@ from miniraft.certs import CertificateError, client_environment, member_flags
 from miniraft.certs.explain import explain
 from miniraft.certs.folder import Folder, Owner
 from miniraft.certs.make import Member, Request, client_files, make, parse_member
-from miniraft.program import run_command
-from miniraft.system import exit_on_windows
+from miniraft.common.program import run_command
+from miniraft.common.system import exit_on_windows
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

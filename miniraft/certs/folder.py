@@ -21,8 +21,8 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from miniraft import system
 from miniraft.certs import CertificateError
+from miniraft.common import system
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

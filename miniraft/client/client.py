@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from miniraft.client.undo.revert import Planner, RevertPlan, RevertResult
     from miniraft.client.watches.mirror import Mirror
     from miniraft.client.watches.watch import Watch, WatchResponses
-    from miniraft.progress import OnProgress
+    from miniraft.common.progress import OnProgress
 
 _Self = TypeVar("_Self", bound="AnyClient[Any]")
 

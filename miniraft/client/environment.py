@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft.client.transport.endpoints import address, uses_tls
-from miniraft.gotext import parse_bool, parse_duration
+from miniraft.common.gotext import parse_bool, parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,7 +11,7 @@ from miniraft.certs.contexts import certificates_in
 from miniraft.certs.hosts import CertificateNames
 from miniraft.client.transport.certificates import Pem, make_context, secure
 from miniraft.client.transport.endpoints import connect, uses_tls
-from miniraft.fetch import Request
+from miniraft.common.fetch import Request
 
 if TYPE_CHECKING:
     import ssl

@@ -36,7 +36,7 @@ from random import SystemRandom
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting
+from miniraft.common.advice import Advice, Setting
 from miniraft.datadir import layout
 from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
 from miniraft.datadir.identity import read_identity, write_identity

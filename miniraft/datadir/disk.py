@@ -8,8 +8,8 @@ import fcntl
 import os
 from typing import TYPE_CHECKING, BinaryIO
 
-from miniraft import system
-from miniraft.advice import Advice, Setting
+from miniraft.common import system
+from miniraft.common.advice import Advice, Setting
 from miniraft.datadir.file_view import FileView
 from miniraft.storage.log.disk import AppendFile, Disk
 

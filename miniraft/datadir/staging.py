@@ -22,7 +22,7 @@ import errno
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.datadir.disk import LOCK_FILE_NAME, make_folder, sync_folder
 from miniraft.datadir.layout import BUILDING_NAME, BUILT_NAME
 

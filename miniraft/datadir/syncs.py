@@ -23,7 +23,7 @@ from queue import SimpleQueue
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from miniraft import system
+from miniraft.common import system
 
 if TYPE_CHECKING:
     import asyncio

@@ -21,13 +21,13 @@ from typing import TYPE_CHECKING, Any
 
 import lmdb
 
+from miniraft.common.progress import AtIntervals, percent
 from miniraft.datadir import layout
 from miniraft.datadir.disk import RealDisk, make_folder, sync_folder
 from miniraft.datadir.keyspace.lmdb_file import create_file, unchecked_runs, verify_store
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.member.start.bootstrap import FIRST_INDEX
-from miniraft.progress import AtIntervals, percent
 from miniraft.raft.entry import Entry
 from miniraft.storage.log.recovery import read_log
 from miniraft.storage.log.segment import SEGMENT_BYTES, segments_in

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.certs import client_environment
+from miniraft.common.program import run_command
 from miniraft.embed.folder import TOOLS_SOCKET_NAME, EmbedError
 from miniraft.embed.secret import new_secret
 from miniraft.embed.visitor import find_running
-from miniraft.program import run_command
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -7,14 +7,14 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from miniraft import system
 from miniraft.client.client import AsyncClient, Client
 from miniraft.client.transport.endpoints import Endpoints, host_and_port
+from miniraft.common import system
+from miniraft.common.version import RELEASE
 from miniraft.embed.arguments import members_of, text_of
 from miniraft.embed.folder import EmbedError, Folder, Settings
 from miniraft.embed.members import checked_listen, peer_urls
 from miniraft.embed.secret import fingerprint, issue
-from miniraft.version import RELEASE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -27,11 +27,11 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from miniraft import system
 from miniraft.certs import ClientFiles, client_certificate
+from miniraft.common import system
+from miniraft.common.version import RELEASE
 from miniraft.datadir.layout import identity_file
 from miniraft.local.control import MAX_SOCKET_PATH
-from miniraft.version import RELEASE
 
 SOCKET_NAME, TOOLS_SOCKET_NAME = "client.sock", "tools.sock"
 IS_STARTING = "the member is starting"

@@ -6,8 +6,8 @@ import os
 import sys
 from pathlib import Path
 
+from miniraft.common.program import python_command
 from miniraft.embed.folder import EmbedError
-from miniraft.program import python_command
 
 _NAMES = ("python", "pypy", "platform-python")
 _UWSGI_HOOKS = {"py-call-uwsgi-fork-hooks", "py-call-fork-hooks"}

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 import uvloop
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.embed.folder import SOCKET_NAME, TOOLS_SOCKET_NAME, Folder, Phase
 from miniraft.embed.locks import FileLock
 from miniraft.embed.members import listening_address

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.urls import parse_initial_cluster
 from miniraft.embed.folder import IS_STARTING, Phase, Status
 from miniraft.embed.members import agreed_list
 from miniraft.embed.trouble import Answer, History, Own, refusal, trouble, words_for
@@ -21,7 +22,6 @@ from miniraft.pb import peer_pb2
 from miniraft.raft.quorum import majority
 from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial
 from miniraft.server.start.self_heal import SelfHeal
-from miniraft.urls import parse_initial_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -17,6 +17,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.common.version import RELEASE
 from miniraft.embed.entry import check_address, check_code, check_same_member
 from miniraft.embed.folder import IS_STARTING, EmbedError, Phase, Status
 from miniraft.embed.interpreter import check_host, member_command
@@ -24,7 +25,6 @@ from miniraft.embed.locks import FileLock, is_free
 from miniraft.local.detached import start_detached
 from miniraft.local.logs import Tail, level_and_text
 from miniraft.local.process import STOP_TIMEOUT_SECONDS
-from miniraft.version import RELEASE
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.advice import Task, Words
+from miniraft.common.advice import Task, Words
 from miniraft.member.healing.decisions import FORCE_FILE
 from miniraft.raft.quorum import majority
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from miniraft import system
 from miniraft.client import Client, EtcdError
 from miniraft.client.transport.endpoints import Endpoints
+from miniraft.common import system
 from miniraft.embed.folder import EmbedError, Folder
 from miniraft.embed.locks import is_free
 

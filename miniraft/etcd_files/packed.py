@@ -12,10 +12,10 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryDirectory, gettempdir, mkdtemp
 from typing import IO, TYPE_CHECKING
 
+from miniraft.common.progress import Progress
 from miniraft.datadir.room import require_disk
 from miniraft.etcd_files.directory import is_data_directory, segments_of
 from miniraft.etcd_files.snapshot.contents import SnapshotError, format_of
-from miniraft.progress import Progress
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
+from miniraft.common.version import API_VERSION, Version, parse_version
 from miniraft.etcd_files import FilesError
-from miniraft.version import API_VERSION, Version, parse_version
 
 STORAGE_VERSION_KEY = b"storageVersion"  # in the bucket `meta`, from etcd 3.6 on
 Release = tuple[int, int]  # (5, 30) is etcd 3.5.30

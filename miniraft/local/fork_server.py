@@ -19,9 +19,9 @@ import threading
 import traceback
 from typing import TYPE_CHECKING, Any
 
-from miniraft import system
+from miniraft.common import system
+from miniraft.common.program import python_command
 from miniraft.local.state import ClusterError
-from miniraft.program import python_command
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -6,13 +6,16 @@ import os
 import shlex
 from typing import TYPE_CHECKING
 
-from miniraft.program import module_command
+from miniraft.common.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
-ETCDS_TOOLS = {"etcdctl": "etcdctl_py", "etcdutl": "miniraft.migrate.etcdutl"}  # and the modules for them
+ETCDS_TOOLS = {
+    "etcdctl": "etcdctl_py",
+    "etcdutl": "miniraft.tools.migrate.etcdutl",
+}  # and the modules for them
 
 
 def write_launcher(file: Path, command: Sequence[str]) -> None:

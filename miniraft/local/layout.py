@@ -19,7 +19,7 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.local.state import MAX_NODES, ClusterError
 from miniraft.raft.quorum import majority
 

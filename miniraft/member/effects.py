@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from miniraft.common.tasks import Future, Result
     from miniraft.errors import EtcdError
     from miniraft.member.maintenance.alarms import Alarm
     from miniraft.member.membership.member_list import MemberInfo
@@ -16,7 +17,6 @@ if TYPE_CHECKING:
     from miniraft.raft.observation import Observation
     from miniraft.raft.state import HardState, SnapshotMetadata
     from miniraft.storage.keyspace.hashes import RevisionHash
-    from miniraft.tasks import Future, Result
 
 
 class Persist(NamedTuple):

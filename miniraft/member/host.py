@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
-from miniraft.tasks import Future
+from miniraft.common.tasks import Future
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -17,10 +17,10 @@ from miniraft.raft.quorum import majority
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from miniraft.common.tasks import Future
     from miniraft.errors import EtcdError
     from miniraft.member.effects import Replies
     from miniraft.raft.raft import Raft
-    from miniraft.tasks import Future
 
 
 class _Transfer(NamedTuple):

@@ -23,6 +23,7 @@ from miniraft.storage.keyspace.results import CompactionResult
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from miniraft.common.tasks import Future
     from miniraft.member.apply import Applied, StateMachine
     from miniraft.member.commands import Kind
     from miniraft.member.config import MemberConfig
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.keyspace.results import LeaseGrantResult
-    from miniraft.tasks import Future
 
 _MAX_LEASE_ID = (1 << 63) - 1  # of generated ids, which are positive; clients may choose negative ones
 

@@ -10,6 +10,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple, Unpack
 
+from miniraft.common.tasks import Future, Task, Turns
 from miniraft.errors import (
     Code,
     EtcdError,
@@ -31,7 +32,6 @@ from miniraft.member.monitoring.recent_events import MAX_PEERS, History
 from miniraft.pb import peer_pb2
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.steps import STEP_KEYS
-from miniraft.tasks import Future, Task, Turns
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

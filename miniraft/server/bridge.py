@@ -1,12 +1,12 @@
-"""Converts between asyncio's futures and those of `miniraft.tasks`, which the member uses."""
+"""Converts between asyncio's futures and those of `miniraft.common.tasks`, which the member uses."""
 
 from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.errors import ServerStopped
-from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Coroutine
@@ -15,7 +15,7 @@ Result = TypeVar("Result")
 
 
 def run(work: Awaitable[Result]) -> asyncio.Future[Result]:
-    """Returns an asyncio future for a future or coroutine of `miniraft.tasks`; starts a coroutine.
+    """Returns an asyncio future for a future or coroutine of `miniraft.common.tasks`; starts a coroutine.
 
     Cancelling the returned future cancels the coroutine.
     """
@@ -53,7 +53,7 @@ def resolve_with(future: Future[Result], source: asyncio.Future[Result]) -> None
 
 
 class Background:
-    """Runs asyncio coroutines as background tasks, each with a `miniraft.tasks` future for its result.
+    """Runs asyncio coroutines as background tasks, each with a `miniraft.common.tasks` future for its result.
 
     The work continues even if the caller stops waiting, so that a file replacement is never left incomplete.
     """

@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from miniraft.gotext import parse_duration
+from miniraft.common.gotext import parse_duration
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
 from miniraft.server.network import names

@@ -18,6 +18,8 @@ from enum import Enum, auto
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.tasks import Future
+from miniraft.common.version import SERVER_VERSION, lowest_version
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
@@ -37,8 +39,6 @@ from miniraft.server.reporting import log, narration
 from miniraft.server.reporting.delays import Delays
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from miniraft.storage.store import StoreDamaged
-from miniraft.tasks import Future
-from miniraft.version import SERVER_VERSION, lowest_version
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

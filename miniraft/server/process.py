@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from miniraft import system
-from miniraft.advice import Advice, Setting
 from miniraft.api.metrics.families import counter, gauge
+from miniraft.common import system
+from miniraft.common.advice import Advice, Setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

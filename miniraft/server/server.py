@@ -18,6 +18,8 @@ from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.figures import Metrics
+from miniraft.common.system import use_one_malloc_arena
+from miniraft.common.version import RELEASE, SERVER_VERSION
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.layout import peers_file
 from miniraft.errors import EtcdError
@@ -60,8 +62,6 @@ from miniraft.server.start.replacement import replace_keyspace
 from miniraft.server.start.root_password import PASSWORD_VARIABLE, RootPassword
 from miniraft.storage.log.records import WalError
 from miniraft.storage.store import StoreDamaged
-from miniraft.system import use_one_malloc_arena
-from miniraft.version import RELEASE, SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -11,7 +11,7 @@ virtual time.
 
 from typing import TYPE_CHECKING
 
-from miniraft.system import IS_WINDOWS, NOT_ON_WINDOWS
+from miniraft.common.system import IS_WINDOWS, NOT_ON_WINDOWS
 from miniraft.testing.resources import ServerError
 
 if not IS_WINDOWS:  # pytest imports this package in every run, on Windows too

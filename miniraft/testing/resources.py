@@ -6,7 +6,7 @@ import contextlib
 import socket
 from random import SystemRandom
 
-from miniraft.system import IS_LINUX
+from miniraft.common.system import IS_LINUX
 
 # Below the ephemeral range, so that no outgoing connection takes the port of a member that is down.
 _FIRST_PORT = 10_000

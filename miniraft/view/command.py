@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from etcdctl_py.console import Console
-from etcdctl_py.failure import CommandError
-from etcdctl_py.flags import FlagError
-from etcdctl_py.options import GLOBAL_FLAGS, gather, variable
+from miniraft.cli.console import Console
+from miniraft.cli.failure import CommandError
+from miniraft.cli.flags import FlagError
+from miniraft.cli.options import GLOBAL_FLAGS, gather, variable
+from miniraft.common.program import run_command
 from miniraft.local.state import ClusterError
-from miniraft.program import run_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -136,8 +136,7 @@ def _address(text: str) -> tuple[str, int]:
 
 def _connection(context: click.Context) -> tuple[list[str], Access]:
     """Returns the URLs and credentials, from flags before or after the subcommand and from variables."""
-    from etcdctl_py.cluster import check_tls_flags, credentials, tls_files
-    from etcdctl_py.endpoints import urls_of
+    from miniraft.cli.cluster import check_tls_flags, credentials, tls_files, urls_of
     from miniraft.view.sources.caller import Access
 
     texts = [*(context.parent.params if context.parent else {}).items(), *context.params.items()]

@@ -8,6 +8,7 @@ import pytest
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
+from miniraft.common.tasks import Future
 from miniraft.errors import Code
 from miniraft.pb.election_pb2 import LeaderRequest, LeaderResponse
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
@@ -24,7 +25,6 @@ from miniraft.pb.rpc_pb2 import (
     WatchResponse,
 )
 from miniraft.storage.store import Bucket
-from miniraft.tasks import Future
 from tests.storage.keyspace.helpers import delete_keys
 from tests.support.memory_service import MemoryService, VirtualHost
 

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 import yaml
 
-from miniraft.version import RELEASE
+from miniraft.common.version import RELEASE
 from tests.chart.namespace import CHART
 from tests.support.requirements import require_program
 

@@ -31,7 +31,7 @@ from miniraft.client import (
     UnavailableError,
     put,
 )
-from miniraft.system import clock
+from miniraft.common.system import clock
 
 LOCK = "contention/lock"
 WRITTEN = "contention/written"

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.commands import COMMANDS
+from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
 from tests.documentation.pages import blocks, commands
 from tests.support.real_etcd import real_binary
@@ -129,7 +129,7 @@ PROGRAMS = {
     "miniraft": "miniraft",
     "etcdctl-py": "etcdctl_py",
     "etcdctl": "etcdctl_py",
-    "etcdutl": "miniraft.migrate.etcdutl",
+    "etcdutl": "miniraft.tools.migrate.etcdutl",
 }
 OTHERS_PROGRAMS = (
     "docker",

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from miniraft.client import Client
-from miniraft.version import SERVER_VERSION
+from miniraft.common.version import SERVER_VERSION
 from tests.documentation.clones import ROOT
 from tests.documentation.pages import blocks
 from tests.support.certificates import Authority

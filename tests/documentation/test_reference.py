@@ -2,8 +2,8 @@
 
 import re
 
-from etcdctl_py import failure
 from miniraft.api.operations import OPERATIONS
+from miniraft.cli import failure
 from tests.documentation.clones import ROOT
 from tests.documentation.pages import headings
 

@@ -111,6 +111,6 @@ def test_snapshot_restore_into_the_folder_of_a_failed_first_start(cluster):
     flags = [word for word in cluster.command("n3") if word.startswith("--data-dir")]
     url = f"https://127.0.0.1:{cluster.peer_ports['n3']}"
     flags += ["--name=n3", f"--initial-cluster=n3={url}", f"--initial-advertise-peer-urls={url}"]
-    restore = [sys.executable, "-m", "miniraft.migrate.etcdutl", "snapshot", "restore", str(snapshot)]
+    restore = [sys.executable, "-m", "miniraft.tools.migrate.etcdutl", "snapshot", "restore", str(snapshot)]
     done = subprocess.run([*restore, *flags], capture_output=True, text=True)
     assert done.returncode == 0, done.stderr

@@ -78,7 +78,7 @@ class Operator:
             command = [
                 sys.executable,
                 "-m",
-                "miniraft.migrate.etcdutl",
+                "miniraft.tools.migrate.etcdutl",
                 "snapshot",
                 "restore",
                 "s.db",

@@ -113,7 +113,15 @@ def test_a_backup_founds_a_cluster_once(pods):
     def restore():
         flags = ["--name=db-0", f"--data-dir={pods.data(0)}", f"--initial-cluster=db-0={pods.peer_url(0)}"]
         flags.append(f"--initial-advertise-peer-urls={pods.peer_url(0)}")
-        command = [sys.executable, "-m", "miniraft.migrate.etcdutl", "snapshot", "restore", backup, *flags]
+        command = [
+            sys.executable,
+            "-m",
+            "miniraft.tools.migrate.etcdutl",
+            "snapshot",
+            "restore",
+            backup,
+            *flags,
+        ]
         subprocess.run(command, check=True, capture_output=True)
 
     backup = pods.folder / "backup.db"

@@ -60,7 +60,7 @@ def copy_as_release(folder, release):
     """Copies today's code as another release. Returns the line with which a program imports the copy."""
     for package in ("miniraft", "etcdctl_py"):
         shutil.copytree(ROOT / package, folder / package)
-    with (folder / "miniraft" / "version.py").open("a") as file:
+    with (folder / "miniraft" / "common" / "version.py").open("a") as file:
         file.write(f"RELEASE = {release!r}\n")
     return f"import sys; sys.path.insert(0, {str(folder)!r})\n"
 

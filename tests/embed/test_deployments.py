@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
+from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
 from miniraft.embed.folder import Folder
 from miniraft.embed.interpreter import member_command
 from miniraft.embed.locks import FileLock, is_free
 from miniraft.embed.secret import issue
-from miniraft.version import RELEASE
 from tests.embed.helpers import (
     addresses,
     copy_as_release,

@@ -13,10 +13,10 @@ import subprocess
 import pytest
 
 from miniraft.client import AsyncClient, ClosedError
+from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
 from miniraft.embed.folder import Folder, Settings
 from miniraft.embed.interpreter import member_command
-from miniraft.version import RELEASE
 from tests.embed.helpers import addresses, member_of, program, wait_until_none_is_left
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux

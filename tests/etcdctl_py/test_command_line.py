@@ -9,9 +9,9 @@ import time
 import pytest
 
 from etcdctl_py.cli import ROOT
-from etcdctl_py.command import Command, Group
-from etcdctl_py.options import GLOBAL_FLAGS
-from miniraft.version import API_VERSION, SERVER_VERSION
+from miniraft.cli.command import Command, Group
+from miniraft.cli.options import GLOBAL_FLAGS
+from miniraft.common.version import API_VERSION, SERVER_VERSION
 from tests.support.etcdctl import ROOT as REPOSITORY
 from tests.support.etcdctl import run_ours, run_process, run_real, without_program_name
 from tests.support.free_ports import free_port
@@ -276,7 +276,9 @@ def test_an_interrupt_ends_quietly_with_130(tmp_path):
 @pytest.mark.parametrize("words", [["put", "imports", "1"], ["get", "imports"]], ids=" ".join)
 def test_a_command_imports_no_slow_modules(server, words):
     """Scripts call etcdctl-py in loops, and imports are most of its run time."""
-    script = "import sys; from etcdctl_py.cli import run; from etcdctl_py.console import Console; import io;"
+    script = (
+        "import sys; from etcdctl_py.cli import run; from miniraft.cli.console import Console; import io;"
+    )
     script += f"assert not run({[*words, '--endpoints', str(server)]}, "
     script += "Console(*(io.BytesIO() for _ in '012'), {})); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", script], cwd=REPOSITORY, capture_output=True, text=True)

@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from etcdctl_py.flags import DURATION
-from etcdctl_py.options import GLOBAL_FLAGS
+from miniraft.cli.flags import DURATION
+from miniraft.cli.options import GLOBAL_FLAGS
 from miniraft.client.transport.endpoints import address, connect
 from tests.support import server_under_test
 from tests.support.dns_server import dns_records

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from etcdctl_py.console import Console
+from miniraft.cli.console import Console
 from miniraft.datadir.disk import FolderLock
-from miniraft.migrate.etcdutl import commands as etcdutl
+from miniraft.tools.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import assert_equal, run_ours, run_process, run_real, with_key_count
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS

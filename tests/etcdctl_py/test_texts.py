@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdctl_py.output import plain
+from miniraft.cli.output import plain
 from miniraft.client import messages as pb
-from miniraft.gotext import (
+from miniraft.common.gotext import (
     NumberError,
     format_duration,
     humanize_bytes,

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdctl_py.commands.txn import parse_compare, parse_operation, split_words
-from etcdctl_py.failure import CommandError
-from miniraft.gotext import quote, unquote
+from miniraft.cli.failure import CommandError
+from miniraft.common.gotext import quote, unquote
 from tests.support.etcdctl import run_ours, run_real
 
 FORMATS = ("simple", "json", "fields", "protobuf")

@@ -11,19 +11,21 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from miniraft.commands import COMMANDS
+from miniraft.cli.overview import COMMANDS
 
 # Where a part is tested, besides the folder of its own name
 _TESTED_IN = {
-    "miniraft/view/": ("cluster/", "playground/"),
-    "miniraft/local/": ("cluster/",),
-    "miniraft/lab/": ("drills/", "kubernetes/"),
+    "miniraft/view/": ("learn/cluster/", "learn/playground/"),
+    "miniraft/local/": ("learn/cluster/",),
+    "miniraft/learn/lab/": ("learn/drills/", "kubernetes/"),
     "miniraft/server/": ("e2e/",),
     "miniraft/member/": ("sim/",),
     "miniraft/raft/": ("sim/", "search/"),
     "miniraft/api/": ("conformance/",),
     "miniraft/storage/": ("conformance/",),
-    "miniraft/etcd_files/": ("migrate/", "open/", "rescue/"),
+    "miniraft/etcd_files/": ("tools/migrate/", "tools/open/", "tools/rescue/"),
+    "miniraft/cli/": ("etcdctl_py/", "tools/test_"),
+    "miniraft/tools/": ("tools/test_",),
     "docs/": ("documentation/",),
     "README.md": ("documentation/",),
     "CONTRIBUTING.md": ("documentation/test_site.py",),
@@ -34,7 +36,7 @@ _PARTS = ("miniraft/", "etcdctl_py/", "certs/", "benchmarks/", "chart/", "tests/
 _READERS = ("tests/test_", "tests/promises/", "tests/documentation/", "tests/regressions/")
 _PROGRAMS = {
     "etcdctl-py": "etcdctl_py",
-    "etcdutl-py": "miniraft.migrate.etcdutl",
+    "etcdutl-py": "miniraft.tools.migrate.etcdutl",
     "miniraft-certs": "miniraft.certs",
     **{name: command.module for name, command in COMMANDS.items()},
 }
@@ -76,6 +78,8 @@ def choose(changed: Iterable[str], texts: Mapping[str, str]) -> Choice:
 
 def _places(path: str) -> tuple[str, ...]:
     first, *rest = path.split("/")
+    if len(rest) > 2 and rest[0] in ("learn", "tools"):  # these only group packages
+        rest[0] += f"/{rest[1]}"
     if first == "tests":  # Data and plugins serve their folder; of other modules the users are known.
         is_imported = path.endswith(".py") and rest[-1] not in ("conftest.py", "sitecustomize.py")
         return () if is_imported else (f"tests/{rest[0]}/",)
@@ -132,12 +136,12 @@ def _imported(nodes: list[ast.AST]) -> Iterator[str]:
 
 
 def _named(path: str, nodes: list[ast.AST]) -> Iterator[str]:
-    if path == "miniraft/commands.py":  # or whatever starts a member would use all commands
+    if path == "miniraft/cli/overview.py":  # or whatever starts a member would use all commands
         return
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     for node in nodes:
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
-            names = [node.value]
+            names = [node.value.partition(":")[0]]  # or "module:name", in a table of commands
             if path.startswith("tests/"):
                 names = [_PROGRAMS.get(word, word) for word in re.findall(r"[\w.-]+", node.value)]
             yield from (f"{name}.__main__" for name in names)
@@ -149,5 +153,5 @@ def _used_without_a_name(path: str, texts: Mapping[str, str]) -> Iterator[str]:
     if path.startswith("tests/"):
         if PurePosixPath(path).name.startswith("test_"):
             yield from (f"{above}/conftest.py" for above in PurePosixPath(path).parents)
-    elif "import_module(" in texts[path] and folder.name != "miniraft":
+    elif path == "etcdctl_py/cli.py" or ("import_module(" in texts[path] and folder.name != "miniraft"):
         yield from (other for other in texts if other.startswith(f"{folder}/"))

@@ -45,7 +45,7 @@ TESTERS = (
     Tester(
         "rescue",
         _variants(
-            "-m tests.rescue.generator --seed {seed} --runs 20",
+            "-m tests.tools.rescue.generator --seed {seed} --runs 20",
             "--system 3.5",
             "--incidents",
             "--system miniraft",

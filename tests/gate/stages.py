@@ -11,7 +11,7 @@ from tests.gate.needs import Need
 
 LONG = "slow or programs"  # the markers of the tests that `make test` leaves out
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
-_WITH_BROWSER = ("tests/cluster", "tests/playground", "tests/view/test_keys.py")
+_WITH_BROWSER = ("tests/learn/cluster", "tests/learn/playground", "tests/view/test_keys.py")
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
 PYTEST = str(Path(sys.executable).with_name("pytest"))
 _WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))

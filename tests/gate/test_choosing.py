@@ -11,10 +11,10 @@ from tests.support.requirements import require_program
 
 TEXTS = {
     "miniraft/__main__.py": "def main():\n    from miniraft.server import node",
-    "miniraft/commands.py": "TABLE = ['miniraft.rescue.command']",
+    "miniraft/cli/overview.py": "TABLE = ['miniraft.tools.rescue.command']",
     "miniraft/server/node.py": "from miniraft.http.frames import Frame",
     "miniraft/http/frames.py": "Frame = 1",
-    "miniraft/rescue/command.py": "import miniraft.gone",
+    "miniraft/tools/rescue/command.py": "import miniraft.gone",
     "miniraft/client/__init__.py": "import_module(name)",
     "miniraft/client/lazy.py": "pass",
     "tests/support/members.py": "COMMAND = ['-m', 'miniraft']",
@@ -32,7 +32,7 @@ TEXTS = {
     ("path", "near", "far"),
     [
         ("miniraft/http/frames.py", "helper own", "member reader tool"),
-        ("miniraft/rescue/command.py", "", "reader tool"),
+        ("miniraft/tools/rescue/command.py", "", "reader tool"),
         ("miniraft/gone.py", "", "reader tool"),
         ("miniraft/client/lazy.py", "", "helper reader"),
         ("miniraft/client/data.json", "", "helper reader"),

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.lab.settings import PORT_OFFSET
+from miniraft.learn.lab.settings import PORT_OFFSET
 from tests.documentation.pages import blocks, matches
 from tests.documentation.typist import Shell
 from tests.support.browser import running_browser

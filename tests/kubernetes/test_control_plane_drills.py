@@ -11,13 +11,13 @@ import shutil
 
 import pytest
 
-from miniraft.lab.drills.drill import all_drills
-from miniraft.lab.drills.exercises import api_server, scheduling
-from miniraft.lab.drills.exercises.join_nodes import CONFIGURATION
-from miniraft.lab.drills.exercises.scheduling import FAULTS
-from miniraft.lab.drills.joining import SHARED_FILES
+from miniraft.common.system import IS_LINUX
+from miniraft.learn.lab.drills.drill import all_drills
+from miniraft.learn.lab.drills.exercises import api_server, scheduling
+from miniraft.learn.lab.drills.exercises.join_nodes import CONFIGURATION
+from miniraft.learn.lab.drills.exercises.scheduling import FAULTS
+from miniraft.learn.lab.drills.joining import SHARED_FILES
 from miniraft.local.layout import why_taken
-from miniraft.system import IS_LINUX
 from tests.support.drills import IS_MATRIX, run_drill, started
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, require_kubernetes
 from tests.support.requirements import require_program

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from miniraft.lab.drills import control
+from miniraft.learn.lab.drills import control
 from tests.promises.releases import export, launcher
 from tests.support.drills import IS_MATRIX, Learner, started
 from tests.support.free_ports import free_ports

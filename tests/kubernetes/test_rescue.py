@@ -9,12 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.lab.node import Etcd, Node
+from miniraft.learn.lab.node import Etcd, Node
 from tests.documentation.pages import blocks
-from tests.etcdctl_py.test_doctor_logs import problems
-from tests.migrate.takeover.etcds import start_etcd
-from tests.rescue.ageing import database_of
-from tests.rescue.damage import PAGE, overwrite
 from tests.support.free_ports import free_port
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, require_kubernetes
 from tests.support.local_cluster import ROOT
@@ -23,6 +19,10 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import start
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
+from tests.tools.doctor.test_doctor_logs import problems
+from tests.tools.migrate.takeover.etcds import start_etcd
+from tests.tools.rescue.ageing import database_of
+from tests.tools.rescue.damage import PAGE, overwrite
 
 pytestmark = [pytest.mark.programs, pytest.mark.slow, pytest.mark.timeout(1200)]
 

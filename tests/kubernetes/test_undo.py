@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from miniraft.lab.node import Etcd, Node
+from miniraft.learn.lab.node import Etcd, Node
 from tests.support.free_ports import free_port
 from tests.support.kubernetes import KUBERNETES_PATIENCE_SECONDS, require_kubernetes
 from tests.support.processes import start

@@ -43,7 +43,9 @@ class Programs(NamedTuple):
         return [*flags, "--allow-partitions"]
 
 
-MINIRAFT = Programs((sys.executable, "-m", "miniraft"), (sys.executable, "-m", "miniraft.migrate.etcdutl"))
+MINIRAFT = Programs(
+    (sys.executable, "-m", "miniraft"), (sys.executable, "-m", "miniraft.tools.migrate.etcdutl")
+)
 
 
 def planted(fault):

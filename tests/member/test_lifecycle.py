@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from miniraft import errors
+from miniraft.common.version import CLUSTER_VERSION
 from miniraft.member.commands import RequestKind
 from miniraft.member.member import REMOVED
 from miniraft.member.position import load_position
@@ -15,7 +16,6 @@ from miniraft.raft.message import AppendEntries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
-from miniraft.version import CLUSTER_VERSION
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
 
 

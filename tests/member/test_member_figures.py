@@ -4,7 +4,7 @@ import pytest
 
 from miniraft import errors
 from miniraft.api.operations import COMMANDS
-from miniraft.histogram import Histogram, exponential
+from miniraft.common.histogram import Histogram, exponential
 from miniraft.member.apply import INTERNAL_COMMANDS
 from miniraft.member.commands import RequestKind, by_kind
 from miniraft.member.effects import CompactionFinished

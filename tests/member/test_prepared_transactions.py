@@ -8,6 +8,7 @@ import pytest
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
+from miniraft.common.wire import embedded
 from miniraft.member.config import Limits
 from miniraft.member.service import Service
 from miniraft.pb import rpc_pb2 as rpc
@@ -15,7 +16,6 @@ from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.keyspace import keyspace as keyspace_module
 from miniraft.storage.keyspace.plans import Plans
 from miniraft.storage.thresholds import Thresholds
-from miniraft.wire import embedded
 from tests.member.harness import MemoryCluster
 from tests.support.memory_service import VirtualHost
 

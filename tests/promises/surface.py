@@ -8,6 +8,7 @@ It looks at the code in the working directory from outside, as a user would, so 
 
 import dis
 import importlib
+import importlib.util
 import inspect
 import os
 import re
@@ -103,8 +104,10 @@ def _project():
     for target in re.findall(r"^([a-z][\w-]*):", Path("Makefile").read_text(), re.MULTILINE):
         yield f"make {target}"
     for module in _MODULES:
-        path = Path(*module.split("."))
-        if (path / "__main__.py").exists() or path.with_suffix(".py").exists():
+        spec = importlib.util.find_spec(module)
+        if spec and (
+            spec.submodule_search_locations is None or importlib.util.find_spec(f"{module}.__main__")
+        ):
             yield f"module {module}"
     plugin = Path("miniraft/testing/plugin.py").read_text()
     for name in re.findall(r"^@pytest\.fixture.*\ndef ([a-z]\w*)", plugin, re.MULTILINE):

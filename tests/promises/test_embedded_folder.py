@@ -9,9 +9,9 @@ import tarfile
 import pytest
 
 from miniraft.client import prefix
+from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, connect, new_secret
 from miniraft.embed.folder import Folder
-from miniraft.version import RELEASE
 from tests.embed.helpers import addresses, program, wait_until_none_is_left
 from tests.promises.releases import export
 from tests.promises.stored import DATA

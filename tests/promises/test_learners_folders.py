@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from miniraft.lab.drills import control
-from tests.cluster.helpers import process_exists
+from miniraft.learn.lab.drills import control
+from tests.learn.cluster.helpers import process_exists
 from tests.promises.releases import assert_local_cluster_continues, export, launcher
 from tests.support.drills import Learner, run_drill, started
 from tests.support.free_ports import free_ports

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 
 @pytest.mark.parametrize("path", MOVED)
 def test_an_earlier_path_offers_what_its_row_names(path):
-    module = importlib.import_module(full_path(path))
+    module = importlib.import_module(full_path(path.removesuffix(".*")))
     for row in MOVED[path]:
         earlier, _, place = row.rpartition("=")
         home, _, name = place.partition(":")
@@ -32,6 +32,8 @@ from miniraft.view.model import Model
 from miniraft.view import partitions
 from miniraft.server.storage import disk
 from miniraft.cluster.view import *
+from miniraft.lab.drills.kubelet import main
+from etcdctl_py.doctor.checks import members
 import miniraft.cluster.web.server
 print(Model.__name__, disk.sync_folder.__name__, Event.__name__, miniraft.cluster.web.server.MAX_PAGES > 0)
 """
@@ -47,7 +49,8 @@ def test_what_never_existed_is_not_found():
 
 
 def test_miniraft_itself_uses_no_earlier_path():
-    gone = {full_path(path) for path in MOVED if not importlib.util.find_spec(full_path(path)).origin}
+    paths = [full_path(path.removesuffix(".*")) for path in MOVED]
+    gone = {path for path in paths if not importlib.util.find_spec(path).origin}
     assert "miniraft.view.state" in gone
     used = [(file.name, module) for file in all_sources() for module, *_ in read(file).imports]
-    assert [one for one in used if one[1] in gone] == []
+    assert [one for one in used if f"{one[1]}.".startswith(tuple(f"{path}." for path in gone))] == []

@@ -98,7 +98,10 @@ def test_client_server_is_accepted_as_flag_variable_and_key(tmp_path):
         assert ("flag is accepted without effect", "--client-server") in warnings
 
 
-@pytest.mark.parametrize(("module", "word"), [("certs", "--member"), ("miniraft.etcdutl", "hashkv")])
+@pytest.mark.parametrize(
+    ("module", "word"),
+    [("certs", "--member"), ("miniraft.etcdutl", "hashkv"), ("miniraft.migrate.etcdutl", "hashkv")],
+)
 def test_programs_run_under_their_earlier_module_names(module, word):
     command = [sys.executable, "-m", module, "--help"]
     assert word in subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout

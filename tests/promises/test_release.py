@@ -7,7 +7,7 @@ import tomllib
 import urllib.request
 from pathlib import Path
 
-from miniraft.version import RELEASE, SERVER_VERSION
+from miniraft.common.version import RELEASE, SERVER_VERSION
 from tests.support.etcdctl import run_ours
 from tests.support.processes import MINIRAFT
 from tests.support.server_under_test import running_server

@@ -6,8 +6,8 @@ import pytest
 
 from miniraft.datadir.layout import FORMAT
 from miniraft.datadir.upgrade import STEPS
-from miniraft.migrate.etcdutl.commands import run
 from miniraft.testing import Etcd
+from miniraft.tools.migrate.etcdutl.commands import run
 from tests.promises.contents import Caller, data_of, membership_of
 from tests.promises.stored import FORMATS, expected, files_in, unpack
 from tests.support.etcdctl import run_ours

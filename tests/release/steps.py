@@ -75,10 +75,10 @@ def run(*words: object, shows: str = "", cwd: Path = ROOT) -> str:
 
 def version_of(tag: str | None, root: Path = ROOT) -> str:
     """The version that the tag and all files agree on."""
-    chart, module = (root / "chart/Chart.yaml").read_text(), (root / "miniraft/version.py").read_text()
+    chart, module = (root / "chart/Chart.yaml").read_text(), (root / "miniraft/common/version.py").read_text()
     version = tomllib.loads((root / "pyproject.toml").read_text())["project"]["version"]
     others = {
-        "miniraft/version.py": re.findall(r'(?m)^RELEASE = "(.*?)"', module),
+        "miniraft/common/version.py": re.findall(r'(?m)^RELEASE = "(.*?)"', module),
         "chart/Chart.yaml": re.findall(r'(?m)^(?:version|appVersion): "?([^"\s]+)', chart),
         "the tag": [version if tag is None else tag.removeprefix("v")],
     }

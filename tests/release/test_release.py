@@ -9,7 +9,7 @@ from tests.support.requirements import require_program
 
 FILES = {
     "pyproject.toml": '[project]\nversion = "1.2.3"',
-    "miniraft/version.py": 'RELEASE = "1.2.3"  # a remark',
+    "miniraft/common/version.py": 'RELEASE = "1.2.3"  # a remark',
     "chart/Chart.yaml": 'apiVersion: v2\nversion: 1.2.3\nappVersion: "1.2.3"',
 }
 

@@ -4,11 +4,11 @@ from functools import cache
 from itertools import combinations
 from types import SimpleNamespace
 
+from miniraft.common.tasks import Task
 from miniraft.member.membership import confirmation
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import SpaceAnswer
 from miniraft.raft.quorum import majority
-from miniraft.tasks import Task
 from tests.search.history import Violation
 from tests.search.member import names_of
 from tests.support.memory_service import resolved

@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from etcdctl_py.cli import run
-from etcdctl_py.console import Console
+from miniraft.cli.console import Console
 from miniraft.client import ClosedError, EtcdError, LeaseExpiredError, UnavailableError, prefix
 from miniraft.sim.checkers.raft_checker import RaftChecker
 from miniraft.testing import SimulatedEtcd, simulate

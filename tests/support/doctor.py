@@ -17,7 +17,7 @@ import time
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from etcdctl_py.cli import TOOLS
+from miniraft.cli.invocation import TOOLS
 from miniraft.client import Client, EtcdError
 from miniraft.testing.flags import member_flags
 from tests.support.etcdctl import run_ours

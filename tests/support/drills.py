@@ -8,10 +8,10 @@ import sys
 
 from click.testing import CliRunner
 
-from miniraft.lab.drills import control
-from miniraft.lab.drills.command import command
-from miniraft.lab.drills.session import opened
-from miniraft.lab.drills.site import load
+from miniraft.learn.lab.drills import control
+from miniraft.learn.lab.drills.command import command
+from miniraft.learn.lab.drills.session import opened
+from miniraft.learn.lab.drills.site import load
 from tests.support.free_ports import free_ports
 
 TIMEOUT_SECONDS = 500

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from etcdctl_py.cli import run
-from etcdctl_py.console import Console, to_text
+from miniraft.cli.console import Console, to_text
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until

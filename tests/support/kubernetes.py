@@ -2,7 +2,7 @@
 
 import subprocess
 
-from miniraft.lab.programs import find_programs
+from miniraft.learn.lab.programs import find_programs
 from miniraft.local.state import ClusterError
 from tests.support.local_cluster import status
 from tests.support.requirements import require

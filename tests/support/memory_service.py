@@ -13,6 +13,7 @@ from random import Random
 from types import SimpleNamespace
 
 from miniraft.api.operations import COMMANDS
+from miniraft.common.tasks import Future
 from miniraft.errors import NotLeader
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
@@ -34,7 +35,6 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.steps import begin
 from miniraft.storage.watch.hub import WatchHub
-from miniraft.tasks import Future
 
 CLUSTER_ID = 14841639068965178418
 MEMBER_ID = 10276657743932975437

@@ -1,6 +1,6 @@
 """Values as Kubernetes stores them. `tests/kubernetes/test_undo.py` reads those of a real API server."""
 
-from miniraft.wire import embedded, varint
+from miniraft.common.wire import embedded, varint
 
 
 def message(*fields):

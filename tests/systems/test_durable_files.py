@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.local import layout

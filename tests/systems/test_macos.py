@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.datadir.disk import RealDisk
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -46,7 +46,7 @@ with EtcdCluster(1, "--unsafe-no-fsync=false") as cluster:
     run("etcdctl_py", "--endpoints", url, "--command-timeout=10m", "defrag")
     run("etcdctl_py", "--endpoints", url, "snapshot", "save", "backup.db")
     assert cluster.client.get("k").text == "99"
-run("miniraft.migrate.etcdutl", "snapshot", "restore", "backup.db", "--data-dir", "restored")
+run("miniraft.tools.migrate.etcdutl", "snapshot", "restore", "backup.db", "--data-dir", "restored")
 """
 
 
@@ -115,7 +115,7 @@ def test_macos_counts_memory_in_bytes(monkeypatch):
 
 
 def test_only_one_module_names_a_system_or_syncs():
-    root = Path(system.__file__).parents[1]
+    root = Path(system.__file__).parents[2]
     words = ("sys.platform", "os.fsync", "os.fdatasync", "ru_maxrss")
     sources = [path for package in ("miniraft", "etcdctl_py") for path in (root / package).rglob("*.py")]
     assert [path.name for path in sources if any(map(path.read_text().__contains__, words))] == ["system.py"]

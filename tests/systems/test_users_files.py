@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.program import python_command
+from miniraft.common.program import python_command
 from tests.support.patience import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
@@ -39,7 +39,7 @@ def run(folder, *words):
     [
         "-m miniraft --help",
         "-metcdctl_py help",
-        "-m miniraft.migrate.etcdutl help",
+        "-m miniraft.tools.migrate.etcdutl help",
         "-m miniraft.certs --help",
         "-m miniraft.sim --runs 2 --processes 2 --nodes 1 --seconds 1",
     ],
@@ -51,7 +51,7 @@ def test_a_module_run_as_a_program(folder, words):
 SCRIPT = """
 import io, os, sys
 from etcdctl_py.cli import run
-from etcdctl_py.console import Console
+from miniraft.cli.console import Console
 from miniraft.testing import Etcd, EtcdCluster
 
 def etcdctl(*words):

@@ -4,12 +4,12 @@ import socket
 
 import pytest
 
-from etcdctl_py import command_lines, options
-from etcdctl_py.commands.doctor import line_of
-from etcdctl_py.console import Console
-from etcdctl_py.doctor.report import Command
+from miniraft.cli import command_lines, options
+from miniraft.cli.console import Console
 from miniraft.client.transport import diagnosis
-from miniraft.program import windows_command
+from miniraft.common.program import windows_command
+from miniraft.tools.doctor.command import line_of
+from miniraft.tools.doctor.report import Command
 
 REMARK = " # in PowerShell 7.3 or later"
 # Words, and the line for them

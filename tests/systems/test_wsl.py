@@ -55,7 +55,7 @@ def test_an_embedded_member_says_that_its_folder_holds_no_socket(tmp_path, monke
 @pytest.mark.programs
 def test_git_for_windows_keeps_the_line_ends(tmp_path):
     require_program("git")
-    files = ["Makefile", "miniraft/lab/drills/terminal/functions.sh"]
+    files = ["Makefile", "miniraft/learn/lab/drills/terminal/functions.sh"]
     words = ["git", "-c", "core.autocrlf=true", "checkout-index", f"--prefix={tmp_path}/", *files]
     subprocess.run(words, cwd=Path(__file__).parents[2], check=True)
     assert [name for name in files if b"\r" in (tmp_path / name).read_bytes()] == []

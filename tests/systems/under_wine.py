@@ -101,7 +101,7 @@ def member(windows):
 CLIENTS = """
 import asyncio, io, os, sys
 from etcdctl_py.cli import ROOT, run
-from etcdctl_py.console import Console
+from miniraft.cli.console import Console
 from miniraft.client import AsyncClient, Client
 
 url, cacert = os.environ["ETCDCTL_ENDPOINTS"], os.environ["ETCDCTL_CACERT"]

@@ -6,7 +6,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from miniraft.histogram import Histogram, exponential
+from miniraft.common.histogram import Histogram, exponential
 from miniraft.member.monitoring.figures import StorageFigures
 
 if TYPE_CHECKING:

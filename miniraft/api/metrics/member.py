@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from miniraft.api.metrics.families import counter, gauge, histogram
 from miniraft.api.metrics.network import client_families, peer_families
 from miniraft.api.metrics.storage import storage_families
+from miniraft.common.version import RELEASE, SERVER_VERSION
 from miniraft.member.maintenance.alarms import alarm_name
-from miniraft.version import RELEASE, SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

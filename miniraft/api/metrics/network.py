@@ -9,8 +9,8 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.families import counter, gauge, histogram
+from miniraft.common.histogram import BatchedHistogram, Histogram
 from miniraft.errors import Code
-from miniraft.histogram import BatchedHistogram, Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.families import counter, gauge, histogram
 from miniraft.api.metrics.figures import SYNC_SECONDS, TRANSFER_SECONDS
-from miniraft.histogram import Histogram
+from miniraft.common.histogram import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -14,11 +14,11 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from miniraft.api.responses.pieces import enclosed, is_short, joined_if_small, repeated_in_steps
+from miniraft.common.wire import UNSIGNED, embedded, repeated, varint
 from miniraft.pb.rpc_pb2 import ResponseHeader, WatchResponse
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_KEYS, Pace, run
 from miniraft.storage.watch.stream import Notice
-from miniraft.wire import UNSIGNED, embedded, repeated, varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

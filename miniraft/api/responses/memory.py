@@ -20,10 +20,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from miniraft.common.tasks import Future
 from miniraft.errors import Code, KnownError
 from miniraft.http.exchange import Caller
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
-from miniraft.tasks import Future
 
 if TYPE_CHECKING:
     from miniraft.api.call import Call

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.wire import embedded, repeated, varint
 from miniraft.storage.steps import PAUSE, STEP_KEYS, batches
-from miniraft.wire import embedded, repeated, varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.tasks import Task
 from miniraft.errors import EtcdError
 from miniraft.member.auth.users import Caller
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
 from miniraft.storage.steps import STEP_KEYS
-from miniraft.tasks import Task
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -10,6 +10,7 @@ from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.tasks import Cancelled, Signal
 from miniraft.errors import Code, ElectionNotLeader, EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.validation import check_txn, txn_cost
@@ -25,14 +26,13 @@ from miniraft.pb.rpc_pb2 import (
 )
 from miniraft.storage.keyspace.results import RangeResult, TxnResult
 from miniraft.storage.watch.stream import Notice
-from miniraft.tasks import Cancelled, Signal
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Iterator
 
     from miniraft.api.call import Call
+    from miniraft.common.tasks import Future
     from miniraft.storage.watch.stream import WatchEvent
-    from miniraft.tasks import Future
 
 _SEPARATOR = b"/"
 _AFTER_SEPARATOR = b"0"  # the next byte after the separator, for the end of the prefix's range

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.responses.pieces import is_short, joined_if_small, repeated_in_steps
 from miniraft.api.services.renewals import MAX_BATCH, renewals
+from miniraft.common.wire import repeated
 from miniraft.errors import LeaseNotFound
 from miniraft.member.commands import RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResult
 from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, Sorting
-from miniraft.wire import repeated
 
 if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall

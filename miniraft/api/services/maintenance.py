@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.responses.memory import STALL_MS
+from miniraft.common.version import SERVER_VERSION, STORAGE_VERSION, check_downgrade
+from miniraft.common.wire import varint
 from miniraft.errors import Code, KnownError, NoLeader, NoOlderVersion, UnknownMethod
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import AlarmChanged
 from miniraft.member.maintenance.corruption_checks import hash_keyspace
 from miniraft.pb import rpc_pb2 as rpc
-from miniraft.version import SERVER_VERSION, STORAGE_VERSION, check_downgrade
-from miniraft.wire import varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,10 +10,10 @@ from google.protobuf.message import DecodeError
 
 from miniraft.api.call import client_error
 from miniraft.api.services.delayed_renewals import DelayedRenewals
+from miniraft.common.tasks import Future, Task
+from miniraft.common.wire import UNSIGNED, varint
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
-from miniraft.tasks import Future, Task
-from miniraft.wire import UNSIGNED, varint
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, cast
 from miniraft.api.call import client_error
 from miniraft.api.current_rules import NewWatches
 from miniraft.api.operation import stream
+from miniraft.common.tasks import Signal
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import WatchRequest
 from miniraft.storage.keyspace.key_ranges import FIRST_KEY
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES, Pace
 from miniraft.storage.watch.stream import Notice
-from miniraft.tasks import Signal
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -17,10 +17,10 @@ from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, cl
 from miniraft.api.callers import common_name
 from miniraft.api.responses.pieces import KEY_BYTES, joined_if_small
 from miniraft.api.web.json_codec import JsonError, JsonSplitter, MessageCodec
+from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
 from miniraft.storage.steps import PAUSE, Pace, drain
-from miniraft.tasks import Cancelled, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

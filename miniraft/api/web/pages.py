@@ -14,11 +14,11 @@ from miniraft.api.callers import token_of
 from miniraft.api.metrics.families import CONTENT_TYPE, render
 from miniraft.api.metrics.member import all_families
 from miniraft.api.web.gateway import HTTP_STATUS, JSON, NO_SNIFF, PLAIN_TEXT
+from miniraft.common.version import SERVER_VERSION, STORAGE_VERSION
 from miniraft.errors import Code, EtcdError
 from miniraft.member.auth.users import ANONYMOUS
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE
 from miniraft.pb.rpc_pb2 import RangeRequest
-from miniraft.version import SERVER_VERSION, STORAGE_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping

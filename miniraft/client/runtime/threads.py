@@ -8,8 +8,8 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from miniraft.system import WAIT_SLICE_SECONDS
-from miniraft.system import clock as clock  # noqa: PLC0414 (others import it from here)
+from miniraft.common.system import WAIT_SLICE_SECONDS
+from miniraft.common.system import clock as clock  # noqa: PLC0414 (others import it from here)
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -15,12 +15,12 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.advice import Advice, Setting, Words
 from miniraft.certs.contexts import EtcdContext
 from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_AUTHORITY, weakness
 from miniraft.client.transport.certificates import make_context, secure
 from miniraft.client.transport.endpoints import connect, host_and_port, uses_tls
-from miniraft.system import REFUSAL_SECONDS
+from miniraft.common.advice import Advice, Setting, Words
+from miniraft.common.system import REFUSAL_SECONDS
 
 if TYPE_CHECKING:
     from miniraft.client.transport.certificates import Files

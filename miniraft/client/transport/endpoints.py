@@ -9,7 +9,7 @@ import socket
 from typing import TYPE_CHECKING, Any
 
 from miniraft.client.transport.proxies import Proxy, proxy_for
-from miniraft.system import connect_unix
+from miniraft.common.system import connect_unix
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
+from miniraft.common.system import REFUSAL_SECONDS
 from miniraft.errors import Code, original_code
-from miniraft.system import REFUSAL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

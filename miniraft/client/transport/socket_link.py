@@ -12,10 +12,10 @@ from weakref import WeakValueDictionary, ref
 
 from miniraft.client.runtime.threads import clock
 from miniraft.client.transport.certificates import secure
+from miniraft.common.system import wait_for_socket
 from miniraft.http.exchange import Caller
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES
-from miniraft.system import wait_for_socket
 
 if TYPE_CHECKING:
     from miniraft.client.transport.sockets import Pool

@@ -21,9 +21,9 @@ from miniraft.client.undo.earlier_revisions import (
 )
 from miniraft.client.watches.continuity import reports_progress
 from miniraft.client.watches.watch import Event, cancellation, compacted, to_event
+from miniraft.common.progress import OnProgress, no_progress
 from miniraft.errors import Code
 from miniraft.http.grpc import ABOVE_CALLS_LIMIT
-from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
     from collections.abc import Callable

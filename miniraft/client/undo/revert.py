@@ -28,8 +28,8 @@ from miniraft.client.undo.earlier_revisions import (
     is_partial,
     oldest_revision,
 )
+from miniraft.common.progress import OnProgress, no_progress
 from miniraft.errors import Code
-from miniraft.progress import OnProgress, no_progress
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

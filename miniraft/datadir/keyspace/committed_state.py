@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import lmdb
 from google_crc32c import extend
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.datadir.disk import FILE_MODE, sync_folder
 from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, as_os_error
 from miniraft.datadir.keyspace.packing import plain_runs

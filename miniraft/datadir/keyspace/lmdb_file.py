@@ -16,9 +16,9 @@ import lmdb
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
+from miniraft.common.program import install_command
 from miniraft.datadir.disk import FILE_MODE, make_folder, sync_folder
 from miniraft.datadir.room import NoRoomError, is_address_space_limited, is_disk_full, no_address_space
-from miniraft.program import install_command
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:

@@ -29,7 +29,7 @@ import lmdb
 from google_crc32c import extend
 from google_crc32c import value as crc32c
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit, make_changes
 from miniraft.datadir.keyspace.lmdb_file import (
     CHECKSUM_BYTES,

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 import lmdb
 
+from miniraft.common.program import module_command
 from miniraft.datadir.keyspace.committed_state import all_runs
 from miniraft.datadir.keyspace.lmdb_file import (
     SMALLEST_MAP_BYTES,
@@ -30,7 +31,6 @@ from miniraft.datadir.keyspace.lmdb_file import (
 from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.datadir.keyspace.packing import Packer, storing
 from miniraft.datadir.room import NoRoomError
-from miniraft.program import module_command
 from miniraft.storage.store import Bucket, StoreDamaged
 
 if TYPE_CHECKING:

@@ -38,9 +38,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from miniraft.common.progress import OnProgress
     from miniraft.datadir.keyspace.lmdb_file import Tables
     from miniraft.etcd_files.bolt.pages import Run
-    from miniraft.progress import OnProgress
 
 MAX_REVISION = (1 << 63) - 1
 

@@ -24,12 +24,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft import system
+from miniraft.common import system
+from miniraft.common.progress import OnProgress, no_progress
 from miniraft.etcd_files.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.etcd_files.bolt.writer import write_database
 from miniraft.etcd_files.snapshot.changed_store import ChangedStoreContents
 from miniraft.etcd_files.snapshot.contents import SnapshotError, StoreContents
-from miniraft.progress import OnProgress, no_progress
 from miniraft.storage.store import BUCKET_NAMES, Bucket
 
 if TYPE_CHECKING:

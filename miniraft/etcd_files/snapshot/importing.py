@@ -17,9 +17,9 @@ from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from miniraft.common.progress import OnProgress
     from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.snapshot.contents import Contents
-    from miniraft.progress import OnProgress
 
 # The new cluster has its own membership and cluster version.
 _SKIPPED_BUCKETS = {Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER}

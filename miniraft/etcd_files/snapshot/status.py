@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
 
+from miniraft.common.progress import OnProgress, no_progress
 from miniraft.etcd_files.snapshot.contents import SnapshotError, check_revisions, value_of
 from miniraft.etcd_files.versions import STORAGE_VERSION_KEY
-from miniraft.progress import OnProgress, no_progress
 from miniraft.storage.keyspace.encoding import is_tombstone, keys_of, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.memory_store import MemoryStore

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
+from miniraft.common.tasks import Future, gather
 from miniraft.errors import EtcdError
 from miniraft.member.healing import decisions
 from miniraft.member.healing.decisions import Change, Holding, Place, Sighting, Situation, Start, Wanted
 from miniraft.member.identity.ids import format_id, healed_member_id
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.tasks import Future, gather
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Container, Mapping, Sequence

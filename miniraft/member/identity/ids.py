@@ -12,8 +12,8 @@ import hashlib
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.urls import parse_url
 from miniraft.errors import MemberUrlsInvalid
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting, Steps, Task
+from miniraft.common.advice import Advice, Setting, Steps, Task
 from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:

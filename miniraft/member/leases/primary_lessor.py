@@ -34,8 +34,8 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple, Required, TypedDict, Unpack
 
+from miniraft.common.histogram import Histogram, exponential
 from miniraft.errors import LeaseNotFound, NotPrimaryLessor, TimedOut
-from miniraft.histogram import Histogram, exponential
 from miniraft.member.commands import RequestKind
 from miniraft.member.leases.clock import LeaseClock
 from miniraft.member.leases.deadlines import LeaseDeadlines, LeaseTimes
@@ -46,6 +46,7 @@ from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from miniraft.common.tasks import Future
     from miniraft.errors import EtcdError
     from miniraft.member.config import MemberConfig
     from miniraft.member.effects import Replies
@@ -54,7 +55,6 @@ if TYPE_CHECKING:
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.leases import Lease, Lessor
-    from miniraft.tasks import Future
 
     LeaseAnswers = Sequence[LeaseTimes | None]  # one for each lease of a question; None: it does not exist
 

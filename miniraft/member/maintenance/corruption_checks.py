@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from miniraft.common.tasks import gather
 from miniraft.errors import Compacted, EtcdError, ServerStopped, error_from
 from miniraft.member.commands import RequestKind
 from miniraft.member.host import HASH_KEYSPACE, PeerUnreachableError
@@ -23,7 +24,6 @@ from miniraft.member.maintenance.alarms import CORRUPT, alarm_request
 from miniraft.pb import peer_pb2
 from miniraft.storage.keyspace.hashes import AmbiguousHash, RevisionHash
 from miniraft.storage.store import StoreDamaged
-from miniraft.tasks import gather
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping

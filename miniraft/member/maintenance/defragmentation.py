@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.tasks import gather
 from miniraft.errors import Code, EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.host import ASK_SPACE, PeerUnreachableError
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE
 from miniraft.pb.peer_pb2 import SpaceAnswer
 from miniraft.pb.rpc_pb2 import AlarmRequest
-from miniraft.tasks import gather
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.version import CLUSTER_VERSION
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import AlarmChanged, CompactionDue
 from miniraft.member.maintenance.alarms import alarm_request
 from miniraft.member.maintenance.compaction import auto_compaction
 from miniraft.pb.log_pb2 import PublishMember, SetClusterVersion
 from miniraft.pb.rpc_pb2 import CompactionRequest
-from miniraft.version import CLUSTER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

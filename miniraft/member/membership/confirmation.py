@@ -20,10 +20,10 @@ from miniraft.raft.quorum import majority
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from miniraft.common.tasks import Future
     from miniraft.member.host import Host
     from miniraft.member.member import Member
     from miniraft.member.membership.member_list import MemberInfo
-    from miniraft.tasks import Future
 
 _LOOK_MS = 10
 _PEER_TIMEOUT_MS = 1000

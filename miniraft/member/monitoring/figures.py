@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.histogram import Histogram, exponential
 from miniraft.errors import Compacted
-from miniraft.histogram import Histogram, exponential
 from miniraft.storage.keyspace.results import OperationCounters
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.wire import embedded_fields
 from miniraft.member.commands import Kind, RequestKind
 from miniraft.member.effects import MembersChanged
 from miniraft.member.identity.ids import format_id
@@ -17,7 +18,6 @@ from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft import observation as raft_event
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.state import ConfigChangeKind, Role
-from miniraft.wire import embedded_fields
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

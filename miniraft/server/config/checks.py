@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from miniraft.common.urls import Reach, Url, parse_url, reach_of
 from miniraft.server.config.remedies import remedy
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
@@ -20,7 +21,6 @@ from miniraft.server.config.values import is_socket
 from miniraft.server.network.names import describe_unresolved, wait_for_match
 from miniraft.server.reporting.log import LEVELS, LogEvent
 from miniraft.server.tls.context import check_limits
-from miniraft.urls import Reach, Url, parse_url, reach_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.program import most_similar
+from miniraft.common.program import most_similar
 from miniraft.server.config.checks import (
     ConfigError,
     InvalidValue,

@@ -6,7 +6,7 @@ import errno
 import os
 import shlex
 
-from miniraft.advice import Advice, Setting
+from miniraft.common.advice import Advice, Setting
 
 _OR_CORRECT = Advice(Setting("--data-dir", ", or correct {}"), Setting("--wal-dir", " or {}"))
 _LAYOUT = "move aside what has the wrong type" + _OR_CORRECT

@@ -13,7 +13,8 @@ import re
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.gotext import parse_duration, parse_int
+from miniraft.common.gotext import parse_duration, parse_int
+from miniraft.common.urls import parse_initial_cluster
 from miniraft.server.config.values import (
     BOOLEAN,
     COUNT,
@@ -34,7 +35,6 @@ from miniraft.server.config.values import (
     choice,
 )
 from miniraft.server.tls.context import TlsLimits
-from miniraft.urls import parse_initial_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.gotext import parse_duration
+from miniraft.common.gotext import parse_duration
 
 if TYPE_CHECKING:
     from miniraft.member.auth.jwt_tokens import JwtOptions

@@ -5,7 +5,7 @@ from __future__ import annotations
 import platform
 from typing import TYPE_CHECKING, Any
 
-from miniraft import version
+from miniraft.common import version
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.values import DURATION, FEATURE_GATES
 

@@ -9,8 +9,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from miniraft.gotext import NumberError, OutOfRangeError, parse_bool, parse_duration, parse_int, parse_uint
-from miniraft.urls import parse_url
+from miniraft.common.gotext import (
+    NumberError,
+    OutOfRangeError,
+    parse_bool,
+    parse_duration,
+    parse_int,
+    parse_uint,
+)
+from miniraft.common.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import yaml
 
-from miniraft.gotext import parse_int, parse_uint
+from miniraft.common.gotext import parse_int, parse_uint
 from miniraft.server.config.checks import ConfigError, read_file
 
 if TYPE_CHECKING:

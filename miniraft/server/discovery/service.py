@@ -18,13 +18,13 @@ from miniraft.client.rpcs import RANGE, WATCH
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.client.transport.endpoints import address
 from miniraft.client.transport.sockets import SocketGrpc
+from miniraft.common.urls import parse_initial_cluster
 from miniraft.errors import Code
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.identity.ids import bootstrap_member_id, format_id
 from miniraft.pb.rpc_pb2 import RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.reporting import log
-from miniraft.urls import parse_initial_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from miniraft.client.transport.srv import Target, look_up, make_resolver, service_name
+from miniraft.common.urls import parse_url
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.network.names import addresses_of
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -23,11 +23,11 @@ from miniraft.server.reporting import log
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable
 
+    from miniraft.common.tasks import Future
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.member.member import Member
     from miniraft.member.monitoring.figures import StorageFigures
-    from miniraft.tasks import Future
 
 Result = TypeVar("Result")
 

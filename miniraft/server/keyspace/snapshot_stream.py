@@ -23,9 +23,9 @@ import socket
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
+from miniraft.common.program import module_command
 from miniraft.datadir.keyspace.store_committer import MAX_READERS
 from miniraft.datadir.room import NoRoomError, free_disk_bytes
-from miniraft.program import module_command
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator

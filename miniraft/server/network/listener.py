@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
+from miniraft.common.urls import parse_url
 from miniraft.http.http1 import Http1Connection
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import PREFACE, is_viewer
@@ -28,16 +29,15 @@ from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 from miniraft.server.tls.pacing import MAX_PER_TURN, HandshakePace
 from miniraft.server.tls.reloading import ReloadingContext
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from miniraft.common.urls import Url
     from miniraft.http.exchange import Caller, Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.server.network.descriptors import ClientSlots, Slot
     from miniraft.server.tls.context import TlsOptions
-    from miniraft.urls import Url
 
 _log = logging.getLogger("miniraft.listener")
 

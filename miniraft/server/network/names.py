@@ -16,8 +16,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.certs.hosts import is_address
+from miniraft.common.urls import parse_url
 from miniraft.server.reporting import log
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting
+from miniraft.common.advice import Advice, Setting
 from miniraft.server.process import explain_bind_error
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from miniraft.urls import Url
+    from miniraft.common.urls import Url
 
 _BACKLOG = 1024
 _MAX_KEEPALIVE_SECONDS = 32767  # Linux refuses more

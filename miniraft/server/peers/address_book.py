@@ -15,9 +15,9 @@ import struct
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.hosts import is_address
+from miniraft.common.urls import parse_url
 from miniraft.datadir.disk import replace_file
 from miniraft.server.reporting import log
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable

@@ -12,13 +12,13 @@ import socket
 import ssl
 from dataclasses import replace
 
-from miniraft.advice import Advice, Setting
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import weakness
+from miniraft.common.advice import Advice, Setting
+from miniraft.common.urls import parse_url
 from miniraft.errors import Code, EtcdError
 from miniraft.server.tls.context import TlsOptions, client_context
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
-from miniraft.urls import parse_url
 
 _PROBE_TIMEOUT_SECONDS = 2.0
 _NO_ROUTE = (errno.EHOSTUNREACH, errno.ENETUNREACH)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.urls import parse_url
 from miniraft.http.http2 import Http2Settings
 from miniraft.server.network.calls import connect
 from miniraft.server.network.names import look_up
 from miniraft.server.tls.context import client_context
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from miniraft.server.network.calls import ClientConnection

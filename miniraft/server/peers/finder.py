@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.urls import parse_url
 from miniraft.errors import EtcdError
 from miniraft.pb import peer_pb2
 from miniraft.server.network.names import addresses_of
 from miniraft.server.peers.address_book import Claim, can_move
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial, prepare
 from miniraft.server.reporting import log
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable

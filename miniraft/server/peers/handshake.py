@@ -15,6 +15,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from miniraft.certs.hosts import CertificateNames, dns_name_matches
+from miniraft.common.version import SERVER_VERSION
 from miniraft.errors import Code
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Introduction, compare
@@ -23,7 +24,6 @@ from miniraft.server.network.calls import CallError
 from miniraft.server.network.names import addresses_of, name_of
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import AddressBook
-from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

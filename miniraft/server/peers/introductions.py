@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.version import SERVER_VERSION
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Introduction, Record, records_of
 from miniraft.member.identity.log_summary import MAX_FINGERPRINTS, Fingerprint, LogSummary
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb import peer_pb2
-from miniraft.version import SERVER_VERSION
 
 if TYPE_CHECKING:
     from miniraft.http.exchange import Headers

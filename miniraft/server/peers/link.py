@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.urls import parse_url
 from miniraft.errors import Code
 from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.member.host import PeerUnreachableError
@@ -53,7 +54,6 @@ from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, des
 from miniraft.server.peers.outbox import OpenStream, Outbox
 from miniraft.server.peers.questions import ask
 from miniraft.server.reporting import log
-from miniraft.urls import parse_url
 
 if TYPE_CHECKING:
     from collections.abc import Container

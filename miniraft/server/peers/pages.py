@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
+from miniraft.common.version import STORAGE_VERSION
 from miniraft.server.peers.handshake import Refused, check_certificate
-from miniraft.version import STORAGE_VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable

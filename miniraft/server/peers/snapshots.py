@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from miniraft import system
+from miniraft.common import system
 from miniraft.datadir.layout import next_incoming_file
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import peer_pb2
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from io import FileIO
     from pathlib import Path
 
-    from miniraft.histogram import Histogram
+    from miniraft.common.histogram import Histogram
     from miniraft.raft.message import InstallSnapshot
     from miniraft.server.network.calls import ClientConnection, ServedCall
 

@@ -23,7 +23,7 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.advice import Advice, Words
+from miniraft.common.advice import Advice, Words
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

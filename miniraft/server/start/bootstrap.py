@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting, Steps, Task
+from miniraft.common.advice import Advice, Setting, Steps, Task
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.identity.remedies import REPLACE_THIS

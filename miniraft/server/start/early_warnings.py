@@ -13,8 +13,8 @@ from warnings import catch_warnings
 
 import google_crc32c
 
-from miniraft.advice import Advice, Setting
 from miniraft.api.metrics.families import gauge
+from miniraft.common.advice import Advice, Setting
 from miniraft.server.config.values import FEATURE_GROUPS
 from miniraft.server.reporting import log
 

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from miniraft.fetch import Request
+from miniraft.common.fetch import Request
 
 if TYPE_CHECKING:
     from pathlib import Path

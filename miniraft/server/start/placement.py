@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.advice import Words
+from miniraft.common.advice import Words
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

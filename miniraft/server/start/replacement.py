@@ -18,7 +18,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Setting
+from miniraft.common.advice import Advice, Setting
 from miniraft.datadir.layout import peers_file
 from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.identity.recognition import Recognition

@@ -12,7 +12,8 @@ from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
-from miniraft.advice import Task, Words
+from miniraft.common.advice import Task, Words
+from miniraft.common.tasks import Future
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import FORCE_FILE, Holding, Sighting, Start, Wanted, ordinal_of, pods
 from miniraft.member.healing.healer import Healer, Surroundings
@@ -31,7 +32,6 @@ from miniraft.server.start.placement import DisownedError, Found, Join, Placemen
 from miniraft.server.start.readiness import wait_for_promotion
 from miniraft.server.start.rollout import REVISION_VARIABLE, RolloutGuard
 from miniraft.server.start.statefulset import MAX_REPLICAS, read_kept_claims, read_pod, read_size
-from miniraft.tasks import Future
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -12,11 +12,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.api.operations import OPERATIONS
+from miniraft.common.tasks import Future, Signal, Task
 from miniraft.errors import AuthRevisionOld, Code, EtcdError, InvalidAuthToken, KnownError, UserNameEmpty
 from miniraft.pb.rpc_pb2 import AuthenticateRequest
 from miniraft.sim.clients.credentials import SimStreamCall, SimUnaryCall
 from miniraft.sim.world import Observer, must_not_fail
-from miniraft.tasks import Future, Signal, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping

@@ -16,6 +16,7 @@ from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from miniraft.common.tasks import Future
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.introduction import Difference, compare
 from miniraft.member.position import load_position
@@ -23,7 +24,6 @@ from miniraft.raft.message import BULK_MESSAGES, InstallSnapshot
 from miniraft.sim.cluster.send_queue import SendQueue, message_bytes
 from miniraft.sim.world import Violation
 from miniraft.storage.store import StoreDamaged
-from miniraft.tasks import Future
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

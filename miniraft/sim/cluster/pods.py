@@ -6,6 +6,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.member.healing.decisions import Holding, Sighting, Start
 from miniraft.member.healing.healer import Healer, Surroundings
 from miniraft.member.identity.ids import new_identity
@@ -15,7 +16,6 @@ from miniraft.sim.cluster.server import SimServer, peer_url
 from miniraft.sim.world import Violation
 from miniraft.storage.log.write_ahead_log import log_exists, open_log
 from miniraft.storage.store import StoreDamaged
-from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Sequence

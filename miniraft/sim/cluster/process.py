@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
+from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.host import ASK_SPACE, Host
 from miniraft.member.maintenance.corruption_checks import check_before_serving
@@ -26,7 +27,6 @@ from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.pauses import PauseRule
-from miniraft.tasks import Cancelled, Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure, Transport
+from miniraft.common.tasks import Future
 from miniraft.errors import Code
 from miniraft.sim.world import Observer, to_us
-from miniraft.tasks import Future
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -8,8 +8,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.tasks import Future, Task
 from miniraft.sim.world import must_not_fail, to_us
-from miniraft.tasks import Future, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -17,8 +17,8 @@ from miniraft.sim.world import to_us
 if TYPE_CHECKING:
     from random import Random
 
+    from miniraft.common.tasks import Future
     from miniraft.sim.world import Scheduler
-    from miniraft.tasks import Future
 
 Result = TypeVar("Result")
 

@@ -13,9 +13,9 @@ from functools import lru_cache
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
+from miniraft.common.wire import UNSIGNED, repeated, varint, varints
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeResponse
-from miniraft.wire import UNSIGNED, repeated, varint, varints
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

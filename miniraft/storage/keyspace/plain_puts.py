@@ -12,8 +12,8 @@ from __future__ import annotations
 from functools import cache
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from miniraft.common.wire import varint
 from miniraft.pb.log_pb2 import Operations
-from miniraft.wire import varint
 
 if TYPE_CHECKING:
     from miniraft.pb.rpc_pb2 import TxnRequest

@@ -42,7 +42,7 @@ from enum import Enum
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from miniraft.advice import Advice, Steps, Task
+from miniraft.common.advice import Advice, Steps, Task
 from miniraft.raft.entry import decode_entries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import (

@@ -6,15 +6,15 @@ import sys
 from io import BytesIO
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.command_lines import command_line, settings
-from etcdctl_py.console import Console
-from etcdctl_py.options import GLOBAL_FLAGS, Options
+from miniraft.cli.command_lines import command_line, settings
+from miniraft.cli.console import Console
+from miniraft.cli.options import GLOBAL_FLAGS, Options
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdctl_py.doctor import Command
-    from etcdctl_py.selection import Selection
+    from miniraft.cli.keys.selection import Selection
+    from miniraft.tools.doctor import Command
     from miniraft.view.sources.caller import Access
 
 _INITIAL: dict[str, Any] = {flag.long: flag.initial for flag in GLOBAL_FLAGS}
@@ -61,7 +61,7 @@ class Lines:
 
     def remedy(self, command: Command) -> str:
         """Returns a command of one of doctor's findings."""
-        from etcdctl_py.commands.doctor import line_of
+        from miniraft.tools.doctor.command import line_of
 
         line = line_of(self._console, self._options, command)
         return self._placed(line) if command.endpoints else line

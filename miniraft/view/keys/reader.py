@@ -10,18 +10,18 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, TypeVar
 
-from etcdctl_py.du.reading import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
-from etcdctl_py.selection import Selection
+from miniraft.cli.keys.selection import Selection
 from miniraft.client import CompactedError, Keys, PermissionDeniedError, prefix
 from miniraft.client.undo.earlier_revisions import kept_revisions
+from miniraft.tools.du.reading import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
 from miniraft.view.keys import shown
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from etcdctl_py.options import Options
+    from miniraft.cli.options import Options
     from miniraft.client import Client, KeyValue
-    from miniraft.progress import OnProgress
+    from miniraft.common.progress import OnProgress
     from miniraft.view.keys.lines import Lines
     from miniraft.view.keys.shown import Fields
 
@@ -201,7 +201,7 @@ class Reader:
 
     def findings(self, urls: Sequence[str], options: Options) -> Fields:
         """Returns doctor's report. Hashes are left to the command, because members read all data for them."""
-        from etcdctl_py.doctor import Settings, Tls, examine
+        from miniraft.tools.doctor import Settings, Tls, examine
 
         cacert, cert, key = (options[name] or None for name in ("cacert", "cert", "key"))
         tls = Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name)

@@ -8,12 +8,12 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py import kubernetes, values
-from etcdctl_py.du.totals import DIRECT, FURTHER, MAX_GROUPS, sum_of
+from miniraft.cli.keys import kubernetes, values
+from miniraft.tools.du.totals import DIRECT, FURTHER, MAX_GROUPS, sum_of
 
 if TYPE_CHECKING:
-    from etcdctl_py.du.totals import Usage
     from miniraft.client import KeyValue
+    from miniraft.tools.du.totals import Usage
 
 Fields = dict[str, Any]
 

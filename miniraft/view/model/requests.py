@@ -6,7 +6,7 @@ import base64
 import json
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from etcdctl_py import values
+from miniraft.cli.keys import values
 from miniraft.view.model.state import MemberView
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdctl_py.options import Options
+    from miniraft.cli.options import Options
     from miniraft.client.transport.certificates import TlsFiles
     from miniraft.client.transport.interfaces import Metadata, Stream
 

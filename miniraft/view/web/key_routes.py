@@ -33,11 +33,11 @@ import zlib
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
-from etcdctl_py.selection import Selection
+from miniraft.cli.keys.selection import Selection
 from miniraft.client import Client, CompactedError, EtcdError, PermissionDeniedError
 from miniraft.client.transport.sockets import SocketGrpc
+from miniraft.common.progress import percent
 from miniraft.local.state import ClusterError
-from miniraft.progress import percent
 from miniraft.view.keys.lines import Lines, options_of
 from miniraft.view.keys.reader import Reader
 from miniraft.view.keys.shown import MAX_KEY_BYTES
@@ -46,7 +46,7 @@ from miniraft.view.model.requests import BadRequest, read_flag, read_object
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.progress import OnProgress
+    from miniraft.common.progress import OnProgress
     from miniraft.view.keys.shown import Fields
     from miniraft.view.sources.live import LiveSource
 
@@ -218,7 +218,7 @@ class KeyRoutes:
         return self._client[1].within(TIMEOUT_SECONDS, wait_for_ready=False)
 
     def _is_backup(self) -> bool:
-        from etcdctl_py.doctor.facts import OPENED_PEER_URL  # slow to import, so not at the start
+        from miniraft.tools.doctor.facts import OPENED_PEER_URL  # slow to import, so not at the start
 
         return any(OPENED_PEER_URL in member.peer_urls for member in self._source.model.members)
 

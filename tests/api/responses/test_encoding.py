@@ -11,6 +11,7 @@ from miniraft.api.responses.encoding import (
     short_txn_response,
     txn_response,
 )
+from miniraft.common.wire import varint
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import (
     DeleteRangeResponse,
@@ -22,7 +23,6 @@ from miniraft.pb.rpc_pb2 import (
 )
 from miniraft.storage.keyspace.results import DeleteRangeResult, PutResult, RangeResult, TxnResult
 from miniraft.storage.steps import Pace, run
-from miniraft.wire import varint
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 
 revisions = st.integers(1, 2**63 - 1)

@@ -15,12 +15,12 @@ from google.protobuf.json_format import MessageToJson
 from miniraft.api.application import ClientApi
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.metrics.figures import Metrics
+from miniraft.common.tasks import Task
 from miniraft.http.exchange import Caller
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.storage.steps import STEP_KEYS
-from miniraft.tasks import Task
 from tests.storage.keyspace.helpers import delete, new_keyspace, put
 from tests.support.memory_service import MemoryService, VirtualHost
 from tests.support.short_steps import shorten_steps

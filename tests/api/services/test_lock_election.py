@@ -4,10 +4,10 @@ import threading
 
 import pytest
 
+from miniraft.common.tasks import Future
 from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb.rpc_pb2 import PutRequest
-from miniraft.tasks import Future
 from tests.storage.keyspace.helpers import compact, delete_keys
 from tests.support.client_api import failure_of
 from tests.support.http_client import encoded

@@ -5,11 +5,11 @@ import pytest
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.operations import OPERATIONS
+from miniraft.common.tasks import Future
 from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest
-from miniraft.tasks import Future
 from tests.support.memory_service import MemoryService, VirtualHost
 
 TTL = 60

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniraft.common.tasks import Future, Task
 from miniraft.member.healing.decisions import Sighting, Start, Wanted
 from miniraft.member.healing.healer import LISTEN_MS, Healer
 from miniraft.member.identity.ids import healed_member_id
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.tasks import Future, Task
 
 EMPTY = Sighting(is_empty=True)
 

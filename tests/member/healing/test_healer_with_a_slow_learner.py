@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniraft.common.tasks import Future
 from miniraft.member.healing.decisions import Sighting, pods
 from miniraft.member.healing.healer import Healer
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.tasks import Future
 
 WANTED = pods("db", ("db-0", ("https://db-0.db:2380",)), 3)
 LEADER = MemberInfo(10, "db-0", WANTED.members["db-0"], (), False, 1 << 63)

@@ -3,11 +3,11 @@
 import pytest
 
 from miniraft.api.operations import COMMANDS
+from miniraft.common.tasks import Future, Task
 from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.member.service import Service
-from miniraft.tasks import Future, Task
 from tests.member.harness import MemoryCluster
 from tests.support.memory_service import MemoryMember, VirtualHost
 

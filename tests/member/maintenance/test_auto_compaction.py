@@ -2,10 +2,10 @@
 
 import pytest
 
+from miniraft.common.version import check_downgrade, lowest_version
 from miniraft.errors import EtcdError
 from miniraft.member.effects import CompactionDue
 from miniraft.member.maintenance.compaction import PeriodicCompaction, RevisionCompaction, auto_compaction
-from miniraft.version import check_downgrade, lowest_version
 from tests.member.harness import TICK_MS, MemoryCluster
 
 MINUTE_MS = 60_000

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniraft.common.tasks import Future, Task
 from miniraft.errors import Compacted
 from miniraft.member.maintenance import corruption_checks
 from miniraft.member.maintenance.corruption_checks import (
@@ -16,7 +17,6 @@ from miniraft.member.maintenance.corruption_checks import (
     check_once,
 )
 from miniraft.member.service import Service
-from miniraft.tasks import Future, Task
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 
 CHECKS = {

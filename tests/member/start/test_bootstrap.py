@@ -2,13 +2,13 @@
 
 import pytest
 
+from miniraft.common.urls import parse_initial_cluster
 from miniraft.member.identity.ids import format_id
 from miniraft.member.membership.member_list import Cluster, MemberInfo
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import BootstrapError, find_own_member, new_cluster, seed_store
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
-from miniraft.urls import parse_initial_cluster
 
 THREE = "a=http://a:2380,b=http://b:2380,c=https://c:2380"
 

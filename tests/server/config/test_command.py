@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from etcdctl_py.cli import TOOLS
-from miniraft.commands import COMMANDS
+from miniraft.cli.invocation import TOOLS
+from miniraft.cli.overview import COMMANDS
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until

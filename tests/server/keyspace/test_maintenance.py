@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from miniraft.common.tasks import Future
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance import corruption_checks
@@ -22,7 +23,6 @@ from miniraft.member.maintenance.corruption_checks import (
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
 from miniraft.storage.keyspace.hashes import RevisionHash
-from miniraft.tasks import Future
 from tests.support.damage import corrupt_revision
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config, start_server
 from tests.support.values import incompressible

@@ -12,9 +12,9 @@ from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.keyspace.snapshot_stream import snapshot_blobs
 from miniraft.storage.store import Bucket
-from tests.migrate.snapshot.own_store import filled_store
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import eventually
+from tests.tools.migrate.snapshot.own_store import filled_store
 
 
 def committer_of(store):

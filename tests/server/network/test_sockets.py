@@ -6,9 +6,9 @@ import urllib.request
 
 import pytest
 
+from miniraft.common.urls import parse_url
 from miniraft.server.network.sockets import SocketOptions, bound_url, listen
 from miniraft.server.tls.context import TlsOptions
-from miniraft.urls import parse_url
 from tests.support.certificates import Authority
 from tests.support.client_api import served
 from tests.support.free_ports import free_port

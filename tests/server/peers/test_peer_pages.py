@@ -9,7 +9,7 @@ from http.client import HTTPConnection, HTTPSConnection
 import pytest
 
 from miniraft.client import Client
-from miniraft.version import SERVER_VERSION
+from miniraft.common.version import SERVER_VERSION
 from tests.server.peers.test_peer_tls import HTTPS, mutual_tls
 from tests.support.certificates import Authority
 from tests.support.free_ports import free_port

@@ -8,8 +8,8 @@ import threading
 
 import pytest
 
+from miniraft.common.histogram import Histogram
 from miniraft.errors import Code, EtcdError
-from miniraft.histogram import Histogram
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.raft.state import ConfigState, SnapshotMetadata

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from miniraft.common.urls import parse_initial_cluster
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import load_position, store_config, store_position
@@ -19,7 +20,6 @@ from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
-from miniraft.urls import parse_initial_cluster
 from tests.support.free_ports import free_ports
 from tests.support.servers import single_config
 from tests.support.store_commits import commit_all

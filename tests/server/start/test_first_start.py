@@ -60,7 +60,7 @@ RARELY_NEEDED = {
     "miniraft.client.client",
     "miniraft.member.healing.decisions",
     "miniraft.etcd_files",
-    "miniraft.migrate",
+    "miniraft.tools.migrate",
     "yaml",
 }
 

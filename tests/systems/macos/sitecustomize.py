@@ -39,5 +39,5 @@ os.fsync, fcntl.fcntl = lambda descriptor: _sync("plain", descriptor), _control
 
 # Only for miniraft: Python itself needs the true name to find its files.
 actual, sys.platform = sys.platform, "darwin"
-__import__("miniraft.system")
+__import__("miniraft.common.system")
 sys.platform = actual

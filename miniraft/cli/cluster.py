@@ -1,0 +1,341 @@
+"""Connects to the cluster as the global flags say, and converts the client's errors."""
+
+from __future__ import annotations
+
+import math
+import time
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, NoReturn, TypeVar
+
+from miniraft.cli.failure import CommandError, ExitCode, bad_arguments, server_error
+from miniraft.cli.options import DAY_SECONDS
+from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
+from miniraft.client.transport.endpoints import address, uses_tls
+from miniraft.client.transport.endpoints import connect as open_socket
+from miniraft.client.transport.interfaces import ConnectionFailure
+from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
+from miniraft.common.advice import Advice, Setting
+from miniraft.common.system import WAIT_SLICE_SECONDS
+from miniraft.errors import Code
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable, Iterable, Iterator
+
+    from google.protobuf.message import Message
+
+    from miniraft.cli.console import Console
+    from miniraft.cli.options import Options
+    from miniraft.client.connection import Answer
+    from miniraft.client.rpcs import Rpc
+    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.diagnosis import Cause
+    from miniraft.client.transport.interfaces import Transport
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+_SHORTEST_REQUEST_SECONDS = 0.001
+_SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections with more frequent pings
+_KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
+_HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
+_HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
+
+
+class Cluster:
+    """A client, with the endpoints as the user wrote them."""
+
+    def __init__(
+        self, client: Client, urls: dict[str, str], options: Options, *, in_this_thread: bool = False
+    ) -> None:
+        """`urls` maps each endpoint as the user wrote it to its URL.
+
+        `in_this_thread`: the members run in this thread too, so that there is no network to diagnose.
+        """
+        self.client = client
+        self.in_this_thread = in_this_thread
+        self.sleep: Callable[[float], object] = time.sleep
+        self.now: Callable[[], float] = time.perf_counter
+        self._urls = urls
+        self._options = options
+
+    @property
+    def urls(self) -> list[str]:
+        """The URLs of the endpoints."""
+        return list(self._urls.values())
+
+    def at(self, endpoint: str) -> Cluster:
+        """Returns a cluster that sends to one member only."""
+        url = self._urls.get(endpoint) or url_of(endpoint, self._options, may_probe=not self.in_this_thread)
+        return Cluster(
+            self.client.at(url), {endpoint: url}, self._options, in_this_thread=self.in_this_thread
+        )
+
+    def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
+        """Sends a request and returns the response. `limited` applies --command-timeout.
+
+        Raises CommandError, which for a failed connection has the cause.
+        """
+        with self.requesting(limited=limited) as client:
+            return client.call(rpc, request)
+
+    @contextmanager
+    def requesting(self, *, limited: bool = True) -> Iterator[Client]:
+        """Yields a client with the timeout and the errors of `send`."""
+        timeout_seconds = self._options["command-timeout"] if limited else math.inf
+        if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
+            advice = Advice(
+                "Nothing was sent: ",
+                Setting("--command-timeout"),
+                " leaves no time. For a long wait, give it as 1h.",
+            )
+            raise CommandError("context deadline exceeded", notes=(advice,))
+        with self.explaining():
+            yield self.client.within(timeout_seconds, wait_for_ready=False)
+
+    @contextmanager
+    def explaining(self) -> Iterator[None]:
+        """Converts errors of the client to CommandError, with advice on what to do."""
+        try:
+            yield
+        except EtcdError as error:
+            self._explain(error)
+
+    def _explain(self, error: EtcdError) -> NoReturn:
+        timed_out = error.code is Code.DEADLINE_EXCEEDED
+        unanswered = isinstance(error, UnavailableError | OutcomeUnknownError) and (
+            timed_out or isinstance(error.__context__, ConnectionFailure)
+        )
+        if unanswered and not self.in_this_thread:
+            found = _diagnose(self._urls, self._options, timed_out=timed_out)
+            if isinstance(error, OutcomeUnknownError):
+                found.notes += ("The write was sent and may still be applied. Check before you repeat it.",)
+            raise found from None
+        raise server_error(error) from None
+
+
+def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:
+    """Makes the client for the endpoints; sends nothing yet. Raises CommandError for invalid flags."""
+    check_tls_flags(options)
+    urls = urls_of(options, console)
+    user, password = "", ""
+    if options["user"] and not options["auth-jwt-token"]:
+        user, password = credentials(options, console, prompt)
+    transport: Transport
+    if console.connect is not None:
+        transport, runtime = console.connect()
+    else:
+        transport, runtime = _transport(options), None
+    client = Client(
+        list(urls.values()),
+        # Without a password etcdctl does not log in.
+        user=user if password else "",
+        password=password,
+        token=options["auth-jwt-token"],
+        timeout=options.start_timeout_seconds,
+        transport=transport,
+        runtime=runtime,
+    )
+    cluster = Cluster(client, urls, options, in_this_thread=runtime is not None)
+    if runtime is not None:  # its time passes only while it waits
+        cluster.sleep = lambda seconds: runtime.run(runtime.event().wait(seconds))
+        cluster.now = runtime.now
+    return cluster
+
+
+def _transport(options: Options) -> SocketGrpc:
+    """Returns the transport. It pings as the flags say if they were given, otherwise as the client does."""
+    interval_ms, timeout_ms = SETTINGS.ping_interval_ms, SETTINGS.ping_timeout_ms
+    if "keepalive-time" in options.given:
+        seconds = options["keepalive-time"]
+        interval_ms = round(max(seconds, _SHORTEST_KEEPALIVE_SECONDS) * 1000) if seconds > 0 else 0
+    if "keepalive-timeout" in options.given:
+        seconds = options["keepalive-timeout"]
+        # At least a second, because an idle connection is checked four times within it.
+        timeout_ms = round(
+            min(max(seconds, 1) if seconds > 0 else _KEEPALIVE_TIMEOUT_SECONDS, DAY_SECONDS) * 1000
+        )
+    settings = SETTINGS._replace(ping_interval_ms=interval_ms, ping_timeout_ms=timeout_ms)
+    return SocketGrpc(tls_files(options), options.connect_timeout_seconds, settings=settings)
+
+
+def credentials(options: Options, console: Console, prompt: str) -> tuple[str, str]:
+    """Returns the name and password of --user, and prompts for the password if it was not given."""
+    if options["password"]:
+        return options["user"], options["password"]
+    name, colon, password = options["user"].partition(":")
+    return name, password if colon else console.read_password(prompt)
+
+
+def check_tls_flags(options: Options) -> None:
+    """Raises CommandError if --cert, --key and --cacert do not fit together."""
+    for name in ("cert", "key", "cacert"):
+        if name in options.given and not options[name]:
+            raise bad_arguments(f"empty string is passed to --{name} option")
+    if bool(options["cert"]) != bool(options["key"]):
+        raise bad_arguments(
+            f"KeyFile and CertFile must both be present[key: {options['key']}, cert: {options['cert']}]",
+            Advice(
+                "Give both ",
+                Setting("--cert"),
+                " and ",
+                Setting("--key"),
+                ": the client certificate and its private key.",
+            ),
+        )
+
+
+def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
+    """Returns the credentials for TLS connections.
+
+    Raises CommandError (exit 128) for files that are missing or invalid.
+    """
+    from miniraft.client.transport.certificates import TlsFiles, make_context
+
+    files = (options["cacert"], options["cert"], options["key"])
+    try:
+        verify = not options["insecure-skip-tls-verify"]
+        return TlsFiles(files, partial(make_context, verify=verify, server_name=options.server_name))
+    except ValueError as error:
+        raise bad_arguments(
+            str(error), "The files must be in PEM format, and the key must belong to the certificate."
+        ) from None
+    except OSError as error:
+        problem = (error.strerror or str(error)).lower()
+        raise bad_arguments(f"open {error.filename}: {problem}") from None
+
+
+class UnreachableError(CommandError):
+    """No endpoint served a request. `causes` has the cause at each endpoint."""
+
+    def __init__(self, causes: dict[str, Cause]) -> None:
+        notes: list[str] = []
+        for written, cause in causes.items():
+            notes += [f"{written}: {cause.summary}", "  " + cause.advice]
+        if len(causes) == 1:
+            ((written, cause),) = causes.items()
+            message = f"{written}: {cause.summary}"
+            notes = [cause.advice]
+        else:
+            message = f"none of the {len(causes)} endpoints could serve the request"
+        super().__init__(message, notes=tuple(notes))
+        self.causes = causes
+
+    @property
+    def summary(self) -> str:
+        """The cause without the endpoint, for commands that name the endpoint themselves."""
+        return next(iter(self.causes.values())).summary if len(self.causes) == 1 else self.message
+
+
+def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> UnreachableError:
+    """Probes every endpoint and returns the error with the causes.
+
+    `urls` maps each endpoint as the user wrote it to its URL. `timed_out`: the request failed by its timeout,
+    not by an error.
+    """
+    from miniraft.client.transport.diagnosis import HEALTHY, Cause, find_cause
+
+    probe = partial(
+        find_cause,
+        files=(options["cacert"], options["cert"], options["key"]),
+        verify=not options["insecure-skip-tls-verify"],
+        timed_out=timed_out,
+        server_name=options.server_name,
+    )
+    causes = dict(zip(urls, in_parallel(probe, urls.values()), strict=True))
+    if timed_out:
+        slow = Cause(
+            "no answer in time, although the member reports that it is healthy",
+            Advice(
+                "Give it more time with ",
+                Setting("--command-timeout"),
+                ", or try another member with ",
+                Setting("--endpoints"),
+                ".",
+            ),
+        )
+        causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}
+    return UnreachableError(causes)
+
+
+def in_parallel(work: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+    """Calls `work` for each item in a separate thread; returns the results in order.
+
+    Raises the first error of `work`. An interrupt does not wait for the threads.
+    """
+    from threading import Thread
+
+    numbered = list(enumerate(items))
+    results: dict[int, Result] = {}
+    errors: list[Exception] = []
+
+    def run(number: int, item: Item) -> None:
+        try:
+            results[number] = work(item)
+        except Exception as error:  # noqa: BLE001 (the caller raises it)
+            errors.append(error)
+
+    threads = [Thread(target=run, args=pair, daemon=True) for pair in numbered[1:]]
+    for thread in threads:
+        thread.start()
+    if numbered:
+        run(*numbered[0])
+    for thread in threads:
+        while thread.is_alive():
+            thread.join(WAIT_SLICE_SECONDS)
+    if errors:
+        raise errors[0]
+    return [results[number] for number, _ in numbered]
+
+
+def urls_of(options: Options, console: Console) -> dict[str, str]:
+    """Maps each endpoint as it was written to its URL. Raises CommandError if none is valid.
+
+    Others are left out with a warning: etcdctl treats them like members that are down.
+    """
+    urls: dict[str, str] = {}
+    problems: list[CommandError] = []
+    for endpoint in filter(None, options.endpoints):
+        try:
+            urls[endpoint] = url_of(endpoint, options, may_probe=console.connect is None)
+        except CommandError as error:
+            problems.append(error)
+    if not urls:
+        none = CommandError("etcdclient: no available endpoints", ExitCode.BAD_CONNECTION)
+        raise problems[0] if problems else none
+    for problem in problems:
+        console.error_line(f"Warning: left out {problem.message}.")
+    return urls
+
+
+def url_of(endpoint: str, options: Options, *, may_probe: bool) -> str:
+    """Returns the URL of an endpoint. Raises CommandError.
+
+    TLS is chosen by its scheme, or else by that of the first endpoint, or else by the flags.
+    """
+    first = next(iter(options.endpoints), "").lower()
+    has_scheme = first.startswith(("http://", "https://", "unixs:"))
+    try:
+        url = address(endpoint, tls=uses_tls(first) if has_scheme else options.wants_tls)
+    except ValueError as error:
+        raise CommandError(str(error)) from None
+    # Two command lines are in use for servers with and without TLS, so the server decides: unix:// with
+    # certificates, and --insecure-skip-tls-verify alone, which turns TLS on only since etcdctl 3.6.
+    skips_verification = options["insecure-skip-tls-verify"]
+    if url.startswith("unix:"):
+        is_open = options.wants_tls or skips_verification
+    else:
+        is_open = skips_verification and not (has_scheme or "://" in endpoint or uses_tls(url))
+    if is_open and may_probe and not _answers_without_tls(url, options.connect_timeout_seconds):
+        return url.replace(":", "s:", 1)
+    return url
+
+
+def _answers_without_tls(url: str, timeout_seconds: float) -> bool:
+    try:
+        with open_socket(url, timeout_seconds) as connection:
+            connection.sendall(_HTTP2_GREETING)
+            return connection.recv(len(_HTTP2_GREETING)).startswith(_HTTP2_SETTINGS, _HTTP2_TYPE_AT)
+    except OSError:
+        return False

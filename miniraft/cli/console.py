@@ -1,0 +1,149 @@
+"""Standard input, output and error as bytes, so that any key or value passes unchanged."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, BinaryIO
+
+from miniraft.cli.failure import CommandError
+from miniraft.common.gotext import quote_text
+from miniraft.common.system import IS_WINDOWS, calling_after
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from miniraft.client.transport.interfaces import Runtime, Transport
+    from miniraft.common.progress import Progress
+
+_NOTICE_AFTER_SECONDS = 1.0
+
+
+def to_bytes(text: str) -> bytes:
+    """Encodes text as UTF-8, and restores the bytes that `to_text` could not decode."""
+    return text.encode("utf-8", "surrogateescape")
+
+
+def to_text(value: bytes) -> str:
+    """Decodes UTF-8. `to_bytes` restores the original, even if it was not valid UTF-8."""
+    return value.decode("utf-8", "surrogateescape")
+
+
+def _for_system(value: bytes) -> str:
+    """Returns the text that another program receives as these bytes. Windows passes only text."""
+    return value.decode("utf-8", "replace") if IS_WINDOWS else os.fsdecode(value)
+
+
+class Console:
+    """The three standard streams of one run, and its environment variables.
+
+    `connect` returns replacements for network and clock, for a cluster in the same process.
+    """
+
+    def __init__(
+        self,
+        stdin: BinaryIO,
+        stdout: BinaryIO,
+        stderr: BinaryIO,
+        environment: dict[str, str],
+        connect: Callable[[], tuple[Transport, Runtime]] | None = None,
+    ) -> None:
+        self.stdin = stdin
+        self.stdout = stdout
+        self.stderr = stderr
+        self.environment = environment
+        self.connect = connect
+
+    def write(self, value: bytes) -> None:
+        """Writes bytes to standard output unchanged."""
+        self.stdout.write(value)
+
+    def line(self, text: str) -> None:
+        """Writes a line to standard output."""
+        self.stdout.write(to_bytes(text) + b"\n")
+
+    def error_line(self, text: str) -> None:
+        """Writes a line to standard error, after flushing standard output."""
+        self.stdout.flush()
+        self.stderr.write(to_bytes(text) + b"\n")
+        self.stderr.flush()
+
+    def flush(self) -> None:
+        """Flushes standard output and standard error."""
+        self.stdout.flush()
+        self.stderr.flush()
+
+    def read_line(self) -> bytes:
+        """Reads one line of standard input with its newline; empty at the end."""
+        self.stdout.flush()
+        return self.stdin.readline()
+
+    @property
+    def uses_process_streams(self) -> bool:
+        """Whether these are the process's own streams, which a child inherits."""
+        return sys.stdout is not None and self.stdout is sys.stdout.buffer
+
+    def progress(self, label: str, *, has_bar: bool = False) -> Progress:
+        """Returns what shows the progress of long work on this console's standard error."""
+        from miniraft.common.progress import Progress
+
+        is_terminal = self.uses_process_streams and self.stderr.isatty()
+        return Progress(label, None if is_terminal else self.error_line, has_bar=has_bar)
+
+    @contextmanager
+    def notice_when_slow(self, text: str) -> Iterator[None]:
+        """Shows a text on a terminal if the body takes longer than a second, until it ends."""
+        if not (self.uses_process_streams and self.stderr.isatty()):
+            yield
+            return
+        shown = []
+
+        def show() -> None:
+            shown.append(sys.stderr.write(text))
+            sys.stderr.flush()
+
+        try:
+            with calling_after(_NOTICE_AFTER_SECONDS, show):
+                yield
+        finally:
+            if shown:
+                sys.stderr.write(f"\r{' ' * len(text)}\r" if IS_WINDOWS else "\r\x1b[K")
+                sys.stderr.flush()
+
+    def read_password(self, prompt: str) -> str:
+        """Prompts for a password: hidden on a terminal, otherwise as one line of standard input."""
+        if self.stdin.isatty() and self.uses_process_streams:
+            from getpass import getpass
+
+            return getpass(prompt)
+        self.write(to_bytes(prompt))
+        answer = self.read_line()
+        self.write(b"\n")
+        return to_text(answer.removesuffix(b"\n").removesuffix(b"\r"))
+
+    def run(self, words: list[str], variables: dict[str, bytes]) -> int:
+        """Runs another program on the same streams, with additional variables; returns its exit code.
+
+        Raises CommandError if it cannot be started.
+        """
+        import subprocess
+
+        self.flush()
+        environment = self.environment | {name: _for_system(value) for name, value in variables.items()}
+        captured = not self.uses_process_streams
+        try:
+            done = subprocess.run(
+                [_for_system(to_bytes(word)) for word in words],
+                env=environment,
+                check=False,
+                capture_output=captured,
+            )
+        except FileNotFoundError:
+            raise CommandError(f"exec: {quote_text(words[0])}: executable file not found in $PATH") from None
+        except OSError as error:
+            raise CommandError(f"fork/exec {words[0]}: {(error.strerror or str(error)).lower()}") from None
+        if captured:
+            self.stdout.write(done.stdout)
+            self.stderr.write(done.stderr)
+        return done.returncode

@@ -1,0 +1,147 @@
+"""Errors of commands: the message in etcdctl's form, an exit code, and advice on what to do next."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import TYPE_CHECKING
+
+from miniraft import errors
+from miniraft.common.advice import Advice, Setting, Steps, Task
+
+if TYPE_CHECKING:
+    from miniraft.client import EtcdError
+
+
+class ExitCode(IntEnum):
+    """etcdctl's exit codes, which scripts rely on."""
+
+    SUCCESS = 0
+    ERROR = 1
+    BAD_CONNECTION = 2
+    INVALID_INPUT = 3
+    BAD_FEATURE = 4
+    INTERRUPTED = 5
+    BAD_ARGUMENTS = 128
+    CTRL_C = 130
+
+
+class CommandError(Exception):
+    """Ends the command with `Error: <message>` on stderr.
+
+    `notes` are printed below it: details of the cause, and what to do. With an empty message there is no
+    `Error:` line, for commands that have already reported the error.
+    """
+
+    def __init__(self, message: str, code: ExitCode = ExitCode.ERROR, notes: tuple[str, ...] = ()) -> None:
+        super().__init__(message)
+        self.message = message
+        self.code = code
+        self.notes = notes
+
+    @property
+    def summary(self) -> str:
+        """The message for a line that already names the endpoint."""
+        return self.message
+
+    def lines(self) -> list[str]:
+        """Returns the lines to print. Notes are indented, because scripts read the last line that is not."""
+        return [*([f"Error: {self.message}"] if self.message else []), *(f"  {note}" for note in self.notes)]
+
+
+class SilentExit(Exception):
+    """Ends the command with an exit code and prints nothing more."""
+
+    def __init__(self, code: int) -> None:
+        super().__init__(code)
+        self.code = code
+
+
+def bad_arguments(message: str, *notes: str) -> CommandError:
+    """Returns the error for a command line that etcdctl refuses with exit code 128."""
+    return CommandError(message, ExitCode.BAD_ARGUMENTS, notes)
+
+
+# Errors of the server ---------------------------------------------------------------------
+_TIMED_OUT = (
+    "The member accepted the request, but no majority confirmed it in time. It may still be applied.",
+    "See which members are up with: etcdctl-py endpoint status -w table, on all endpoints",
+)
+LONG = "30m"  # the timeout for these
+LONG_TASKS = {
+    Task.COMPACT: "etcdctl-py compaction <revision> --physical --cluster",
+    Task.DEFRAGMENT: "etcdctl-py defrag --cluster",
+}
+_COMPACT, _DEFRAGMENT = (Steps(task, f"{line} --command-timeout={LONG}") for task, line in LONG_TASKS.items())
+_ADVICE: dict[str, tuple[str, ...]] = {
+    errors.NoSpace.message: (
+        "The store has reached its quota, and writes are refused until space is freed. Three steps:",
+        Advice("  1. ", _COMPACT),
+        "     (drops the history; 'endpoint status -w fields' shows the revision)",
+        Advice("  2. ", _DEFRAGMENT),
+        "     (returns the freed space)",
+        "  3. etcdctl-py alarm disarm",
+        "     (allows writes again)",
+        "Members of miniraft that run with --auto-defragment do steps 2 and 3 by themselves.",
+    ),
+    errors.NoLeader.message: (
+        "The member is up but has no leader: most members are down or cannot reach each other.",
+        "Start the missing members; see which are up with: etcdctl-py endpoint status (all endpoints)",
+    ),
+    errors.TimedOut.message: _TIMED_OUT,
+    errors.TimedOutLeaderFailure.message: _TIMED_OUT,
+    errors.TimedOutConnectionLost.message: _TIMED_OUT,
+    errors.UserNameEmpty.message: (
+        Advice(
+            "Authentication is on: log in with ", Setting("--user"), " name:password or a client certificate."
+        ),
+    ),
+    errors.PermissionDenied.message: (
+        "The user's roles do not allow this. To see them: etcdctl-py user get <name> --detail",
+    ),
+    errors.AuthFailed.message: (
+        Advice("Check ", Setting("--user"), " and the password; user names are case-sensitive."),
+    ),
+    errors.Compacted.message: (
+        "The history before that revision was discarded. Leave out --rev to read the current state.",
+    ),
+    errors.RequestTooLarge.message: ("The member's limit is its --max-request-bytes (default: 1.5 MiB).",),
+    errors.TooManyOperations.message: (
+        "The member's limit is its --max-txn-ops (default: 128). Split the transaction.",
+    ),
+    errors.NotLeader.message: (
+        "Send it to the leader, which is shown by: etcdctl-py endpoint status --cluster -w table",
+    ),
+    errors.LearnerUnsupported.message: (
+        Advice("This endpoint is a learner. Add a voting member to ", Setting("--endpoints"), "."),
+    ),
+    errors.UnhealthyCluster.message: (
+        "After this change, the members that are up would no longer be a majority.",
+        "A member counts as up five seconds after it has connected: if one has just started, try again.",
+        "Restore the other members first. See their state with: etcdctl-py endpoint health --cluster",
+    ),
+    errors.NotEnoughStarted.message: (
+        "After this change, the started members would no longer be a majority.",
+        "Start the members that 'etcdctl-py member list' shows as unstarted, or remove them first.",
+    ),
+    errors.RootUserMissing.message: ("Create it first: etcdctl-py user add root",),
+    errors.CorruptCluster.message: (
+        "A member's data differs from the others'. Compare them with: etcdctl-py endpoint hashkv --cluster",
+    ),
+}
+_UNKNOWN_REQUEST = (
+    "Either the member is too old for this, or this is not a client URL of etcd. Is it the peer port (2380)?",
+)
+
+
+def server_error(error: EtcdError) -> CommandError:
+    """Returns the error in etcdctl's form: etcd's own messages as they are, others with their gRPC code."""
+    message = error.message
+    notes = _ADVICE.get(message, ())
+    if not message.startswith(("etcdserver: ", "etcdclient: ")):
+        name = error.code.go_name
+        notes = _UNKNOWN_REQUEST if name == "Unimplemented" else ()
+        message = f"rpc error: code = {name} desc = {message}"
+    # etcdctl logs in while connecting, and has an exit code for failed connections.
+    return CommandError(
+        message, ExitCode.BAD_CONNECTION if message == errors.AuthFailed.message else ExitCode.ERROR, notes
+    )

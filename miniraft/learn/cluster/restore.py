@@ -1,0 +1,103 @@
+"""Restores a snapshot on all members of a local cluster, with the commands that a user would run."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import subprocess
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from miniraft.common import system
+from miniraft.common.program import module_command
+from miniraft.learn.cluster.control import ask, is_running, wait_until_ready
+from miniraft.learn.cluster.run import locked
+from miniraft.local.layout import as_typed
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from miniraft.local.layout import ClusterLayout, MemberLayout
+
+
+def restore(
+    layout: ClusterLayout, snapshot: Path, log: Callable[[str], object], flags: Sequence[str] = ()
+) -> None:
+    """Restores a snapshot on all members, and restarts them if they were running.
+
+    The new data is created next to the old while the cluster still runs, so an invalid snapshot changes
+    nothing. The previous data of a member is kept in `NAME.old`, after a second restore in `NAME.old2`, ...
+    `flags` are passed on to etcdutl-py. Raises ClusterError.
+    """
+    try:
+        for member in layout.members:
+            _create_data(layout, member, snapshot, log, flags)
+    except BaseException:  # also on Ctrl-C, because the copies may be large
+        for member in layout.members:
+            shutil.rmtree(_new_data_directory(layout, member), ignore_errors=True)
+        raise
+    if not is_running(layout.folder):
+        with locked(layout.folder):
+            _replace_data(layout, log)
+        log("restored; the next start uses the restored data")
+        return
+    log(ask(layout.folder, "stop", "all")["message"])
+    try:
+        _replace_data(layout, log)
+    finally:
+        log(ask(layout.folder, "restart", "all")["message"])
+    if not wait_until_ready(layout.folder):
+        raise ClusterError(
+            "all members are restored, but not all of them answer yet; check the cluster's terminal"
+        )
+    log("restored: this is a new cluster with the snapshot's keys, and its terms start at 1 again")
+
+
+def _create_data(
+    layout: ClusterLayout,
+    member: MemberLayout,
+    snapshot: Path,
+    log: Callable[[str], object],
+    flags: Sequence[str],
+) -> None:
+    """Runs etcdutl-py for one member."""
+    folder = as_typed(_new_data_directory(layout, member))
+    shutil.rmtree(folder, ignore_errors=True)
+    words = [
+        *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={folder}"),
+        f"--initial-cluster={layout.initial_cluster}",
+        f"--initial-advertise-peer-urls={layout.peer_url(member)}",
+        *flags,
+    ]
+    log(shlex.join(["etcdutl-py", *words]))
+    program = module_command("miniraft.tools.migrate.etcdutl", *words)
+    result = subprocess.run(program, capture_output=True, text=True, check=False)
+    if result.returncode != 0:
+        raise ClusterError(f"nothing was changed: {result.stderr.strip()}")
+
+
+def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
+    """Replaces the data of all members, or of none: a part of them would be a cluster of its own."""
+    try:
+        with ExitStack() as undo:
+            for member in layout.members:
+                data, made = layout.data_directory(member), _new_data_directory(layout, member)
+                old = next(folder for folder in layout.old_data_directorys(member) if not folder.exists())
+                for source, target in ((data, old), (made, data)):
+                    if source.exists():  # a member may never have been started
+                        log(shlex.join(["mv", as_typed(source), as_typed(target)]))
+                        source.rename(target)
+                        undo.callback(target.rename, source)
+            system.sync_name(layout.data_directory(layout.members[0]))
+            undo.pop_all()
+    except OSError as error:
+        raise ClusterError(
+            f"cannot replace the members' data: {error}. They keep what they had; correct that, and restore "
+            "again"
+        ) from None
+
+
+def _new_data_directory(layout: ClusterLayout, member: MemberLayout) -> Path:
+    return layout.folder / f"{member.name}.restored"

@@ -1,0 +1,228 @@
+"""Starts a local cluster, shows it until it is stopped, and shuts it down."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import os
+import shlex
+import shutil
+import signal
+import sys
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from miniraft.learn.cluster.control import control_server
+from miniraft.local import layout as layouts
+from miniraft.local.cluster import LocalCluster
+from miniraft.local.fork_server import ForkServer
+from miniraft.local.layout import WebPort
+from miniraft.local.state import ClusterError
+from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.terminal.screen import Screen
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from miniraft.learn.cluster.extension import Extension, Running
+    from miniraft.learn.cluster.supervisor import Supervisor
+    from miniraft.local.layout import ClusterLayout
+
+
+class Options(NamedTuple):
+    """The options of the command line; None where an option was not given."""
+
+    folder: Path
+    nodes: int | None = None
+    base_port: int | None = None
+    tls: bool | None = None
+    fresh: bool = False
+    web_port: int | None = None
+    has_page: bool = True
+    has_keys: bool = True
+
+
+def run(
+    options: Options,
+    *,
+    interactive: bool,
+    extensions: Sequence[Extension] = (),
+    values: Mapping[str, Any] | None = None,
+) -> int:
+    """Runs the cluster until it is stopped. Returns the exit code. Raises ClusterError.
+
+    `values` are those of the extensions' options.
+    """
+    with (
+        locked(options.folder, fresh=options.fresh, extensions=extensions),
+        contextlib.closing(ForkServer()) as forks,
+    ):
+        layout = prepare(options)
+        page = page_place(layout, options)
+        cluster = LocalCluster(layout, forks)
+        parts = [part for extension in extensions if (part := extension.prepare(cluster, values or {}))]
+        return asyncio.run(_run(cluster, page, parts, interactive=interactive, has_keys=options.has_keys))
+
+
+def prepare(options: Options) -> ClusterLayout:
+    """Returns the existing cluster in the folder, or creates one with certificates. Raises ClusterError."""
+    existing = layouts.load(options.folder)
+    nodes = layouts.DEFAULT_NODES if options.nodes is None else options.nodes
+    layout = existing or layouts.plan(options.folder, nodes, options.base_port, tls=options.tls is not False)
+    if existing and (found := difference(existing, options)):
+        # Do not replace an existing cluster by accident.
+        raise ClusterError(
+            f"{found}; leave out the options to run that cluster, "
+            "choose another --data-dir, or add --fresh to delete it"
+        )
+    layouts.check_ports(layout)  # before the layout is saved, which the next start would use
+    page_place(layout, options)  # likewise
+    layouts.save(layout)  # first, so that the next start recognizes the folder if this one is interrupted
+    if layout.tls:
+        layouts.make_certificates(layout)
+    return layout
+
+
+def difference(existing: ClusterLayout, options: Options) -> str:
+    """Describes the existing cluster if the options ask for another one, else "". Raises ClusterError."""
+    nodes = len(existing.members) if options.nodes is None else options.nodes
+    layouts.plan(options.folder, nodes, options.base_port, tls=existing.tls)  # checks both
+    has_ports = options.base_port is None or all(
+        member.client_port == options.base_port + 2 * (member.number - 1) for member in existing.members
+    )
+    if nodes == len(existing.members) and has_ports and options.tls in (None, existing.tls):
+        return ""
+    ports = ", ".join(str(member.client_port) for member in existing.members)
+    return (
+        f"{options.folder} holds a cluster of {len(existing.members)} members on ports {ports}, "
+        f"{'with' if existing.tls else 'without'} TLS"
+    )
+
+
+def page_place(layout: ClusterLayout, options: Options) -> WebPort:
+    """Returns the port for the page. Raises ClusterError if --web-port cannot be used."""
+    if not options.has_page or options.web_port == 0:
+        return WebPort(None)
+    web_port = options.web_port
+    if web_port is None:
+        return WebPort(layout.page_port or None)
+    taken = [port for member in layout.members for port in (member.client_port, member.peer_port)]
+    if not 0 < web_port <= layouts.MAX_PORT or web_port in taken:
+        why = "a member has it" if web_port in taken else "that is no port"
+        raise ClusterError(f"--web-port {web_port}: {why}; write another one, or --no-web")
+    return WebPort(web_port, chosen=True)
+
+
+@contextlib.contextmanager
+def locked(folder: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
+    """Creates the folder and locks it, so that only one cluster can run in it. Raises ClusterError."""
+    known = (folder / layouts.LAYOUT_FILE).exists()
+    try:
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        own = {"lock", layouts.UNFINISHED_FILE, layouts.TOOLS_FOLDER}
+        if not known and {path.name for path in folder.iterdir()} - own:
+            raise ClusterError(f"{folder} contains files that are not a cluster's; choose another --data-dir")
+        handle = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise ClusterError(f"cannot use {folder}: {error.strerror}; choose another --data-dir") from None
+    try:
+        try:
+            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            raise ClusterError(
+                f"a cluster is already running in {folder}; "
+                f"see: miniraft cluster status --data-dir {shlex.quote(str(folder))}"
+            ) from None
+        if fresh:
+            _wipe(folder, extensions)
+        yield
+    finally:
+        os.close(handle)
+
+
+def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
+    """Deletes the files of the cluster, but no other files in the folder."""
+    layout = layouts.load(folder)
+    if layout is None:
+        return
+    for extension in extensions:
+        extension.wipe(layout)
+    for member in layout.places() if layout.has_changed else layout.members:
+        shutil.rmtree(layout.data_directory(member), ignore_errors=True)
+        for old in layout.existing_old_data_directorys(member):
+            shutil.rmtree(old, ignore_errors=True)
+        layout.log_file(member).unlink(missing_ok=True)
+        layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)
+    shutil.rmtree(layout.certificates, ignore_errors=True)
+    (folder / layouts.LAYOUT_FILE).unlink()
+
+
+async def _run(
+    cluster: LocalCluster, place: WebPort, parts: Sequence[Running], *, interactive: bool, has_keys: bool
+) -> int:
+    # Imported while the fork server starts
+    from miniraft.learn.cluster.page import served_page
+    from miniraft.learn.cluster.supervisor import Supervisor
+
+    supervisor = Supervisor(cluster, parts)
+    source = supervisor.source
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    def ask_to_stop() -> None:
+        if stop.is_set():
+            supervisor.kill_all()  # second signal: do not wait for a clean shutdown
+        stop.set()
+
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        loop.add_signal_handler(number, ask_to_stop)
+    async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as why_no_page:
+        try:
+            view: Screen | PlainOutput = (
+                Screen(source, ask_to_stop, why_no_page) if interactive else PlainOutput(source, why_no_page)
+            )
+            await supervisor.start()
+            source.observers.append(view.changed)
+            if isinstance(view, PlainOutput):
+                supervisor.line = view.line
+            with view.shown():
+                await supervisor.start_extensions()
+                await _until_stopped(supervisor, stop)
+                await supervisor.shut_down()
+        finally:
+            source.observers.clear()
+            await supervisor.shut_down()
+    if not stop.is_set():
+        _print_problems(supervisor)
+        return 1
+    if interactive:
+        _print_how_to_continue(cluster.layout.folder)
+    return 0
+
+
+async def _until_stopped(supervisor: Supervisor, stop: asyncio.Event) -> None:
+    """Waits until `stop` is set, or until every member has exited on its own."""
+    while not stop.is_set() and not supervisor.all_exited:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(stop.wait(), 0.2)
+
+
+def _print_how_to_continue(folder: Path) -> None:
+    name = layouts.as_typed(folder)
+    with contextlib.suppress(OSError):  # the terminal may be gone
+        sys.stdout.write(
+            f"The cluster has stopped. Its data is kept in {name} for the next start; "
+            f"to delete it: rm -r {shlex.quote(name)}\n"
+        )
+
+
+def _print_problems(supervisor: Supervisor) -> None:
+    for event in supervisor.source.view().events:
+        if event.kind == "problem":
+            sys.stderr.write(f"{event.member}: {event.text}\n")
+    logs = ", ".join(str(process.log_file) for process in supervisor.cluster.processes.values())
+    sys.stderr.write(
+        f"miniraft cluster: all members have exited; see their logs: {logs}\n"
+        "If their data is the cause and is not needed, delete it: --fresh (make cluster ARGS=--fresh)\n"
+    )

@@ -1,0 +1,374 @@
+"""Carries out the user's commands for a local cluster, and tells a view what becomes of its processes."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from miniraft.certs import client_certificate
+from miniraft.client.transport.certificates import TlsFiles, make_context
+from miniraft.learn.cluster.changes import ProcessOwner
+from miniraft.local.layout import DEFAULT_FOLDER, as_typed
+from miniraft.local.logs import MemberLog
+from miniraft.local.membership import Change
+from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
+from miniraft.view.cutter import ViewCutter
+from miniraft.view.model.events import moment
+from miniraft.view.model.state import ViewEvent, quorum_words
+from miniraft.view.sources.caller import Access
+from miniraft.view.sources.live import LiveSource
+from miniraft.view.sources.source import Offer
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+    from miniraft.learn.cluster.extension import Running
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.layout import MemberLayout
+    from miniraft.local.process import Process
+    from miniraft.view.model.records import Record
+    from miniraft.view.model.state import MemberView
+
+POLL_SECONDS = 0.05
+ELECTION_SECONDS = 20.0  # to wait for a leader, even on a busy machine
+LOG_SECONDS = 0.15
+START_SECONDS = 5.0  # to wait for a start to succeed or fail, even on a busy machine
+START_POLL_SECONDS = 0.01
+_SIGNALS = {"kill": "9", "stop": "TERM", "pause": "STOP", "resume": "CONT"}  # as options of `kill`
+
+
+class Supervisor:
+    """Connects a `cluster` with the `source` of its view, to which it offers its commands.
+
+    `line` prints a line of an extension, if the output is plain.
+    """
+
+    def __init__(self, cluster: LocalCluster, extensions: Sequence[Running] = ()) -> None:
+        layout = cluster.layout
+        files = client_certificate(layout.certificates) if layout.tls else (None, None, None)
+        self.cluster = cluster
+        self.extensions = extensions
+        self.source = LiveSource(Access(TlsFiles(files, make_context)), self._offer(), _remedy(layout.folder))
+        self.line: Callable[[str], None] = lambda _text: None
+        self._model = self.source.model
+        self._processes = cluster.processes
+        self._logs: dict[str, MemberLog] = {}
+        self._problems: dict[str, str] = {}  # the last in the log of each member's latest process
+        self._exits_told: dict[str, float] = {}  # by when the process had started
+        self._reading: asyncio.Task[None] | None = None
+        self._locks = {member.name: asyncio.Lock() for member in (*layout.places(), *layout.members)}
+        self._changing = asyncio.Lock()
+        self._change: asyncio.Future[str] | None = None
+        self._is_stopping = False
+        ViewCutter(self.source)
+        for member in layout.members:
+            self._show(member)
+        self._model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
+
+    def _offer(self) -> Offer:
+        folder = self.cluster.layout.folder
+        arguments = _quoted_arguments(folder)
+        words = dict.fromkeys((*COMMANDS, *CHANGES), " {name}") | {"partition": " {groups}", "heal": ""}
+        offer = Offer(
+            kind="cluster",
+            can=(*COMMANDS, *CHANGES, "partition", "key", "writer"),
+            execute=self.execute,
+            commands={name: f"miniraft cluster {name}{rest}{arguments}" for name, rest in words.items()},
+            folder=as_typed(folder),
+            facts={"folder": str(folder), "arguments": arguments},
+            start_line=self.start_line,
+            lines=lambda: [line for extension in self.extensions for line in extension.lines()],
+            opening_lines=self._member_lines,
+        )
+        for extension in self.extensions:
+            offer.files |= extension.files
+            offer.modules += extension.modules
+            offer.posts |= extension.posts
+        return offer
+
+    # Start and end ---------------------------------------------------------------------------
+    async def start(self) -> None:
+        """Starts all members and the monitoring."""
+        loop, layout = asyncio.get_running_loop(), self.cluster.layout
+        loop.add_reader(self.cluster.forks.ended, self._check_exits)
+        for member in layout.members:
+            self._processes[member.name].start()
+            self.source.tracker.follow(layout.client_url(member))
+        self._reading = loop.create_task(self._read_logs_regularly())
+        await self.source.start()
+
+    async def start_extensions(self) -> None:
+        """Starts what runs with the cluster."""
+        for extension in self.extensions:
+            await extension.start(self)
+
+    async def shut_down(self) -> None:
+        """Stops the extensions, all members and the monitoring. A member that takes too long is killed."""
+        self._is_stopping = True
+        if self._change:  # it would take the stop for a failed join, which it could no longer undo
+            self._change.cancel()
+        try:
+            for extension in self.extensions:
+                await extension.shut_down()
+        finally:
+            groups = self._leader_last()
+            await self.source.shut_down()
+            if self._reading:
+                self._reading.cancel()
+            for group in groups:
+                stops = (process.carry_out("stop") for process in group if process.state.is_alive)
+                await asyncio.gather(*stops, return_exceptions=True)
+            asyncio.get_running_loop().remove_reader(self.cluster.forks.ended)
+            self._read_logs()
+            self.source.advance()
+
+    def kill_all(self) -> None:
+        """Kills all processes that still run, which ends a slow shutdown."""
+        for extension in self.extensions:
+            extension.kill_all()
+        for process in self._processes.values():
+            if process.state.is_alive:
+                process.kill()
+
+    # Members that come and go ----------------------------------------------------------------
+    def take_in(self, member: MemberLayout, initial_cluster: str) -> None:
+        """See `LocalCluster.take_in`."""
+        self.cluster.take_in(member, initial_cluster)
+        self._show(member)
+        self.source.tracker.follow(self.cluster.layout.client_url(member))
+
+    async def drop(self, name: str) -> None:
+        """Stops a member and takes it out of the layout, if it is there. Raises ClusterError."""
+        if name not in self._processes:
+            return
+        async with self._locks[name]:
+            if self._processes[name].state.is_alive:
+                await self._processes[name].carry_out("stop")
+            self.source.advance()
+            layout = self.cluster.layout
+            self.cluster.drop(name)
+            self.source.tracker.unfollow(layout.client_url(layout.member(name)))
+            del self._logs[name]
+            self._model.forget(name)
+
+    def _show(self, member: MemberLayout) -> None:
+        layout, process = self.cluster.layout, self._processes[member.name]
+        self._logs[member.name] = MemberLog(process.log_file)
+        self._model.expect(member.name, layout.client_url(member), layout.peer_url(member), member.number)
+        process.on_change = self._tell_model
+
+    # Commands --------------------------------------------------------------------------------
+    async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
+        """Carries out one of CHANGES, see `Change`. One runs at a time."""
+        async with self._changing:
+            self._change = change = asyncio.ensure_future(self._change_members(command, text, report))
+            if self._is_stopping:
+                change.cancel()
+            await asyncio.wait({change})
+            if change.cancelled():
+                raise ClusterError("the cluster is stopping; after its next start, add finishes a join")
+            return change.result()
+
+    async def _change_members(self, command: str, text: str, report: Callable[[str], None]) -> str:
+        await self.source.check_admitted()
+        if command == "add":
+            name = next((one.name for one in self.cluster.layout.places() if str(one.number) == text), text)
+        else:
+            name = await self._find(text)
+        result = await Change(ProcessOwner(self, report), report).execute(command, name)
+        if command != "replace":
+            report('the endpoints have changed: eval "$(miniraft cluster env)"')
+        return result
+
+    async def execute(self, command: str, name: str) -> str:
+        """Carries out a command for a member or an extension, and returns the result. Raises ClusterError.
+
+        `name` is a member's name or number, `leader`, or `all`, which skips members that are already in the
+        requested state.
+        """
+        for extension in self.extensions:
+            if extension.owns(command, name):
+                return await extension.execute(command, name)
+        if command in CHANGES:
+            steps: list[str] = []
+            result = await self.change(command, name, steps.append)
+            return "\n".join((*steps, result))
+        if command not in COMMANDS:
+            known = ", ".join((*COMMANDS, *CHANGES, "partition", "heal"))
+            raise ClusterError(f"there is no command {command!r}; use one of {known}")
+        if name != "all":
+            return await self._execute(command, await self._find(name))
+        results = await for_each(
+            (self._execute(command, one.name) for one in group if one.state.is_changed_by(command))
+            for group in self._leader_last()
+        )
+        if command == "restart" and not results:
+            return "nothing to restart: all members are running. To restart one of them, give its name"
+        return results or f"nothing to {command}"
+
+    async def _find(self, text: str) -> str:
+        return (await self.find_leader() if text == "leader" else self.source.view().member(text)).name
+
+    async def find_leader(self) -> MemberView:
+        """Returns the leader, and first waits for an election in progress. Raises ClusterError."""
+        until = time.monotonic() + ELECTION_SECONDS
+        while (leader := (view := self.source.view()).leader) is None:
+            running = [member for member in view.members if member.is_voter and member.state == "running"]
+            if not view.refusing and (len(running) < view.quorum or time.monotonic() > until):
+                raise ClusterError(f"there is no leader ({quorum_words(view)}); give the name of a member")
+            await self.source.check_admitted()
+            await asyncio.sleep(POLL_SECONDS)
+        return leader
+
+    def _leader_last(self) -> tuple[list[Process], list[Process]]:
+        """Returns the members in two groups, to be stopped one after the other.
+
+        If the leader stopped first, it would transfer its leadership to a member that is stopping too, and
+        wait.
+        """
+        leader = self.source.view().leader
+        last = [one for one in self._processes.values() if leader and one.name == leader.name]
+        return [one for one in self._processes.values() if one not in last], last
+
+    async def _execute(self, command: str, name: str) -> str:
+        async with self._locks.get(name, asyncio.Lock()):
+            if (process := self._processes.get(name)) is None:
+                raise ClusterError(
+                    f"{name} was not started by this command; if it has never run, this starts it: "
+                    f"miniraft cluster add {name}"
+                )
+            layout, pid = self.cluster.layout, process.pid
+            had_data = layout.data_directory(layout.member(name)).exists()
+            await process.carry_out(command)
+        how = f"pid {process.pid}" if command == "restart" else f"kill -{_SIGNALS[command]} {pid}"
+        done = f"{DONE[command]}: {how}"
+        self._model.note(ViewEvent(moment(process.changed_at), name, done, "action"))
+        if command == "restart":
+            self._problems.pop(name, None)
+        self.source.advance()
+        if command == "restart":
+            await self._check_start(process, had_data=had_data)
+        return f"{name} {done}"
+
+    async def _check_start(self, process: Process, *, had_data: bool) -> None:
+        """Waits until Raft runs in the new process. Raises ClusterError if the process has exited.
+
+        Without data, it may yet learn from the others that it was wiped, so it must have found a leader.
+        """
+        name, pid, log = process.name, process.pid, self._logs[process.name]
+        self._read_logs()
+        before, until = log.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
+        while process.pid == pid and not (had_data and log.raft_lines > before) and time.monotonic() < until:
+            if (state := self._model.state_of(name)) and state.leader:
+                break
+            if any(one.name == name for one in self.source.view().refusing):  # so it has the cluster's users
+                break
+            await asyncio.sleep(START_POLL_SECONDS)
+            self._read_logs()
+        if process.state is ProcessState.EXITED:
+            raise ClusterError(
+                f"{name} {process.state_text} immediately: {self.why_exited(name)}{self._advice(name)}"
+            )
+
+    def why_exited(self, name: str) -> str:
+        """Returns the last error in a member's log, and where that is."""
+        self._read_logs()
+        why = self._problems.get(name, "no reason was logged")
+        return f"{why} (its log: {as_typed(self._processes[name].log_file)})"
+
+    def _advice(self, name: str) -> str:
+        """A member's own advice, to remove it and add it again, is one command here."""
+        if self._model.members and all(member.name != name for member in self._model.members):
+            return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
+        if self._changing.locked() or not any(one.state.is_alive for one in self._processes.values()):
+            return ""
+        return f". If its data is lost or damaged: miniraft cluster replace {name}"
+
+    # State -----------------------------------------------------------------------------------
+    def record(self, record: Record) -> None:
+        """Adds a record of an extension for the page. The latest of each kind is kept for later pages."""
+        self._model.history.add({"time": self.source.now_ms()} | record)
+
+    def start_line(self, name: str) -> str:
+        """Returns the shell line that runs a member; empty if it does not run here."""
+        return shlex.join(("miniraft", *self.cluster.flags(name))) if name in self._processes else ""
+
+    def _member_lines(self) -> list[str]:
+        layout = self.cluster.layout
+        return [
+            f"member name={member.name} pid={self._processes[member.name].pid} "
+            f"client={layout.client_url(member)} peer={layout.peer_url(member)}"
+            for member in layout.members
+        ]
+
+    @property
+    def all_exited(self) -> bool:
+        """Whether every member has exited on its own."""
+        return all(process.state is ProcessState.EXITED for process in self._processes.values())
+
+    def _tell_model(self, process: Process) -> None:
+        times_ms = (round(seconds * 1000, 3) for seconds in (process.started_at, process.changed_at))
+        self._model.process(process.name, process.state_text, process.pid, *times_ms)
+
+    def _check_exits(self) -> None:
+        """Checks which processes have exited."""
+        if not os.read(self.cluster.forks.ended, 4096):  # closed: the fork server has exited
+            asyncio.get_running_loop().remove_reader(self.cluster.forks.ended)
+        self.cluster.poll()
+
+    async def _read_logs_regularly(self) -> None:
+        while True:
+            self._read_logs()
+            for name, process in self._processes.items():
+                is_new = (
+                    process.state is ProcessState.EXITED and self._exits_told.get(name) != process.started_at
+                )
+                if is_new and not self._changing.locked():
+                    self._exits_told[name] = process.started_at
+                    self.source.say(name, f"{process.state_text}{self._advice(name)}", "problem")
+            await asyncio.sleep(LOG_SECONDS)
+
+    def _read_logs(self) -> None:
+        for name, log in self._logs.items():
+            for remark in log.read():
+                # A change of members expects refusals: it tries too early, and a member calls once removed.
+                if not (self._changing.locked() and "refused" in remark.text):
+                    self._model.note(ViewEvent(moment(remark.time), name, remark.text, remark.kind))
+                if remark.kind == "problem" and remark.time >= self._processes[name].started_at:
+                    self._problems[name] = remark.text
+
+
+async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
+    """Runs commands group by group, and returns their results as lines.
+
+    If any raises ClusterError, the others still run, and all lines are raised as one.
+    """
+    results: list[str | BaseException] = []
+    for group in groups:
+        results += await asyncio.gather(*group, return_exceptions=True)
+    failures = [result for result in results if isinstance(result, BaseException)]
+    for failure in failures:
+        if not isinstance(failure, ClusterError):
+            raise failure
+    text = "\n".join(map(str, results))
+    if failures:
+        raise ClusterError(text)
+    return text
+
+
+def _remedy(folder: Path) -> str:
+    """`miniraft cluster` takes no password, so it cannot be told to log in."""
+    return (
+        f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(folder)})"`, watch '
+        "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
+    )
+
+
+def _quoted_arguments(folder: Path) -> str:
+    """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
+    is_default = folder == Path(DEFAULT_FOLDER).absolute()
+    return "" if is_default else f" --data-dir {shlex.quote(str(folder))}"

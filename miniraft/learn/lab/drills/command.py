@@ -1,0 +1,311 @@
+"""The command line of `miniraft drill`."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shlex
+import shutil
+import signal
+import sys
+import textwrap
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from miniraft.common.program import run_command
+from miniraft.common.progress import show_step
+from miniraft.learn.lab.drills import control
+from miniraft.learn.lab.drills import site as sites
+from miniraft.learn.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, NODE_VARIABLE
+from miniraft.local.layout import HOST, as_typed
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from contextlib import AbstractContextManager
+
+    from miniraft.learn.lab.drills.drill import Drill
+    from miniraft.learn.lab.drills.site import Site
+
+_WIDTH = 100
+# From `miniraft cluster env`, or an earlier drill: they would lead etcdctl to another cluster.
+_STALE_VARIABLES = "ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ETCDCTL_USER ETCDCTL_PASSWORD"
+_COMMAND = re.compile(r"`[^`]+`|(?<=: )miniraft drill .*")
+_data_dir = click.option(
+    "--data-dir",
+    help=f"The drill's folder.  [default: ${sites.FOLDER_VARIABLE}, the drill that you are in, or "
+    f"{sites.DEFAULT_FOLDER}]",
+    envvar=sites.FOLDER_VARIABLE,
+)
+
+
+@click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
+@click.pass_context
+def command(context: click.Context) -> None:
+    """Practise repairing and extending a real local control plane. Without a command, lists the drills.
+
+    Each is marked with its topic in the curriculum of the CKA exam.
+    """
+    if context.invoked_subcommand is None:
+        from miniraft.learn.lab.drills.drill import all_drills
+
+        for topic, drills in itertools.groupby(all_drills().items(), lambda item: item[1].topic):
+            click.echo(click.style(topic, bold=True))
+            for name, kind in drills:
+                needs = " (needs Kubernetes)" if kind.needs_kubernetes else ""
+                click.echo(f"  {name:16}{kind.title}{needs}")
+        click.echo(f"\nBegin one with: {_program()} drill start NAME")
+
+
+@command.command()
+@click.argument("name")
+@_data_dir
+@click.option(
+    "--base-port",
+    type=int,
+    help="First of the consecutive ports, at most 20.  [default: 2379, and 6443 for the API server, if those "
+    "are free]",
+)
+@click.option(
+    "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: drawn at random]"
+)
+def start(name: str, data_dir: str | None, base_port: int | None, cause: str | None) -> None:
+    """Prepare a drill and print its task.
+
+    This deletes all that the last drill left in the folder. The cluster runs in the background until
+    `stop`, or until two hours have passed without a `check` or `status`.
+    """
+    from miniraft.learn.lab.drills.session import begin
+
+    for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
+        signal.signal(number, signal.default_int_handler)
+    site = begin(name, sites.find_folder(data_dir), base_port, show_step, cause)
+    click.echo()
+    _show_task(site)
+    folder = shlex.quote(as_typed(site.folder))
+    where = "" if site.folder == sites.find_folder(None) else f" --data-dir {folder}"
+    go_there = "" if folder == "." else f"; cd {folder}"
+    click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"{go_there}')
+    click.echo("To judge:  miniraft drill check")
+    click.echo("Its other commands are hint, status, logs, restart, solution, task and stop.")
+
+
+def _subcommand(function: Callable[..., None]) -> click.Command:
+    """Declares a command that takes the folder's drill as its first argument."""
+
+    def run(data_dir: str | None, **values: object) -> None:
+        site = sites.load(sites.find_folder(data_dir))
+        if not site.is_prepared and function.__name__ not in ("status", "logs"):
+            raise ClusterError(
+                f"the drill is not ready; wait for its start, or repeat: miniraft drill start {site.drill}"
+            )
+        function(site, **values)
+
+    return command.command(function.__name__, help=function.__doc__)(_data_dir(run))
+
+
+@_subcommand
+def env(site: Site) -> None:
+    """Print the variables for a drill's terminal: eval "$(miniraft drill env)".
+
+    They keep etcdctl and kubectl away from your other clusters, and provide etcdctl and etcdutl if you
+    have none. Until you close the terminal, /etc/kubernetes and the like mean the node's folders there, and
+    k, crictl, journalctl, systemctl, kubeadm, ssh and sudo are the drill's.
+    """
+    click.echo(f"unset {_STALE_VARIABLES} {NODE_VARIABLE}")
+    click.echo(f'export PATH="$PATH":{shlex.quote(str(site.tools))}')
+    for name, value in {
+        sites.FOLDER_VARIABLE: str(site.folder),
+        **site.kubernetes.kubectl_environment,
+    }.items():
+        click.echo(f"export {name}={shlex.quote(value)}")
+    if site.has_stand_ins:
+        click.echo(f"export {ENDPOINT_VARIABLE}={HOST}:{site.base_port}")
+        click.echo(f'export PATH={shlex.quote(str(site.stand_ins))}:"$PATH"')
+        functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
+        click.echo(f'if [ -n "${{BASH_VERSION-}}${{ZSH_VERSION-}}" ]; then . {functions}; fi')
+
+
+@_subcommand
+def task(site: Site) -> None:
+    """Print the task again."""
+    _show_task(site)
+
+
+@_subcommand
+def hint(site: Site) -> None:
+    """Print one more hint than last time."""
+    with _opened(site) as drill:
+        hints = drill.hints()
+    site.hints_shown = min(site.hints_shown + 1, len(hints))
+    site.save()
+    for number, text in enumerate(hints[: site.hints_shown], 1):
+        click.echo(_wrapped(f"Hint {number} of {len(hints)}: {text}"))
+    if site.hints_shown == len(hints):
+        click.echo("That was the last one. `miniraft drill solution` shows the commands.")
+
+
+@_subcommand
+def solution(site: Site) -> None:
+    """Print one way to solve the task, as commands for bash or zsh. It runs nothing."""
+    with _opened(site) as drill:
+        click.echo(f"cd {shlex.quote(str(site.folder))}\n{textwrap.dedent(drill.solution()).strip()}")
+
+
+@_subcommand
+def check(site: Site) -> None:
+    """Judge the cluster's state. Says what is missing, and exits with 1, unless the task is solved."""
+    from miniraft.errors import EtcdError
+    from miniraft.learn.lab.drills.judge import Unsolved
+
+    control.ask(site)
+    with _opened(site) as drill:
+        drill.judge.is_advising = True
+        try:
+            achieved = drill.check()
+        except (Unsolved, EtcdError) as missing:
+            click.echo(f"{click.style('Not solved.', fg='red')}\n{_wrapped(str(missing))}")
+            raise click.exceptions.Exit(1) from None
+    click.echo(f"{click.style('Solved.', fg='green')}\n{_wrapped(achieved)}")
+    if site.cause:
+        click.echo(f"This cause comes again with: miniraft drill start {site.drill} --cause {site.cause}")
+    click.echo("End the drill with: miniraft drill stop")
+
+
+@_subcommand
+def status(site: Site) -> None:
+    """Show the containers of all nodes, like `crictl ps -a`, and what is wrong with them.
+
+    It waits until the kubelet has acted on the manifests as they are now.
+    """
+    from miniraft.learn.lab.drills.logs import last_words
+
+    containers = control.ask(site)
+    lost = [node.name for node in site.nodes if not node.root.exists()]
+    click.echo(f"{'NAME':30}{'STATE':18}{'FAILURES':10}{'PID':9}MANIFEST")
+    for name, one in containers.items():
+        state = "NodeLost" if name in lost else one.reason or one.state
+        click.echo(f"{name:30}{state:18}{one.exits:<10}{one.pid or '-':<9}{one.manifest or '-'}")
+    for name, one in containers.items():
+        is_failing = one.state == control.FAILING
+        failure = [f"{one.error}. {last_words(site, name, of_failure=True)}"] if is_failing else []
+        for text in (*one.warnings, *failure):
+            click.echo(_wrapped(f"{name}: {text}"))
+
+
+@click.option("--tail", type=click.IntRange(1, 1_000_000), default=30, help="Number of lines.  [default: 30]")
+@click.argument("name")
+@_subcommand
+def logs(site: Site, name: str, tail: int) -> None:
+    """Print the end of a container's log, like `crictl logs`. NAME is as in `status`."""
+    from miniraft.learn.lab.drills.logs import last_lines
+
+    name = _container(site, name)
+    click.echo("\n".join(last_lines(site, name, tail)) or f"{name} has not been started")
+
+
+@click.argument("name")
+@_subcommand
+def restart(site: Site, name: str) -> None:
+    """Stop a container, like `crictl stop`; the kubelet starts it again. NAME is as in `status`."""
+    name = _container(site, name)
+    found = control.ask(site, restart=[name])[name]
+    if found.state == control.ABSENT:
+        raise ClusterError(f"{name} has no valid manifest, so nothing can start; see: miniraft drill status")
+    click.echo(f"{name} was started again")
+
+
+@click.argument("name")
+@_subcommand
+def join(site: Site, name: str) -> None:
+    """Make the node NAME a control plane node, like `kubeadm join --control-plane` on it.
+
+    The node needs the cluster's authorities and its key for service accounts. This issues the node's own
+    certificates, adds its member to etcd, and writes its manifests.
+    """
+    from miniraft.learn.lab.drills.joining import join_node
+
+    with _opened(site) as drill:
+        join_node(drill, name)
+    click.echo(f"{name} has joined the control plane")
+
+
+@command.command()
+@_data_dir
+def stop(data_dir: str | None) -> None:
+    """End the drill and all its processes. Its files stay until the next start."""
+    folder = sites.find_folder(data_dir)
+    was_running = control.is_running(folder)
+    control.stop_kubelet(folder)
+    click.echo("the drill has ended" if was_running else f"no drill runs in {folder}")
+    if str(folder / sites.PRIVATE / sites.STAND_INS) in os.get_exec_path():
+        click.echo("This terminal keeps the drill's sudo, ssh and paths: use it only for drills.")
+
+
+def _opened(site: Site) -> AbstractContextManager[Drill]:
+    from miniraft.learn.lab.drills.session import opened
+
+    return opened(site, show_step)
+
+
+def _show_task(site: Site) -> None:
+    with _opened(site) as drill:
+        paragraphs = textwrap.dedent(drill.task()).strip().split("\n\n")
+    note = f"Paths are relative to {site.folder}, in which each node has a folder that stands for its disk."
+    notes = [note, _what_stands_in(site)] if site.has_stand_ins else [note]
+    click.echo(
+        "\n\n".join(
+            [f"{click.style(drill.title, bold=True)}\n{drill.topic}", *map(_wrapped, (*paragraphs, *notes))]
+        )
+    )
+
+
+def _what_stands_in(site: Site) -> str:
+    ports = {sites.USUAL_ETCD_PORT: site.base_port}
+    if site.version:
+        ports[sites.USUAL_API_PORT] = site.kubernetes.port
+    moved = "".join(f", port {used} stands in for {usual}" for usual, used in ports.items() if used != usual)
+    others = " (`ssh NODE` changes the node)" if site.node_count > 1 else ""
+    return (
+        f"In the drill's terminal, type as on cp1{others}: /etc/kubernetes, /var/lib and /var/log lead into "
+        f"its folder (for Tab or `>`, `cd` there first){moved}, and {'k, ' if site.version else ''}crictl, "
+        "journalctl, systemctl, kubeadm and sudo are stand-ins."
+    )
+
+
+def _container(site: Site, name: str) -> str:
+    """Returns the container of a name. Its pod's name will do, and on cp1 its program's."""
+    names = [*site.containers, *control.read_programs(site)]
+    for one in (name, f"{name}-cp1", name.removeprefix("etcd-"), f"{name}-cp1".removeprefix("etcd-")):
+        if one in names:
+            return one
+    raise ClusterError(f"there is no container {name!r}; use one of {', '.join(names)}")
+
+
+def _wrapped(text: str) -> str:
+    """Breaks lines for a terminal, but never inside a path, flag or command."""
+    if not sys.stdout.isatty():
+        return " ".join(text.splitlines())
+    width = min(shutil.get_terminal_size().columns, _WIDTH)
+    joined = _COMMAND.sub(lambda found: found[0].replace(" ", "\0"), " ".join(text.splitlines()))
+    return textwrap.fill(joined, width, break_long_words=False, break_on_hyphens=False).replace("\0", " ")
+
+
+def _program() -> str:
+    """Returns how to call miniraft in the user's shell."""
+    if shutil.which("miniraft"):
+        return "miniraft"
+    script = Path(sys.argv[0])
+    return (
+        shlex.quote(str(script))
+        if script.name == "miniraft"
+        else f"{shlex.quote(sys.executable)} -m miniraft"
+    )
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Runs `miniraft drill` and returns its exit code, see `run_command`."""
+    return run_command(command, "miniraft drill", arguments, ClusterError)

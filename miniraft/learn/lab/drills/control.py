@@ -1,0 +1,132 @@
+"""Starts and ends a drill's kubelet, and asks it for the state of the containers.
+
+The files in the drill's private folder:
+
+lock            locked as long as the kubelet runs
+control         see local/control.py. The kubelet ends when it is gone, or older than IDLE_SECONDS.
+programs.json   the commands to keep running besides the static pods
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import time
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.program import python_command
+from miniraft.learn.lab.drills.site import PRIVATE, write_json
+from miniraft.local.control import ADDRESS_FILE, send
+from miniraft.local.detached import start_detached
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+    from pathlib import Path
+
+    from miniraft.learn.lab.drills.site import Site
+
+IDLE_SECONDS = 2 * 3600
+PATIENCE_SECONDS = 120.0  # for what takes a second on a machine with nothing else to do
+POLL_SECONDS = 0.05
+LOCK_FILE = "lock"
+NOTE = "kubelet: "  # begins the kubelet's own lines in a container's log
+RUNNING, CHANGING, FAILING, ABSENT = "Running", "Changing", "CrashLoopBackOff", "NoPod"
+_EARLIER_REQUEST_FILE = "request.json"  # a kubelet of an earlier release runs as long as this exists
+_PROGRAMS_FILE = "programs.json"
+
+
+class ContainerStatus(NamedTuple):
+    """The state of a node's member, or of one of Kubernetes' programs."""
+
+    state: str
+    pid: int | None
+    exits: int  # how often it has failed since its manifest last changed
+    error: str  # how it failed last
+    manifest: str = ""  # the name of the file in use
+    hidden: str = ""  # the name of another valid one
+    warnings: Sequence[str] = ()
+    data_inode: int = 0  # `pod.data_inode` when the process was new
+    reason: str = ""  # why it cannot start, in kubectl's words, if that is no CrashLoopBackOff
+    started_at: float = 0.0  # of the last process, in seconds since the epoch
+    pod_id: str = ""  # see `api_objects.static_pod_id`
+    pod_created_at: float = 0.0
+    runs: Sequence[tuple[int, float]] = ()  # the number and start of each whose log the node has
+
+
+@contextlib.contextmanager
+def claim(folder: Path) -> Iterator[int]:
+    """Locks a drill's folder, and yields the lock for `start_kubelet`. Raises ClusterError."""
+    with (folder / PRIVATE / LOCK_FILE).open("a") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise ClusterError(f"a drill is running in {folder}; end it first: miniraft drill stop") from None
+        yield lock.fileno()
+
+
+def start_kubelet(site: Site, lock: int) -> None:
+    """Starts the kubelet in the background. It keeps the lock until it ends."""
+    main = "from miniraft.learn.lab.drills.kubelet import main; main(sys.argv[1])"
+    start_detached(python_command(main, str(site.folder)), site.log_file("kubelet"), site.private, lock)
+
+
+def is_running(folder: Path) -> bool:
+    """Returns whether a drill runs in a folder, or is being prepared."""
+    try:
+        with (folder / PRIVATE / LOCK_FILE).open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    except (FileNotFoundError, NotADirectoryError):
+        pass
+    return False
+
+
+def stop_kubelet(folder: Path) -> None:
+    """Ends the kubelet and all its processes, and waits for that. Raises ClusterError."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while is_running(folder):
+        for name in (ADDRESS_FILE, _EARLIER_REQUEST_FILE):
+            (folder / PRIVATE / name).unlink(missing_ok=True)
+        if time.monotonic() > deadline:
+            raise ClusterError(
+                f"the drill does not end; kill the process `miniraft drill: kubelet of {folder}`"
+            )
+        time.sleep(POLL_SECONDS)
+
+
+def ask(site: Site, *, restart: Sequence[str] = (), retry: bool = False) -> dict[str, ContainerStatus]:
+    """Waits until the kubelet has acted on the manifests as they are now. Raises ClusterError.
+
+    Before that, it stops the containers in `restart`, and with `retry` starts the failed ones at once.
+    """
+    if (site.private / _EARLIER_REQUEST_FILE).exists() and is_running(site.folder):
+        stop_kubelet(site.folder)  # it has no socket; today's continues with the same files
+        with claim(site.folder) as lock:
+            start_kubelet(site, lock)
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while is_running(site.folder):
+        if time.monotonic() > deadline:
+            raise ClusterError(f"the drill's kubelet does not answer; see {site.log_file('kubelet')}")
+        with contextlib.suppress(OSError):  # it is still starting, or just ending
+            reply = send(site.private, {"restart": restart, "retry": retry}, PATIENCE_SECONDS)
+            return {name: ContainerStatus(**fields) for name, fields in reply["containers"].items()}
+        time.sleep(POLL_SECONDS)
+    raise ClusterError(f"the drill has ended; begin it again: miniraft drill start {site.drill}")
+
+
+def add_program(site: Site, name: str, command: Sequence[str], environment: Mapping[str, str]) -> None:
+    """Lets the kubelet keep a program running, with exactly this environment."""
+    arguments = [json.dumps(environment), *command]
+    write_json(site.private / _PROGRAMS_FILE, {**read_programs(site), name: arguments})
+    ask(site)
+
+
+def read_programs(site: Site) -> dict[str, list[str]]:
+    """Returns for each program its environment as JSON, followed by its command."""
+    try:
+        return dict(json.loads((site.private / _PROGRAMS_FILE).read_text()))
+    except FileNotFoundError:
+        return {}

@@ -1,0 +1,87 @@
+"""Save a snapshot, with the endpoint and certificates that the manifest names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError
+
+from miniraft.common.progress import no_progress
+from miniraft.etcd_files.bolt.pages import BoltError
+from miniraft.etcd_files.snapshot.contents import BoltContents, SnapshotError
+from miniraft.learn.lab.drills.drill import BACKUP, Drill
+from miniraft.learn.lab.drills.judge import Unsolved
+from miniraft.pb.kv_pb2 import KeyValue
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+FILE = "cp1/opt/backup/etcd.db"
+
+
+class Backup(Drill):
+    """An older snapshot lies in the same folder."""
+
+    title = "Back up etcd, with the TLS flags from its manifest"
+    topic = BACKUP
+    order = 10
+
+    def prepare(self) -> None:
+        self.start_cluster([self.cp1])
+        self.put_keys()
+        self.save_snapshot((self.site.folder / FILE).with_name("last-week.db"))
+        self.put_keys(["/registry/deployments/shop/search"])
+
+    def task(self) -> str:
+        return f"""
+            etcd runs as a static pod on the node cp1, and accepts only clients with a certificate.
+
+            Save a snapshot of its present data to {FILE}. Keep etcd running.
+            """
+
+    def hints(self) -> list[str]:
+        return [
+            "All that a client needs is named in cp1/etc/kubernetes/manifests/etcd.yaml.",
+            "`etcdctl snapshot save FILE` needs --endpoints, --cacert, --cert and --key.",
+            "They match the manifest's --listen-client-urls, --trusted-ca-file, --cert-file and --key-file. "
+            "pki/ca.crt is the authority of Kubernetes; etcd has its own, in pki/etcd.",
+        ]
+
+    def solution(self) -> str:
+        return f"""
+            grep -E 'listen-client|-file' cp1/etc/kubernetes/manifests/etcd.yaml
+            etcdctl snapshot save {FILE} --endpoints={self.cp1.client_url} \\
+                --cacert=cp1/etc/kubernetes/pki/etcd/ca.crt \\
+                --cert=cp1/etc/kubernetes/pki/etcd/server.crt --key=cp1/etc/kubernetes/pki/etcd/server.key
+            etcdutl snapshot status {FILE} -w table
+            """
+
+    def check(self) -> str:
+        file = self.site.folder / FILE
+        if not file.is_file():
+            raise Unsolved(
+                f"There is no file {FILE}. If `snapshot save` failed or hung, compare its endpoint and "
+                "certificates with those in the manifest: etcd has an authority of its own."
+            )
+        try:
+            pairs = _pairs(file)
+        except (OSError, BoltError, SnapshotError, DecodeError):
+            raise Unsolved(
+                f"{FILE} is not a whole snapshot: it does not end with the hash of its contents. A copy of "
+                "member/snap/db has none, and may lack the last writes. Ask the member for a snapshot."
+            ) from None
+        if missing := self.judge.missing_from(pairs):
+            raise Unsolved(f"{FILE} is an older snapshot, or another cluster's: it lacks {missing[0]}.")
+        self.judge.expect_serving([self.cp1])
+        return "The snapshot is whole and has all keys."
+
+
+def _pairs(file: Path) -> dict[bytes, bytes]:
+    """Returns the last value of each key in a snapshot, which is empty if the key was deleted."""
+    contents = BoltContents(file)
+    try:
+        contents.verify_hash(no_progress)
+        records = (KeyValue.FromString(value) for _, values in contents.runs(b"key") for value in values)
+        return {record.key: record.value for record in records}
+    finally:
+        contents.close()

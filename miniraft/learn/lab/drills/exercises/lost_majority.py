@@ -1,0 +1,71 @@
+"""Recover from the loss of two of three members."""
+
+from __future__ import annotations
+
+from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
+from miniraft.learn.lab.drills.judge import Unsolved
+
+OLD_SNAPSHOT = "cp1/opt/backup/last-week.db"
+
+
+class LostMajority(Drill):
+    """--force-new-cluster solves it, and so does a new snapshot of the survivor. The old one does not."""
+
+    title = "Recover from a lost majority"
+    topic = AVAILABILITY
+    order = 70
+    node_count = 3
+
+    def prepare(self) -> None:
+        self.start_cluster(self.nodes)
+        self.put_keys()
+        self.save_snapshot(self.site.folder / OLD_SNAPSHOT)
+        self.put_keys(["/registry/deployments/shop/search", "/registry/secrets/shop/search"])
+        self.destroy(*self.nodes[1:])
+
+    def task(self) -> str:
+        return f"""
+            An etcd cluster ran on cp1, cp2 and cp3. The nodes cp2 and cp3 are lost for good, with their
+            disks, and cp1 accepts no writes. The last backup is {OLD_SNAPSHOT}.
+
+            Make cp1 serve as a cluster of one, without losing a key. Leave it ready for new members to be
+            added later.
+            """
+
+    def hints(self) -> list[str]:
+        return [
+            "`member remove` is a write, and needs the majority that is gone. But cp1 has all the data, and "
+            "more than the backup.",
+            "There are two ways: a flag of etcd that makes a member forget the others, or a new snapshot of "
+            "cp1, which needs no majority, and a restore.",
+            "Add --force-new-cluster to the manifest, wait until etcd serves, and take the flag out again.",
+        ]
+
+    def solution(self) -> str:
+        return f"""
+            {self.exports(self.cp1)}
+            MANIFEST=cp1/etc/kubernetes/manifests/etcd.yaml
+            echo "The copy stays out of the manifests folder, where the kubelet would run it."
+            cp $MANIFEST etcd.yaml
+            awk '{{print}} /- etcd$/ {{print "    - --force-new-cluster"}}' etcd.yaml > $MANIFEST
+            until etcdctl endpoint health; do sleep 1; done
+            mv etcd.yaml $MANIFEST
+            """
+
+    def check(self) -> str:
+        self.judge.expect_serving([self.cp1])
+        self.judge.expect_keys(
+            self.cp1, "They are newer than the backup, so only cp1's own data directory has them."
+        )
+        if self.judge.pod(self.cp1).flags.get("force-new-cluster"):
+            raise Unsolved(
+                "cp1 serves, but --force-new-cluster is still in its manifest. At each restart it would drop "
+                "the members that were added since."
+            )
+        urls = [url for member in self.judge.members(self.cp1) for url in member.peerURLs]
+        if urls != [self.cp1.peer_url]:
+            raise Unsolved(
+                f"New members would look for cp1 at {', '.join(urls)}, not at {self.cp1.peer_url}. "
+                "A restore sets this with --initial-advertise-peer-urls; `member update` corrects it."
+            )
+        return "cp1 is a cluster of one with every key. It survives no failure, so new members come next."

@@ -1,0 +1,91 @@
+"""Replace a member whose node is lost."""
+
+from __future__ import annotations
+
+from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
+from miniraft.learn.lab.drills.judge import Unsolved
+from miniraft.learn.lab.drills.manifest import initial_cluster
+
+TEMPLATE = "cp4/root/etcd.yaml"
+
+
+class ReplaceMember(Drill):
+    """The new node has the manifest that `kubeadm init` would write, for a cluster of its own."""
+
+    title = "Replace a dead member"
+    topic = AVAILABILITY
+    order = 60
+    node_count = 4
+
+    def prepare(self) -> None:
+        cp1, cp2, cp3, cp4 = self.nodes
+        self.start_cluster([cp1, cp2, cp3])
+        self.put_keys()
+        self.destroy(cp3)
+        self.write_manifest(self.site.folder / TEMPLATE, cp4, [cp4])
+        cp4.manifest.parent.mkdir()
+        self.judge.expect_serving([cp1, cp2])
+
+    def task(self) -> str:
+        return f"""
+            An etcd cluster ran on cp1, cp2 and cp3. The node cp3 is lost for good, with its disk. The new
+            node cp4 has its certificates, and {TEMPLATE} is a manifest to begin from.
+
+            Replace the dead member with one on cp4, so that the cluster can again survive the loss of any one
+            node.
+            """
+
+    def hints(self) -> list[str]:
+        return [
+            "The cluster has to be told of both changes: see `etcdctl member --help`. Remove the dead member "
+            "first: with four members of which two are not running, there would be no majority.",
+            f"`member add cp4 --peer-urls=URL` takes the --initial-advertise-peer-urls of {TEMPLATE}, and "
+            "prints the settings that the new member needs.",
+            "Put --initial-cluster with all three members and --initial-cluster-state=existing into the "
+            "manifest before you move it to cp4/etc/kubernetes/manifests. If cp4 has already run without "
+            "them, stop it and delete its data directory.",
+        ]
+
+    def solution(self) -> str:
+        cp1, cp2, _, cp4 = self.nodes
+        return f"""
+            {self.exports(cp1, cp2)}
+            etcdctl member remove $(etcdctl member list | awk -F', ' '$3 == "cp3" {{print $1}}')
+            echo "An add is refused until the members have been connected for five seconds."
+            until etcdctl member add cp4 --peer-urls={cp4.peer_url}; do sleep 1; done
+            echo "Change one line and add one, as you would in an editor."
+            awk '/--initial-cluster=/ {{
+                print "    - --initial-cluster={initial_cluster([cp1, cp2, cp4])}"
+                print "    - --initial-cluster-state=existing"
+                next
+            }} {{print}}' {TEMPLATE} > etcd.yaml
+            mv etcd.yaml cp4/etc/kubernetes/manifests/
+            """
+
+    def check(self) -> str:
+        cp1, cp2, cp3, cp4 = self.nodes
+        self.judge.expect_serving([cp1, cp2])
+        members = {url: member for member in self.judge.members(cp1) for url in member.peerURLs}
+        if cp3.peer_url in members:
+            raise Unsolved(
+                "The cluster still lists cp3. A dead member counts towards the size of the majority until it "
+                "is removed."
+            )
+        if strangers := members.keys() - {cp1.peer_url, cp2.peer_url, cp4.peer_url}:
+            raise Unsolved(
+                f"The cluster lists a member at {min(strangers)}, but cp4's URL for peers is {cp4.peer_url}."
+            )
+        if cp4.peer_url not in members:
+            raise Unsolved(
+                "The cluster does not list cp4. A new member has to be added before it is started."
+            )
+        self.judge.expect_serving([cp4])
+        if self.judge.client(cp4).maintenance.status().member_id != members[cp4.peer_url].ID:
+            raise Unsolved(
+                "cp4 has founded a cluster of its own. Stop it, delete its data directory, and start it with "
+                "the settings that `member add` printed."
+            )
+        if members[cp4.peer_url].isLearner:
+            raise Unsolved("cp4 is a learner, so only two members vote and neither may fail. Promote it.")
+        self.judge.expect_keys(cp4)
+        return "cp1, cp2 and cp4 all vote and have the data, so any one of them may fail."

@@ -1,0 +1,67 @@
+"""Restore a snapshot, and point the static pod at the new directory."""
+
+from __future__ import annotations
+
+from miniraft.client import prefix
+from miniraft.learn.lab.drills.drill import BACKUP, Drill
+from miniraft.learn.lab.drills.judge import Unsolved
+from miniraft.learn.lab.drills.manifest import manifest_text
+from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
+
+FILE = "cp1/opt/backup/etcd.db"
+
+
+class Restore(Drill):
+    """The keys can be read from the history and put back, but they then have new revisions."""
+
+    title = "Restore a snapshot, and point the manifest at it"
+    topic = BACKUP
+    order = 20
+
+    def prepare(self) -> None:
+        self.progress("starting etcd on cp1")
+        self.cp1.manifest.parent.mkdir()
+        # The manual of earlier releases changes the hostPath with a `sed` that looks for cp1/var/lib/etcd.
+        text = manifest_text(self.cp1, [self.cp1], has_whole_data_path=True)
+        self.cp1.manifest.write_text(text, encoding="utf-8")
+        self.judge.expect_serving([self.cp1])
+        self.put_keys()
+        self.save_snapshot(self.site.folder / FILE)
+        client = self.judge.client(self.cp1).idempotent()
+        self.site.facts["revisions"] = self._revisions()
+        client.delete(prefix("/registry/secrets/"))
+        client.put("/registry/configmaps/shop/settings", "{}")
+
+    def task(self) -> str:
+        return f"""
+            A script has deleted all Secrets from the etcd on the node cp1, and overwritten other keys. A
+            snapshot from before that is in {FILE}.
+
+            Restore it into a new data directory, such as {RESTORED}, and make etcd's static
+            pod serve that data.
+            """
+
+    def hints(self) -> list[str]:
+        return [
+            "A restore talks to no server and needs no certificates: it makes a data directory from the "
+            "file. See `etcdutl snapshot restore --help`.",
+            "Restore first, into a directory that does not exist. Then edit "
+            "cp1/etc/kubernetes/manifests/etcd.yaml; the kubelet starts the pod again when you save it.",
+            "The manifest has the data directory three times. --data-dir and mountPath are inside the "
+            "container, and must agree. Only the hostPath under `volumes` is a directory of the node.",
+        ]
+
+    def solution(self) -> str:
+        return f"etcdutl snapshot restore {FILE} --data-dir {RESTORED}\n{POINT_THE_MANIFEST}"
+
+    def check(self) -> str:
+        self.judge.expect_serving([self.cp1])
+        if lost := self.judge.lost_keys(self.cp1):
+            raise Unsolved(f"etcd does not have the snapshot's {lost[-1]}. {why_not_restored(self)}")
+        if not self.site.facts["revisions"].items() <= self._revisions().items():
+            raise Unsolved("The keys are back, but were written anew. A restore keeps their revisions.")
+        return "etcd serves the snapshot's data from a volume, so it keeps it after a restart too."
+
+    def _revisions(self) -> dict[str, int]:
+        pairs = self.judge.client(self.cp1).get_range(prefix("/registry/"))
+        return {pair.key.decode(errors="replace"): pair.mod_revision for pair in pairs}

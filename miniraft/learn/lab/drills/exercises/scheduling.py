@@ -1,0 +1,125 @@
+"""Repair a scheduler or a controller manager that does not start."""
+
+from __future__ import annotations
+
+from miniraft.learn.lab.drills.drill import TROUBLESHOOTING, Drill
+from miniraft.learn.lab.drills.judge import NotYet, Unsolved
+from miniraft.learn.lab.drills.kubernetes import DEPLOYMENTS, WAIT_SECONDS
+from miniraft.learn.lab.drills.manifest import component_text
+from miniraft.learn.lab.drills.site import API_SERVER, CONTROLLER_MANAGER, SCHEDULER
+
+SYMPTOM = "New pods still do not reach the node."
+_LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
+# For each cause the program, and the right and the wrong text in its manifest
+FAULTS = {
+    "scheduler-command": (SCHEDULER, "- kube-scheduler", "- kube-schedular"),
+    "scheduler-image": (SCHEDULER, "kube-scheduler:v", "kube-scheduler:"),
+    "scheduler-kubeconfig": (SCHEDULER, "scheduler.conf\n    - --leader", "scheduler.config\n    - --leader"),
+    "controller-manager-flag": (CONTROLLER_MANAGER, "--cluster-name=", "--clustername="),
+    "controller-manager-volume": (CONTROLLER_MANAGER, "/pki\n      type:", "/certs\n      type:"),
+    "controller-manager-yaml": (CONTROLLER_MANAGER, "  hostNetwork", "   hostNetwork"),
+}
+
+
+class Scheduling(Drill):
+    """The task is the same for both programs: whether there are pods at all tells which has failed."""
+
+    title = "Find out why a Deployment's new pods reach no node"
+    topic = TROUBLESHOOTING
+    order = 20
+    causes = tuple(FAULTS)
+    needs_kubernetes = True
+
+    def prepare(self) -> None:
+        self.start_control_plane()
+
+    def spoil(self) -> None:
+        self.progress("creating a Deployment")
+        self.kubernetes.create_deployment("registry.example/web:1", on_control_plane=True)
+        self.site.facts.setdefault("replicas", 1)
+        self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
+        self.progress("breaking something")
+        program, right, wrong = FAULTS[self.site.cause]
+        self.edit(self.cp1.manifest_of(program), (right, wrong))
+        # The repaired program would wait 15 s for this lease, however long ago it has run out.
+        self.kubernetes.change("PATCH", f"{_LEASES}/{program}", {"spec": {"holderIdentity": ""}})
+        self.site.facts["replicas"] += 2
+        self.kubernetes.change(
+            "PATCH", f"{DEPLOYMENTS}/web", {"spec": {"replicas": self.site.facts["replicas"]}}
+        )
+
+    def task(self) -> str:
+        return f"""
+            The Deployment `web` was scaled to {self.site.facts["replicas"]} replicas, but the node cp1 has
+            got no new pod. cp1 is the cluster's only node, and was set up with kubeadm.
+
+            Find the cause and repair it, so that all pods are assigned to the node. There they show
+            NotRunInDrill, because a drill runs only static pods.
+            """
+
+    def hints(self) -> list[str]:
+        kubelet = "journalctl -u kubelet" if self.site.has_stand_ins else "miniraft drill status"
+        return [
+            "See `kubectl get pods -o wide`. The controller manager creates pods, and the scheduler gives "
+            "each a node. Which of the two has not happened?",
+            "See `kubectl get pods -n kube-system`, then `describe` and `logs` of the pod that fails. If one "
+            f"is missing, the kubelet says why: `{kubelet}`.",
+            "A static pod comes from its file in cp1/etc/kubernetes/manifests. What kubectl shows is a "
+            "mirror; editing or deleting that changes nothing.",
+        ]
+
+    def solution(self) -> str:
+        program, right, wrong = FAULTS[self.site.cause]
+        if "\n" in wrong:  # sed sees one line at a time
+            right, wrong = right.partition("\n")[0], wrong.partition("\n")[0] + "$"
+        return "\n".join(
+            (
+                "kubectl get pods --all-namespaces -o wide",
+                "miniraft drill status",
+                self.sed(self.cp1.manifest_of(program), (wrong, right)),
+            )
+        )
+
+    def check(self) -> str:
+        self.judge.expect_serving([self.cp1])
+        self.kubernetes.expect_ready([self.cp1], [API_SERVER])
+        program = FAULTS[self.site.cause][0]
+        self.kubernetes.expect_ready([self.cp1], [SCHEDULER if program != SCHEDULER else CONTROLLER_MANAGER])
+        if self._has_drawn_line():
+            self._expect_ready_in_secret(program)
+        self.kubernetes.expect_ready([self.cp1], [program])
+        self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
+        return "The controller manager and the scheduler run, and every pod has its node."
+
+    def _has_drawn_line(self) -> bool:
+        """Returns whether the learner has yet to touch the line that is wrong."""
+        program, right, wrong = FAULTS[self.site.cause]
+        sound = component_text(self.site, self.cp1, program)
+        drawn = set(sound.replace(right, wrong).splitlines()) - set(sound.splitlines())
+        try:
+            return drawn <= set(self.cp1.manifest_of(program).read_text("utf-8", "replace").splitlines())
+        except OSError:
+            return False
+
+    def _expect_ready_in_secret(self, program: str) -> None:
+        """The line need not change: the learner may have put a file where it points."""
+        if self.site.cause != "controller-manager-yaml":
+            self.judge.pod(self.cp1, program)  # if there is none, that is of the learner's making
+        try:
+            with self.judge.saying_only("the control plane is not ready"):
+                self.kubernetes.expect_ready([self.cp1], [program])
+        except Unsolved:
+            raise self.symptom(SYMPTOM) from None
+
+    def _expect_placed(self) -> None:
+        wanted = self.site.facts["replicas"]
+        web = self.kubernetes.get(f"{DEPLOYMENTS}/web")
+        if not web or web["spec"]["replicas"] < wanted:
+            raise Unsolved(f"There must be a Deployment `web` with {wanted} replicas.")
+        pods = [
+            pod for pod in self.kubernetes.pods() if pod["metadata"].get("labels", {}).get("app") == "web"
+        ]
+        if len(pods) < wanted:
+            raise NotYet("pods are missing", "if that stays so, see `kubectl describe deployment web`")
+        if not all(pod["spec"].get("nodeName") for pod in pods):
+            raise NotYet("not all pods have a node", "if that stays so, see `kubectl describe pods`")

@@ -1,0 +1,81 @@
+"""Bring back deleted keys that are newer than the backup, and keep what was written since."""
+
+from __future__ import annotations
+
+from miniraft.client import prefix
+from miniraft.learn.lab.drills.drill import BEYOND, Drill
+from miniraft.learn.lab.drills.judge import Unsolved
+
+FILE = "cp1/opt/backup/etcd.db"
+_SECRETS = "/registry/secrets/"
+_AFTER_BACKUP = f"{_SECRETS}shop/payments"
+_AFTER_ACCIDENT = ("/registry/namespaces/blog", f"{_SECRETS}blog/admin")
+
+
+class Undo(Drill):
+    """A restore loses the latest keys, and the backup alone lacks one Secret."""
+
+    title = "Bring back deleted keys without a restore"
+    topic = BEYOND
+    order = 25
+
+    def prepare(self) -> None:
+        self.start_cluster([self.cp1])
+        self.put_keys()
+        self.save_snapshot(self.site.folder / FILE)
+        self.put_keys([_AFTER_BACKUP])
+        client = self.judge.client(self.cp1).idempotent()
+        self.site.facts["revision"] = client.delete(prefix(_SECRETS)).revision - 1
+        self.put_keys(_AFTER_ACCIDENT)
+        client.compact(client.get_range(_SECRETS).revision, physical=True)
+
+    def task(self) -> str:
+        return f"""
+            A script has deleted all keys below {_SECRETS} from the etcd on the node cp1, and the
+            history has been compacted since. There is a snapshot in {FILE}, but one of the
+            Secrets is newer than that.
+
+            Bring back all Secrets, and keep everything that was written after the accident. This takes
+            `miniraft history`, `open` and `revert`.
+            """
+
+    def hints(self) -> list[str]:
+        return [
+            f"A restore would lose the latest keys. Begin with `miniraft history {_SECRETS} --prefix`, "
+            "with the endpoint and certificates from the manifest.",
+            "The member's log has every write since the snapshot. In another terminal, run "
+            f"`miniraft open {FILE} --log cp1/var/lib/etcd`.",
+            "Repeat the history with `--from 127.0.0.1:2389`. It prints a `revert` command, whose "
+            "--only-deleted spares the keys that were created since.",
+        ]
+
+    def solution(self) -> str:
+        past = f'{_SECRETS} --prefix --from "unix://$past/socket"'
+        # Without `env`, `miniraft` is a function of the drill's terminal, and `kill` would miss the program.
+        # The drill's folder may be on a Windows drive, which holds no socket.
+        return f"""
+            {self.exports(self.cp1)}
+            past=$(mktemp -d)
+            env miniraft open {FILE} --log cp1/var/lib/etcd --listen-client-urls "unix://$past/socket" &
+            opened=$!
+            until miniraft history {past}; do kill -0 $opened || break; sleep 1; done
+            miniraft revert {past} --to-rev {self.site.facts["revision"]} --only-deleted --yes
+            kill $opened
+            rm -rf "$past"
+            """
+
+    def check(self) -> str:
+        self.judge.expect_serving([self.cp1])
+        lost = self.judge.lost_keys(self.cp1)
+        if latest := [name for name in lost if name in _AFTER_ACCIDENT]:
+            raise Unsolved(
+                f"{latest[0]} was written after the accident, and is lost. A restore does that, and so "
+                "does a revert without --only-deleted, which the command that it printed can undo."
+            )
+        if lost == [_AFTER_BACKUP]:
+            raise Unsolved(
+                f"{_AFTER_BACKUP} is missing. It is newer than the snapshot, so only the log has it."
+            )
+        if lost:
+            raise Unsolved(f"etcd lacks {len(lost)} keys, such as {lost[0]}.")
+        return "All Secrets are back, and nothing that was written since is lost."

@@ -1,0 +1,157 @@
+"""What Kubernetes adds to the command line of `miniraft cluster`. Heavy modules are imported late."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from miniraft.learn.cluster.extension import Extension
+from miniraft.learn.lab import settings as lab_settings
+from miniraft.learn.lab.programs import PROGRAMS_VARIABLE, find_programs, named_folder
+from miniraft.learn.lab.settings import (
+    BALANCER,
+    COMPONENTS,
+    DEFAULT_PORT,
+    PORT_OFFSET,
+    TOPOLOGIES,
+    Settings,
+    folder_in,
+)
+from miniraft.local.layout import DEFAULT_FOLDER, FOLDER_VARIABLE
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from miniraft.learn.cluster.extension import Running
+    from miniraft.learn.lab.programs import Programs
+    from miniraft.local.cluster import LocalCluster
+    from miniraft.local.layout import ClusterLayout
+
+REVISION_MARGIN = 1_000_000  # more than is written between the question and the end of a restore
+
+
+@click.command()
+@click.argument("name", type=click.Choice(TOPOLOGIES))
+@click.option("--data-dir", help=f"The cluster's folder.  [default: ${FOLDER_VARIABLE}, or {DEFAULT_FOLDER}]")
+@click.pass_context
+def topology(context: click.Context, name: str, data_dir: str | None) -> None:
+    """Change the topology of the running Kubernetes, which restarts its API servers."""
+    from miniraft.learn.cluster.control import ask
+
+    folder = Path(data_dir or context.find_root().params["data_dir"] or DEFAULT_FOLDER)
+    if "kubernetes" not in ask(folder, "status")["status"]:
+        raise ClusterError("this cluster runs without Kubernetes; stop it, and start it with --kubernetes")
+    click.echo(ask(folder, "topology", name)["message"])
+
+
+class Kubernetes(Extension):
+    """`miniraft cluster --kubernetes`. A start without options continues with those of the last one."""
+
+    commands = (topology,)
+    options = (
+        click.Option(
+            ["--kubernetes/--no-kubernetes"],
+            default=None,
+            help="Run a Kubernetes control plane on the members, with a node for each. Commands such as kill "
+            "then also take node1, node1/scheduler, active, balancer and control-plane.  "
+            "[default: as at the last start]",
+        ),
+        click.Option(
+            ["--topology"],
+            type=click.Choice(TOPOLOGIES),
+            help="stacked: each node has a member, the only one that its API server uses. external: the "
+            "members are on no node, and each API server uses all.  [default: stacked]",
+        ),
+        click.Option(
+            ["--programs"],
+            type=click.Path(path_type=Path),
+            metavar="FOLDER",
+            help=f"Where kube-apiserver and the others are.  [default: ${PROGRAMS_VARIABLE}, or the PATH]",
+        ),
+        click.Option(
+            ["--kubernetes-port"],
+            type=int,
+            help="Port of the load balancer; the API servers and HAProxy's page take the next ones.  "
+            f"[default: {DEFAULT_PORT}, or {PORT_OFFSET} above --base-port]",
+        ),
+    )
+
+    def check(self, values: Mapping[str, Any]) -> None:
+        given = [name for name in ("topology", "programs", "kubernetes_port") if values[name] is not None]
+        if given and values["kubernetes"] is False:
+            raise ClusterError(f"--{given[0].replace('_', '-')} contradicts --no-kubernetes; leave one out")
+        if given or values["kubernetes"]:
+            common = click.get_current_context().params
+            folder = folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
+            _find(values["programs"], None if common["fresh"] else lab_settings.load(folder))
+
+    def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
+        layout = cluster.layout
+        saved = lab_settings.load(folder_in(layout.folder))
+        is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
+        is_on = values["kubernetes"]
+        if is_on is None:
+            is_on = is_asked_for or bool(saved and saved.is_on)
+        if not is_on:
+            if saved and saved.is_on:
+                lab_settings.save(saved._replace(is_on=False))
+            return None
+        from miniraft.learn.lab.control_plane import ControlPlane
+
+        settings = saved or Settings(folder_in(layout.folder), lab_settings.default_port(layout))
+        programs, port = _find(values["programs"], saved), values["kubernetes_port"]
+        settings = settings._replace(
+            port=settings.port if port is None else port,
+            topology=values["topology"] or settings.topology,
+            programs=named_folder(values["programs"]) or settings.programs,
+            is_on=True,
+        )
+        lab_settings.check_ports(settings, layout)
+        lab_settings.save(settings)
+        return ControlPlane(settings, programs, cluster)
+
+    def environment(self, layout: ClusterLayout) -> dict[str, str]:
+        settings = lab_settings.load(folder_in(layout.folder))
+        if settings is None or not settings.is_on:
+            return {}
+        variables = lab_settings.kubectl_environment(settings.node_folder(1))
+        if settings.programs and shutil.which("kubectl") is None:
+            variables["PATH"] = str(settings.programs)
+        return variables
+
+    def wipe(self, layout: ClusterLayout) -> None:
+        if lab_settings.exists(folder_in(layout.folder)):  # otherwise, a folder of this name is the user's
+            shutil.rmtree(folder_in(layout.folder), ignore_errors=True)
+
+    def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
+        if name != BALANCER and not name.startswith("node"):
+            return None
+        settings = lab_settings.load(folder_in(layout.folder))
+        if settings is None:
+            return None
+        node, _, part = name.partition("/")
+        if name != BALANCER and not (node[4:].isdecimal() and part in (*COMPONENTS, "audit")):
+            parts = ", ".join(f"node1/{kind}" for kind in (*COMPONENTS, "audit"))
+            raise ClusterError(f"there is no log {name!r}; use a name like {parts}")
+        return settings.log_file(name)
+
+    def restore_flags(self, layout: ClusterLayout) -> list[str]:
+        """The caches of running API servers notice a restore only if the revision does not go back."""
+        from miniraft.learn.cluster.control import ask, is_running
+
+        running = (
+            ask(layout.folder, "status")["status"].get("kubernetes") if is_running(layout.folder) else None
+        )
+        if not running:
+            return []
+        return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
+
+
+def _find(given: Path | None, saved: Settings | None) -> Programs:
+    """Finds the programs in the folder that is named now, or else in that of the last start."""
+    last = saved.programs if saved and saved.programs and saved.programs.is_dir() else None
+    return find_programs(given or (None if named_folder() else last))

@@ -1,0 +1,139 @@
+"""The nodes, ports and files of a control plane. They are in a folder of their own, in the cluster's:
+
+kubernetes/
+  plan.json           what the next start continues with
+  node1/ node2/ ...   each node's /etc/kubernetes
+  logs/               each component's log, and each API server's audit log
+  haproxy.cfg audit-policy.yaml observer.crt observer.key
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common import system
+from miniraft.local.layout import HOST, MAX_PORT, why_taken
+from miniraft.local.state import ClusterError
+
+if TYPE_CHECKING:
+    from miniraft.local.layout import ClusterLayout
+
+STACKED, EXTERNAL = TOPOLOGIES = ("stacked", "external")
+API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = ("apiserver", "controller-manager", "scheduler")
+ELECTED = (CONTROLLER_MANAGER, SCHEDULER)
+BALANCER = "balancer"
+DEFAULT_PORT = 6443
+PORT_OFFSET = 20  # from --base-port
+_FILE = "plan.json"
+
+
+class Settings(NamedTuple):
+    """What the user chose. `port` is the load balancer's; the others follow it."""
+
+    folder: Path  # absolute
+    port: int
+    topology: str = STACKED
+    programs: Path | None = None  # the folder of the programs, if one was named
+    is_on: bool = True
+
+    @property
+    def url(self) -> str:
+        """The URL of the load balancer."""
+        return f"https://{HOST}:{self.port}"
+
+    @property
+    def logs(self) -> Path:
+        """The folder of logs."""
+        return self.folder / "logs"
+
+    def api_server_port(self, position: int) -> int:
+        """Returns the port of a node's API server. The first node is at position 1."""
+        return self.port + position
+
+    def statistics_port(self, nodes: int) -> int:
+        """Returns the port of HAProxy's own page, the last one."""
+        return self.port + nodes + 1
+
+    def node_folder(self, position: int) -> Path:
+        """Returns the folder of a node. It has the node's name."""
+        return self.folder / f"node{position}"
+
+    def log_file(self, component: str) -> Path:
+        """Returns the log of a component such as `node1/scheduler`."""
+        return self.logs / f"{component.replace('/', '-')}.log"
+
+
+def folder_in(cluster_folder: Path) -> Path:
+    """Returns the folder of a cluster's control plane."""
+    return cluster_folder / "kubernetes"
+
+
+def kubectl_environment(node_folder: Path) -> dict[str, str]:
+    """Returns the variables with which kubectl uses a node's admin.conf, and writes nothing to ~/.kube."""
+    return {"KUBECONFIG": str(node_folder / "admin.conf"), "KUBECACHEDIR": str(node_folder / "cache")}
+
+
+def exists(folder: Path) -> bool:
+    """Returns whether the folder is a control plane's."""
+    return (folder / _FILE).exists()
+
+
+def default_port(layout: ClusterLayout) -> int:
+    """Returns 6443, or a port near those of the members if these were chosen."""
+    return DEFAULT_PORT if layout.base_port is None else layout.base_port + PORT_OFFSET
+
+
+def load(folder: Path) -> Settings | None:
+    """Reads the settings in a control plane's folder; returns None if there are none. Raises ClusterError."""
+    file = folder / _FILE
+    try:
+        saved = json.loads(file.read_text())
+        programs = Path(saved["programs"]) if saved["programs"] else None
+        topology = TOPOLOGIES[TOPOLOGIES.index(saved["topology"])]
+        return Settings(folder, int(saved["port"]), topology, programs, bool(saved["is_on"]))
+    except (FileNotFoundError, NotADirectoryError):
+        return None
+    except OSError as error:
+        raise ClusterError(f"cannot read {file}: {error.strerror}; run this as its owner") from None
+    except (ValueError, KeyError, TypeError):
+        raise ClusterError(f"{file} is damaged; delete {folder}, and start again with --kubernetes") from None
+
+
+def save(settings: Settings) -> None:
+    """Writes the settings atomically. Raises ClusterError."""
+    programs = str(settings.programs or "")
+    saved = {
+        "port": settings.port,
+        "topology": settings.topology,
+        "programs": programs,
+        "is_on": settings.is_on,
+    }
+    unfinished = settings.folder / f".{_FILE}"
+    try:
+        settings.folder.mkdir(mode=0o700, exist_ok=True)
+        if not exists(settings.folder) and set(settings.folder.iterdir()) - {unfinished}:
+            raise ClusterError(
+                f"{settings.folder} contains files that are not a control plane's; move it away"
+            )
+        unfinished.write_text(json.dumps(saved, indent=2) + "\n")
+        system.replace_durably(unfinished, settings.folder / _FILE)
+    except OSError as error:
+        raise ClusterError(f"cannot write to {settings.folder}: {error.strerror}; free some space") from None
+
+
+def check_ports(settings: Settings, layout: ClusterLayout) -> None:
+    """Raises ClusterError if a port of the control plane cannot be used."""
+    last = settings.statistics_port(len(layout.members))
+    ours = {port for member in layout.places() for port in (member.client_port, member.peer_port)}
+    for port in range(settings.port, last + 1):
+        if not 0 < port <= MAX_PORT:
+            why = "that is no port"
+        else:
+            why = "the cluster has it" if port in ours | {layout.page_port} else why_taken(port)
+        if why:
+            raise ClusterError(
+                f"Kubernetes needs the ports {settings.port} to {last}, and {port} cannot be used: {why}; "
+                "choose others with --kubernetes-port"
+            )

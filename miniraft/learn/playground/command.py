@@ -1,0 +1,99 @@
+"""`miniraft playground`: builds the playground, and serves it or leaves it in a folder."""
+
+from __future__ import annotations
+
+import signal
+from contextlib import suppress
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
+
+import click
+
+from miniraft.common.program import run_command
+from miniraft.learn.playground.build import RUNTIME_PACKAGE, BuildError, build
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+PORT = 2377
+_PORTS = click.IntRange(0, 65535)
+
+
+class Files(SimpleHTTPRequestHandler):
+    """Serves files without logging."""
+
+    # Browsers insist on these types, and the system's table may lack them.
+    extensions_map = {".js": "text/javascript", ".mjs": "text/javascript", ".wasm": "application/wasm"}  # noqa: RUF012
+
+    def handle(self) -> None:
+        """Answers the requests of one connection, which a tab may close at any time."""
+        with suppress(ConnectionError):
+            super().handle()
+
+    def end_headers(self) -> None:
+        """Ends the headers. Browsers must ask again, because the next build may differ."""
+        self.send_header("Cache-Control", "no-cache")
+        super().end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Logs nothing."""
+
+
+@click.command()
+@click.option("--port", type=_PORTS, help=f"Where to serve it. Default: {PORT}; 0: any free port.")
+@click.option(
+    "--output",
+    type=Path,
+    metavar="FOLDER",
+    help="Write it to this folder, for any web server. It is then served only if a port is given.",
+)
+@click.option(
+    "--pyodide",
+    default="",
+    metavar="FOLDER|URL",
+    help=f"The Python for browsers to use. Default: {RUNTIME_PACKAGE}, a third party's build of Pyodide.",
+)
+@click.argument("bare_port", type=_PORTS, required=False, metavar="[PORT]")  # for `make playground ARGS=N`
+def command(port: int | None, output: Path | None, pyodide: str, bare_port: int | None) -> None:
+    """Serves a whole cluster that runs in a browser tab, on 127.0.0.1."""
+    port = port if bare_port is None else bare_port
+    if port is None and output is not None:
+        _build(output, pyodide)
+        click.echo(f"the playground is in {output}: any web server can serve it")
+    else:
+        _serve(PORT if port is None else port, output, pyodide)
+
+
+def main(words: Sequence[str]) -> int:
+    """Runs the command; returns its exit code."""
+    return run_command(command, "miniraft playground", words, BuildError)
+
+
+def _build(folder: Path, pyodide: str) -> None:
+    try:
+        build(folder, pyodide)
+    except OSError as error:
+        raise BuildError(f"{error}: give --output a folder that can be written") from error
+
+
+def _serve(port: int, output: Path | None, pyodide: str) -> None:
+    with TemporaryDirectory(prefix="miniraft-playground-") as temporary:
+        folder = output or Path(temporary)
+        try:  # before the build, because another process may be serving this folder
+            server = ThreadingHTTPServer(("127.0.0.1", port), partial(Files, directory=folder))
+        except OSError as error:
+            raise BuildError(
+                f"port {port} cannot be used: {error.strerror}. If a playground is already running there, "
+                f"open http://127.0.0.1:{port}/; to use any free port: miniraft playground --port 0"
+            ) from error
+        before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the files are removed
+        try:
+            with server, suppress(KeyboardInterrupt):
+                _build(folder, pyodide)
+                click.echo(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)")
+                server.serve_forever()
+        finally:
+            signal.signal(signal.SIGTERM, before)

@@ -1,0 +1,17 @@
+"""Starts the cluster in a Web Worker."""
+
+from __future__ import annotations
+
+from random import SystemRandom
+from typing import TYPE_CHECKING
+
+from miniraft.learn.playground.page import Page
+from miniraft.learn.playground.script import MAX_SEED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def begin(send: Callable[[str], None], clock_ms: float, start_ms: float, link: str) -> Page:
+    """Returns the page's other end. The caller has to call its `advance` regularly."""
+    return Page(send, clock_ms, start_ms, SystemRandom().randint(0, MAX_SEED), link)

@@ -1,0 +1,253 @@
+"""`backup` saves verified snapshots from a healthy member, and deletes old ones."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import time
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft import errors
+from miniraft.cli.cluster import in_parallel
+from miniraft.cli.command import command
+from miniraft.cli.failure import CommandError, ExitCode, SilentExit
+from miniraft.cli.flags import Flag, Kind
+from miniraft.cli.output import unsupported
+from miniraft.cli.snapshots import downloaded
+from miniraft.cli.splits import Standpoint, sides_of
+from miniraft.client import messages as pb
+from miniraft.client import rpcs
+from miniraft.common.advice import Advice, Setting
+from miniraft.common.gotext import format_duration, humanize_bytes
+from miniraft.common.program import module_command
+from miniraft.common.system import IS_WINDOWS, clock
+from miniraft.tools.backup.retention import Backup, backups_in, parse_keep, parse_period, prune
+from miniraft.tools.backup.targets import new_partial_file, open_target
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from miniraft.cli.invocation import Invocation
+    from miniraft.cli.output import Output
+    from miniraft.tools.backup.targets import Target
+
+_RETRY_SECONDS = 60.0
+
+
+class Source(NamedTuple):
+    """A healthy member. The order is that of preference: a snapshot burdens its member."""
+
+    is_leader: bool
+    endpoint: str
+    cluster_id: int
+    revision: int
+
+
+class Saved(NamedTuple):
+    """A new backup."""
+
+    location: str
+    revision: int
+    size_bytes: int
+    endpoint: str
+
+
+@command(
+    "backup <folder or s3://bucket/folder>",
+    Flag("every", Kind(parse_period, str), None, "do not exit, but repeat at this interval, such as 1h"),
+    Flag(
+        "keep", Kind(parse_keep, str), None, "delete all but the newest (24), or those of the last days (30d)"
+    ),
+)
+def backup(call: Invocation) -> None:
+    """Save a verified snapshot from a healthy member, and delete old ones.
+
+    It takes a follower among --endpoints that is up to date, or else the leader. The snapshot gets its name
+    only when it has been read back and checked, and only then does --keep delete earlier backups of this
+    cluster. Without --keep, nothing is deleted.
+      backup /var/backups/etcd --every 1h --keep 24
+      backup s3://bucket/etcd --keep 7,30d
+
+    With --every, a failure of the first backup ends the command; later ones are reported and tried again.
+    S3 needs the library boto3, and reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
+    """
+    (where,) = call.take(1, "backup expects one argument", "Give a folder, or s3://BUCKET/FOLDER.")
+    show = call.output.formatter(_show, json=_show_json, protobuf=unsupported)
+    target = open_target(where, call.console)
+    if call.console.uses_process_streams:
+        signal.signal(signal.SIGTERM, _stop)
+    began = clock()
+    _back_up(call, target, show)
+    if every_seconds := call.flags["every"]:
+        _repeat(call, lambda: _back_up(call, target, show), began, every_seconds)
+
+
+def _stop(number: int, _frame: object) -> None:
+    raise SilentExit(128 + number)  # so that the partial file is removed
+
+
+def _repeat(call: Invocation, back_up: Callable[[], None], began: float, every_seconds: float) -> None:
+    due, retry_seconds = began + every_seconds, min(every_seconds, _RETRY_SECONDS)
+    last_good = datetime.now(UTC)
+    while True:
+        while (left_seconds := due - clock()) > 0:
+            time.sleep(min(left_seconds, _RETRY_SECONDS))  # a sleep does not count a suspended machine's time
+        due = clock() + every_seconds
+        try:
+            back_up()
+            last_good = datetime.now(UTC)
+        except CommandError as error:
+            due = clock() + retry_seconds
+            error.notes += (
+                f"The last run without an error was at {last_good:%Y-%m-%d %H:%M:%S} UTC. "
+                f"Trying again in {format_duration(round(retry_seconds * 1e9))}.",
+            )
+            for line in error.lines():
+                call.console.error_line(line)
+
+
+def _back_up(call: Invocation, target: Target, show: Callable[[Saved], None]) -> None:
+    *preferred, last = _sources(call)
+    for source in preferred:
+        try:
+            new, size_bytes = _save(call, source, target)
+            break
+        except CommandError as error:
+            if error.code is not ExitCode.INTERRUPTED:  # the target has failed, not the snapshot
+                raise
+            call.console.error_line(f"Warning: no snapshot from {source.endpoint}: {error.summary}")
+    else:
+        source = last
+        new, size_bytes = _save(call, source, target)
+    show(Saved(target.locate(new.name), new.revision, size_bytes, source.endpoint))
+    call.console.flush()
+    if keep := call.flags["keep"]:
+        expired, ahead = prune(backups_in(target.names()), new, keep)
+        if ahead:
+            call.console.error_line(
+                f"Warning: {ahead[0].name} has a later revision than the cluster: was the cluster restored, "
+                f"or started empty? Such backups are not deleted ({len(ahead)} of them)."
+            )
+        _delete(call, target, expired)
+
+
+def _delete(call: Invocation, target: Target, expired: list[Backup]) -> None:
+    """Tries every backup: a bucket's minimum retention may protect only the newer ones."""
+    failures = []
+    for old in expired:
+        try:
+            target.delete(old.name)
+        except CommandError as error:
+            failures.append(error)
+        else:
+            call.console.error_line(f"Deleted {target.locate(old.name)}")
+    if failures:
+        failures[0].notes += (
+            f"The new backup is saved. {len(failures)} of {len(expired)} expired backups could not be "
+            "deleted; the next run tries again.",
+        )
+        raise failures[0]
+
+
+def _show(output: Output, saved: Saved) -> None:
+    size = humanize_bytes(saved.size_bytes)
+    output.line(f"Saved and verified {saved.location} ({size}, from {saved.endpoint})")
+
+
+def _show_json(output: Output, saved: Saved) -> None:
+    output.json(saved._asdict())
+
+
+# Choosing a member -------------------------------------------------------------------------
+def _sources(call: Invocation) -> list[Source]:
+    """Returns the healthy members among the endpoints, the best first. Reports the others."""
+    cluster, endpoints = call.cluster, call.options.endpoints
+    standpoints: dict[str, Standpoint] = {}
+
+    def examine(endpoint: str) -> Source | CommandError:
+        try:
+            member = cluster.at(endpoint)
+            status = member.send(rpcs.STATUS, pb.StatusRequest())
+            if status.isLearner:
+                return CommandError("it is a learner")
+            if any("CORRUPT" in text for text in status.errors):
+                return CommandError("the alarm CORRUPT is raised: the members' data differ")
+            # Linearizable, so the member has every write that was acknowledged before.
+            header = member.send(rpcs.RANGE, pb.RangeRequest(key=b"health", count_only=True)).header
+            listed = member.send(rpcs.MEMBER_LIST, pb.MemberListRequest())
+            if listed.header.member_id == status.header.member_id:  # not so behind a balancer
+                standpoints[endpoint] = Standpoint(endpoint, status, listed.members)
+        except CommandError as error:
+            return error
+        return Source(status.leader == header.member_id, endpoint, header.cluster_id, header.revision)
+
+    found = dict(zip(endpoints, in_parallel(examine, endpoints), strict=True))
+    sources = sorted(one for one in found.values() if isinstance(one, Source))
+    failures = {endpoint: one for endpoint, one in found.items() if isinstance(one, CommandError)}
+    if not sources:
+        raise _no_source(failures)
+    if len({source.cluster_id for source in sources}) > 1:
+        notes = [f"{source.endpoint}: cluster {source.cluster_id:x}" for source in sources]
+        raise CommandError(
+            "the endpoints belong to different clusters",
+            notes=(*notes, Advice("Give those of one in ", Setting("--endpoints"), ".")),
+        )
+    if len(sides := sides_of(standpoints[one] for one in endpoints if one in standpoints)) > 1:
+        notes = [f"side {n}: {', '.join(one.url for one in side)}" for n, side in enumerate(sides, 1)]
+        raise CommandError(
+            f"no backup was made: the cluster has split, and {len(sides)} leaders take different writes",
+            notes=(*notes, "'miniraft doctor' says how to save each side, and how to end the split."),
+        )
+    for endpoint, failure in failures.items():
+        call.console.error_line(f"Warning: {endpoint} is not healthy: {failure.summary}")
+    return sources
+
+
+def _no_source(failures: dict[str, CommandError]) -> CommandError:
+    refusals = (errors.PermissionDenied.message, errors.UserNameEmpty.message, errors.AuthFailed.message)
+    for failure in failures.values():
+        if failure.message in refusals:
+            failure.notes += ("A backup needs the role root.",)
+            return failure
+    notes = [f"{endpoint}: {failure.summary}" for endpoint, failure in failures.items()]
+    notes += dict.fromkeys(note for failure in failures.values() for note in failure.notes)
+    notes.append(
+        Advice(
+            "To copy a member as it is, give it alone in ",
+            Setting("--endpoints"),
+            " to: etcdctl-py snapshot save FILE",
+        )
+    )
+    return CommandError("no backup was made: no member is healthy", notes=tuple(notes))
+
+
+# Saving ------------------------------------------------------------------------------------
+def _save(call: Invocation, source: Source, target: Target) -> tuple[Backup, int]:
+    """Returns the new backup and its size."""
+    began, partial = datetime.now(UTC), new_partial_file(target)
+    with downloaded(call, call.cluster.at(source.endpoint), partial):
+        new = Backup(source.cluster_id, began, max(source.revision, _verify(partial)))
+        size_bytes = partial.stat().st_size
+        target.store(partial, new.name)
+    return new, size_bytes
+
+
+def _verify(file: Path) -> int:
+    """Reads a snapshot back, for its checksum and structure. Returns the revision of its last change."""
+    if IS_WINDOWS:  # etcdutl-py does not run there; the checksum was verified on arrival
+        return 0
+    status = module_command(
+        "miniraft.tools.migrate.etcdutl", "snapshot", "status", "-w=json", "--", str(file)
+    )
+    done = subprocess.run(status, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode:
+        lines = [line for line in done.stderr.splitlines() if line[:1].strip()] or ["it could not be read"]
+        raise CommandError(
+            f"the snapshot is damaged: {lines[-1].removeprefix('Error: ')}",
+            ExitCode.INTERRUPTED,
+            ("Check this machine's disk, and the members with: etcdctl-py endpoint hashkv --cluster",),
+        )
+    return int(json.loads(done.stdout)["revision"])

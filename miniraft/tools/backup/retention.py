@@ -1,0 +1,91 @@
+"""The names of backups, and which old ones a new one makes unnecessary. Does no I/O."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.gotext import parse_duration
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+_TIME = "%Y%m%dT%H%M%S.%fZ"
+_NAME = re.compile(r"etcd-([0-9a-f]{16})-(\d{8}T\d{6}\.\d{6}Z)-rev([1-9]\d{0,18})\.db")
+_DAY_SECONDS = 86_400
+
+
+class Backup(NamedTuple):
+    """A backup, as its name describes it. It holds at least `revision`."""
+
+    cluster_id: int
+    time: datetime
+    revision: int
+
+    @property
+    def name(self) -> str:
+        """The name of its file. Those of one cluster sort by time."""
+        return f"etcd-{self.cluster_id:016x}-{self.time:{_TIME}}-rev{self.revision}.db"
+
+
+def backups_in(names: Iterable[str]) -> list[Backup]:
+    """Returns the backups among the names of files."""
+    found = []
+    for match in filter(None, map(_NAME.fullmatch, names)):
+        try:
+            time = datetime.strptime(match[2], _TIME).replace(tzinfo=UTC)
+        except ValueError:
+            continue
+        found.append(Backup(int(match[1], 16), time, int(match[3])))
+    return found
+
+
+def parse_period(text: str) -> float:
+    """Parses a positive duration into seconds: Go's forms, or days as in `30d`. Raises ValueError."""
+    days = re.fullmatch(r"(\d{1,5})d", text)
+    try:
+        seconds = int(days[1]) * _DAY_SECONDS if days else parse_duration(text)
+    except ValueError:
+        seconds = 0
+    if seconds < 1:
+        raise ValueError("give a time of at least a second, such as 15m, 1h or 30d")
+    return seconds
+
+
+class Keep(NamedTuple):
+    """A backup stays if it is among the newest `newest`, or younger than `seconds`."""
+
+    newest: int = 1
+    seconds: float = 0.0
+
+
+def parse_keep(text: str) -> Keep:
+    """Parses a number of backups, an age, or both with a comma. Raises ValueError."""
+    counts, ages = [1], [0.0]
+    for word in text.split(","):
+        try:
+            if re.fullmatch(r"[1-9]\d{0,8}", word):
+                counts.append(int(word))
+            else:
+                ages.append(parse_period(word))
+        except ValueError:
+            raise ValueError("give a number of backups from 1 on, an age, or both: 24, 30d, 24,30d") from None
+    return Keep(max(counts), max(ages))
+
+
+class Pruning(NamedTuple):
+    """What to do with the earlier backups of a cluster."""
+
+    expired: list[Backup]
+    ahead: list[Backup]  # of the new one: the cluster went back, so they may be the only copy of its data
+
+
+def prune(found: Iterable[Backup], new: Backup, keep: Keep) -> Pruning:
+    """Decides about the cluster's other backups. The new one stays, whatever the clock says."""
+    own = sorted((one for one in found if one.cluster_id == new.cluster_id and one != new), reverse=True)
+    older = [one for one in own if one.revision <= new.revision][keep.newest - 1 :]
+    return Pruning(
+        [one for one in older if not keep.seconds or (new.time - one.time).total_seconds() >= keep.seconds],
+        [one for one in own if one.revision > new.revision],
+    )

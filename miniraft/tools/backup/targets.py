@@ -1,0 +1,207 @@
+"""Where backups are kept: a folder, or a bucket of S3. All methods raise CommandError."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import tempfile
+import time
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+from miniraft.cli.failure import CommandError, bad_arguments
+from miniraft.common import system
+from miniraft.common.program import install_command
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from miniraft.cli.console import Console
+
+_PARTIAL = ".etcdctl-py-backup-{}.part"
+_ABANDONED_SECONDS = 6 * 3600  # without a write: no other run is still saving, verifying or uploading it
+_CHUNK_BYTES = 1024 * 1024
+_CHECKSUMS = "AWS_REQUEST_CHECKSUM_CALCULATION"
+_S3_ADVICE = {  # by words of the error, which for an upload is only a text; the first that fits counts
+    "(?i)checksum|md5|sha256": (
+        f"Servers differ in the checksums that they take. Try {_CHECKSUMS}=when_required, or, for a bucket"
+        " with Object Lock, when_supported."
+    ),
+    "(?i)credentials|AccessKey|Signature|Token": "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+    "NoSuchBucket|AccessDenied|Forbidden": (
+        "The bucket must exist, and allow listing, writing, reading and deleting."
+    ),
+    "": "For a server other than Amazon's, check AWS_ENDPOINT_URL and the server's log.",
+}
+
+
+class Target(Protocol):
+    """A place for backups."""
+
+    scratch: Path  # the folder in which a snapshot is saved and verified first
+
+    def locate(self, name: str) -> str:
+        """Returns the path or URL of a backup."""
+
+    def names(self) -> list[str]:
+        """Returns the names of all files."""
+
+    def store(self, file: Path, name: str) -> None:
+        """Makes a file a backup, durably. After a failure, nothing has that name."""
+
+    def delete(self, name: str) -> None:
+        """Deletes a backup."""
+
+
+def open_target(text: str, console: Console) -> Target:
+    """Returns the target that the user has named."""
+    scheme, is_url, rest = text.partition("://")
+    if is_url and scheme == "s3" and rest.partition("/")[0]:
+        return Bucket(rest, console)
+    if is_url or text in ("", "-"):
+        raise bad_arguments(f"cannot keep backups in {text!r}", "Give a folder, or s3://BUCKET/FOLDER.")
+    return Folder(Path(text))
+
+
+def new_partial_file(target: Target) -> Path:
+    """Returns a name for a snapshot in the making, and removes those that killed runs have left."""
+    for old in target.scratch.glob(_PARTIAL.format("*")):
+        with suppress(OSError):  # another run's, or another user's
+            if time.time() - old.stat().st_mtime > _ABANDONED_SECONDS:
+                old.unlink()
+    return target.scratch / _PARTIAL.format(os.urandom(8).hex())
+
+
+class Folder(Target):
+    """A folder, which is created if its parent exists."""
+
+    def __init__(self, path: Path) -> None:
+        self.scratch = self._path = path
+        # Not the parents: they may be a disk that is not mounted.
+        with self._explaining("use the folder"):
+            if not path.is_dir():
+                path.mkdir(0o700)
+                system.sync_name(path)
+
+    def locate(self, name: str) -> str:
+        return str(self._path / name)
+
+    def names(self) -> list[str]:
+        with self._explaining("list"):
+            return [file.name for file in self._path.iterdir()]
+
+    def store(self, file: Path, name: str) -> None:
+        with self._explaining("write to"):
+            try:
+                system.replace_durably(file, self._path / name)
+            except OSError:
+                (self._path / name).unlink(missing_ok=True)
+                raise
+
+    def delete(self, name: str) -> None:
+        with self._explaining(f"delete {name} in"):
+            (self._path / name).unlink(missing_ok=True)
+
+    @contextmanager
+    def _explaining(self, action: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            cause = "it is a file" if isinstance(error, FileExistsError) else error.strerror or error
+            advice = "Give a folder that this user may write to, or a new name in such a folder."
+            if isinstance(error, FileNotFoundError):
+                advice = f"Create or mount {self._path.parent} first: only the last folder is made."
+            raise CommandError(f"could not {action} {self._path}: {cause}", notes=(advice,)) from None
+
+
+class Bucket(Target):
+    """A folder in a bucket. Server and credentials are found as by Amazon's own tools."""
+
+    def __init__(self, location: str, console: Console) -> None:
+        try:
+            import boto3
+        except ImportError:
+            install = install_command("boto3")
+            raise CommandError("s3:// needs the library boto3", notes=(f"Install it: {install}",)) from None
+        self.scratch = Path(tempfile.gettempdir())
+        self._console = console
+        self._bucket, _, folder = location.partition("/")
+        self._prefix = f"{folder.strip('/')}/" if folder.strip("/") else ""
+        with self._explaining("connect to"):
+            self._s3 = _client(boto3.Session())
+        self.names()  # a wrong bucket or key shows before a member does any work
+
+    def locate(self, name: str) -> str:
+        return f"s3://{self._bucket}/{self._prefix}{name}"
+
+    def names(self) -> list[str]:
+        with self._explaining("list"):
+            pages = self._s3.get_paginator("list_objects_v2").paginate(
+                Bucket=self._bucket, Prefix=f"{self._prefix}etcd-"
+            )
+            return [
+                one["Key"].removeprefix(self._prefix) for page in pages for one in page.get("Contents", ())
+            ]
+
+    def store(self, file: Path, name: str) -> None:
+        key = self._prefix + name
+        try:
+            with self._explaining("upload to"):
+                self._upload(file, key)
+            with self._explaining("read back the upload to"):
+                self._compare(file, key)
+        except BaseException:
+            with suppress(CommandError):  # then the object is missing or whole: S3 shows no partial upload
+                self.delete(name)
+            raise
+
+    def _upload(self, file: Path, key: str) -> None:
+        size_bytes, sent = file.stat().st_size, list[int]()
+        with self._console.progress("Uploading") as progress:
+
+            def count(more_bytes: int) -> None:  # in several threads
+                sent.append(more_bytes)
+                progress(sum(sent), size_bytes)
+
+            self._s3.upload_file(str(file), self._bucket, key, Callback=count)
+
+    def _compare(self, file: Path, key: str) -> None:
+        digest, done_bytes, size_bytes = hashlib.sha256(), 0, file.stat().st_size
+        body = self._s3.get_object(Bucket=self._bucket, Key=key)["Body"]
+        with self._console.progress("Reading back") as progress:
+            for chunk in body.iter_chunks(_CHUNK_BYTES):
+                digest.update(chunk)
+                done_bytes += len(chunk)
+                progress(done_bytes, size_bytes)
+        with file.open("rb") as original:
+            if hashlib.file_digest(original, "sha256").digest() != digest.digest():
+                raise CommandError(f"{self.locate('')} returned other bytes than it was sent")
+
+    def delete(self, name: str) -> None:
+        with self._explaining(f"delete {name} in"):
+            self._s3.delete_object(Bucket=self._bucket, Key=self._prefix + name)
+
+    @contextmanager
+    def _explaining(self, action: str) -> Iterator[None]:
+        from boto3.exceptions import Boto3Error
+        from botocore.exceptions import BotoCoreError, ClientError
+
+        try:
+            yield
+        except (Boto3Error, BotoCoreError, ClientError, ValueError) as error:
+            cause = " ".join(str(error).split())
+            advice = next(text for words, text in _S3_ADVICE.items() if re.search(words, cause))
+            raise CommandError(f"could not {action} {self.locate('')}: {cause}", notes=(advice,)) from None
+
+
+def _client(session: Any) -> Any:
+    """Sends boto3's optional checksums only to Amazon: others may refuse them, and we compare anyway."""
+    from botocore.config import Config
+
+    client = session.client("s3")
+    if _CHECKSUMS in os.environ or re.search(r"\.amazonaws\.com(\.cn)?$", client.meta.endpoint_url):
+        return client
+    plain = Config(request_checksum_calculation="when_required", response_checksum_validation="when_required")
+    return session.client("s3", config=plain)

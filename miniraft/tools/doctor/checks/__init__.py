@@ -1,0 +1,74 @@
+"""Judges the facts, without I/O. To add a check, write a function with `@check` in one of these modules."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from miniraft.cli.keys.selection import counted
+from miniraft.common.gotext import humanize_bytes
+from miniraft.tools.doctor.checks import certificates, clients, data, links, members, speed
+from miniraft.tools.doctor.checks.common import CHECKS
+from miniraft.tools.doctor.report import Finding, Report, Unchecked, printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.tools.doctor.facts import Facts
+    from miniraft.tools.doctor.report import Command
+
+_MODULES = [
+    module.__name__ for module in (members, certificates, links, data, clients, speed)
+]  # causes first
+_NOT_IN_A_BACKUP = Unchecked(
+    "Members, leader, quota, free space, disks, peers, elections, hashes, certificates and versions",
+    "they do not apply to files that 'miniraft open' serves; 'du' shows what fills these",
+)
+
+
+def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
+    """Runs all checks. `write` makes a line from a command."""
+    loss = members.declared_loss(facts)
+
+    def checked(command: Command) -> str:
+        loss.check(command.words)
+        return write(command)
+
+    facts = replace(facts, write=checked, loss=loss)
+    findings = []
+    unchecked = list(facts.unchecked)
+    if loss.refusal:
+        unchecked.append(Unchecked(f"How to replace {facts.lost}", f"--lost is refused: {loss.refusal}"))
+    if facts.is_backup:
+        unchecked.append(_NOT_IN_A_BACKUP)
+    checks = sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__))
+    if len(facts.sides) > 1:  # the others would take one side for a sick part of the other, and discard it
+        checks = [(members.split, False)]
+    for function, on_backups in checks:
+        for one in function(facts) if on_backups or not facts.is_backup else ():
+            if isinstance(one, Unchecked):
+                unchecked.append(one)
+                continue
+            evidence, commands = tuple(map(printable, one.evidence)), tuple(map(checked, one.commands))
+            sentence, advice = printable(one.sentence), printable(one.advice)
+            findings.append(Finding(one.name, one.needs_action, sentence, evidence, advice, commands))
+    return Report(
+        printable(_summary(facts)),
+        tuple(sorted(findings, key=lambda finding: not finding.needs_action)),
+        tuple(Unchecked(*map(printable, one)) for one in unchecked),
+    )
+
+
+def _summary(facts: Facts) -> str:
+    if not facts.answering:
+        return "No member gave its status."
+    statuses = [one.status for one in facts.answering]
+    revision = max(status.header.revision for status in statuses)
+    if facts.is_backup:
+        return f"Opened files, at revision {revision}."
+    if len(facts.sides) > 1:
+        return f"Cluster {statuses[0].header.cluster_id:x}: split into {len(facts.sides)} clusters."
+    count = counted(max(len(facts.members), len(statuses)), "member")
+    leader = f"leader {facts.name_of(facts.leader_id)}" if facts.leader_id else "no leader"
+    size = humanize_bytes(max(status.dbSize for status in statuses))
+    return f"Cluster {statuses[0].header.cluster_id:x}: {count}, {leader}, revision {revision}, {size}."

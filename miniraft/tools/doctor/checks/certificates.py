@@ -1,0 +1,144 @@
+"""Checks of the certificates that members present, and of the client's own."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+from miniraft.tools.doctor.checks.common import AUTHORITIES_NEED_RESTART, DAY_SECONDS, check, duration
+from miniraft.tools.doctor.report import Command, Finding
+
+if TYPE_CHECKING:
+    from miniraft.tools.doctor.checks.common import Results
+    from miniraft.tools.doctor.facts import Facts, Seen
+
+_SOON_SECONDS = 30 * DAY_SECONDS
+_SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are renewed by a program
+_OUR_AUTHORITIES = ("CN=miniraft authority", "CN=miniraft peer authority")
+_RELOADED = "Members read new certificate files without a restart."
+_NEW_AUTHORITY = (
+    "Renew the authority with its old key, so that its certificates stay valid. A new key must be trusted"
+    ' everywhere before any certificate of it is used: see "Rotate the authority"'
+    " (docs/operating/certificates.md)."
+)
+
+
+def _title(seen: Seen) -> str:
+    if seen.role == "authority":
+        return f"the authority {seen.certificate.subject} in {seen.place}"
+    if seen.role == "client":
+        return f"the client certificate {seen.place}"
+    owner = f" of {seen.member_name}" if seen.member_name else ""
+    return f"the {seen.role} certificate{owner} at {seen.place}"
+
+
+def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
+    """Returns the command that renews certificates, if the client's comes from `miniraft certs`.
+
+    It repeats every name, because a renewed certificate has only those of the command.
+    """
+    if any(one.role == "authority" or one.certificate.issuer not in _OUR_AUTHORITIES for one in renewed):
+        return ()
+    hosts: dict[str, list[str]] = {}
+    words = []
+    for seen in facts.certificates:
+        if seen.member_name:
+            own = re.findall(r"(?:DNS|IP):([^,]+)", seen.certificate.hosts)
+            hosts.setdefault(seen.member_name, []).extend(filter(None, (*own, seen.host)))
+        elif seen.role == "client" and (folder := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
+            words = [f"--out={folder[1]}", f"--client-cn={seen.certificate.subject.removeprefix('CN=')}"]
+    members = [f"--member={name}={','.join(dict.fromkeys(own))}" for name, own in hosts.items()]
+    return (Command(("miniraft", "certs", "--renew", *words, *members)),) if words and members else ()
+
+
+def _advice(start: str, commands: tuple[Command, ...]) -> str:
+    where = " Run the command where the authorities' keys are, and copy the files to the members."
+    return f"{start} {_RELOADED}{where if commands else ''}"
+
+
+def _advice_on_authorities(facts: Facts, start: str) -> str:
+    return f"{start} {_RELOADED if facts.is_miniraft else AUTHORITIES_NEED_RESTART}"
+
+
+@check
+def expiry(facts: Facts) -> Results:
+    """A certificate is out of date, or soon will be. Of the trusted authorities, only those in use count."""
+    now = facts.now_unix_seconds
+    issuers = {seen.certificate.issuer for seen in facts.certificates if seen.role != "authority"}
+    authorities = [seen for seen in facts.certificates if seen.role == "authority"]
+    authorities.sort(key=lambda seen: seen.certificate.ends_unix_seconds)
+    latest = {seen.certificate.subject: seen for seen in authorities if seen.certificate.subject in issuers}
+    found, evidence, is_invalid = [], [], False
+    for seen in (*(one for one in facts.certificates if one.role != "authority"), *latest.values()):
+        begins, ends = seen.certificate[:2]
+        if now > ends:
+            state = f"expired {duration(now - ends)} ago"
+        elif now < begins:
+            state = f"is valid only in {duration(begins - now)}, by this machine's clock"
+        elif ends - now < min(_SOON_SECONDS, _SOON_SHARE * (ends - begins)):
+            state = f"expires in {duration(ends - now)}"
+        else:
+            continue
+        found.append(seen)
+        evidence.append(f"{_title(seen)} {state}")
+        is_invalid = is_invalid or not begins <= now <= ends
+    if found:
+        commands = _renewal(facts, found)
+        sentence = "Certificates expire soon, and new connections will then fail."
+        if is_invalid:
+            sentence = "Certificates are out of date, so new connections fail."
+        advice = _advice("Renew them.", commands)
+        if any(seen.role == "authority" for seen in found):
+            has_others = any(seen.role != "authority" for seen in found)
+            others = " Renew the other certificates too." if has_others else ""
+            advice = _advice_on_authorities(facts, _NEW_AUTHORITY + others)
+        yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
+
+
+@check
+def mismatch(facts: Facts) -> Results:
+    """A certificate does not name the host at which it is presented, or has an unknown authority."""
+    if wrong := [seen for seen in facts.certificates if seen.host and not seen.certificate.covers(seen.host)]:
+        commands = _renewal(facts, wrong)
+        yield Finding(
+            "certificate-mismatch",
+            True,
+            "Certificates do not name the address at which they are used, so new connections fail.",
+            tuple(f"{_title(seen)} is for {seen.certificate.hosts}" for seen in wrong),
+            _advice("Use one of their names in the URL, or issue them again with its host.", commands),
+            commands,
+        )
+    # Without any answer, our own flags are the likelier cause, and the endpoints' findings say so.
+    refused = [
+        one for one in facts.failures if re.search("authority unknown|rejects the client", one.cause.summary)
+    ]
+    if refused and facts.answering:
+        yield Finding(
+            "certificate-mismatch",
+            True,
+            "The members do not all use the same certificate authority for clients.",
+            tuple(f"{one.url}: {one.cause.summary}" for one in refused),
+            _advice_on_authorities(
+                facts, "Give all the same --trusted-ca-file, and certificates that it has signed."
+            ),
+        )
+
+
+@check
+def gateway(facts: Facts) -> Results:
+    """A member refuses its own JSON gateway. That needs no action where all clients use gRPC."""
+    evidence = tuple(
+        f"{one.url}/v3/ answers: {alert[0]}"
+        for one in facts.answering
+        if (alert := re.search(r"remote error: tls: [a-z ]{1,40}", one.gateway_error))
+    )
+    if evidence:
+        yield Finding(
+            "gateway-certificate",
+            False,
+            "Clients that use JSON over HTTP fail, because a member refuses its own server certificate.",
+            evidence,
+            "etcd passes their requests on to itself, with its --cert-file as the client certificate. That"
+            " must be valid, signed by --trusted-ca-file, and have the usage clientAuth besides serverAuth."
+            " Issue such a certificate, and restart the members one at a time.",
+        )

@@ -1,0 +1,86 @@
+"""The list of checks, and the phrases and commands that several of them use."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
+
+from miniraft.cli.keys.selection import counted
+from miniraft.tools.doctor.facts import Facts
+from miniraft.tools.doctor.report import Command, Finding, Unchecked
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+Results = Iterator[Finding[Command] | Unchecked]
+Check = Callable[[Facts], Results]
+
+CHECKS: list[tuple[Check, bool]] = []  # and whether each applies to an opened backup
+HOUR_SECONDS = 3600
+DAY_SECONDS = 24 * HOUR_SECONDS
+AUTHORITIES_NEED_RESTART = (
+    "etcd reads --trusted-ca-file and --peer-trusted-ca-file only when it starts: after changing these files,"
+    " restart the members one at a time."
+)
+
+
+def check(function: Check) -> Check:
+    """Adds a check of running clusters."""
+    CHECKS.append((function, False))
+    return function
+
+
+def check_also_of_backups(function: Check) -> Check:
+    """Adds a check that applies to an opened backup too."""
+    CHECKS.append((function, True))
+    return function
+
+
+def listed(names: Iterable[str]) -> str:
+    """Returns "n1", "n1 and n2" or "n1, n2 and n3"."""
+    *others, last = dict.fromkeys(names)
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def duration(seconds: float) -> str:
+    """Returns a rough time, such as "3 hours"."""
+    for unit, unit_seconds in (("day", DAY_SECONDS), ("hour", HOUR_SECONDS), ("minute", 60)):
+        if seconds >= 2 * unit_seconds:
+            return counted(int(seconds / unit_seconds), unit)
+    return counted(int(seconds), "second")
+
+
+def joining(facts: Facts) -> str:
+    """Returns the steps from `member add --learner` to a voting member."""
+    return (
+        "start it with --initial-cluster-state=existing and the --initial-cluster that 'member add' prints."
+        f" Finally {facts.quoted('doctor')} prints the command that promotes it"
+    )
+
+
+def url_update(facts: Facts, member_id: int) -> str:
+    """Returns the command that gives a member another peer URL, for a sentence."""
+    return facts.quoted("member", "update", f"{member_id:x}", "--peer-urls=URL")
+
+
+def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
+    """Returns the steps and commands that replace a member by a learner, which cannot cost the majority."""
+    member = next((member for member in facts.members if member_id == member.ID), None)
+    if member is None:
+        return "", ()
+    remove = facts.command("member", "remove", f"{member_id:x}", without=member_id)
+    name = ("--", member.name) if member.name.startswith("-") else (member.name,)
+    add = ("member", "add", "--learner", f"--peer-urls={','.join(member.peerURLs)}", *name)
+    start = f"move its data directory and any --wal-dir away, and {joining(facts)}"
+    # etcd takes one learner at a time, and adds no member while a voter is out.
+    obstacles = [
+        facts.name_of(one.ID)
+        for one in facts.members
+        if member_id != one.ID and (one.isLearner or not (facts.find(one.ID) or facts.is_connected(one.ID)))
+    ]
+    if obstacles:
+        later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
+        addition = facts.quoted(*add, without=member_id)
+        return f"The command removes it. {later} Then run {addition}, {start}.", remove
+    retry = "if one fails with 'unhealthy cluster', repeat it after five seconds"
+    return f"Run the commands; {retry}. Then {start}.", (*remove, *facts.command(*add, without=member_id))

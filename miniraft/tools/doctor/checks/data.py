@@ -1,0 +1,307 @@
+"""Checks of the database: its room, its history, and whether all members have the same."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from itertools import combinations
+from typing import TYPE_CHECKING
+
+from miniraft.cli.command_lines import LONG_TIMEOUT
+from miniraft.common.gotext import humanize_bytes
+from miniraft.tools.doctor.checks.common import (
+    DAY_SECONDS,
+    check,
+    check_also_of_backups,
+    duration,
+    listed,
+)
+from miniraft.tools.doctor.report import Command, Finding, Unchecked
+
+if TYPE_CHECKING:
+    from miniraft.client import messages as pb
+    from miniraft.tools.doctor.checks.common import Results
+    from miniraft.tools.doctor.facts import Answering, Facts
+
+_NEARLY_FULL = 0.8  # of the quota
+_ROOMY = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
+_LONG_HISTORY_REVISIONS = 10_000
+_WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
+_DEFRAG_COST = (
+    "A member needs room on its disk for a copy of what is in use. A member of etcd answers nobody while it"
+    " defragments; the command takes the leader last."
+)
+
+
+def _alarms(facts: Facts, kind: str) -> list[int]:
+    """Returns the members with an alarm, from the statuses: etcd answers `alarm list` by a log entry."""
+    current = [one for one in facts.answering if not facts.is_behind(one)] or facts.answering
+    errors = [
+        error for one in current for error in one.status.errors if re.search(rf"alarm:\s*{kind}", error)
+    ]
+    return sorted({int("".join(re.findall(r"memberID:\s*(\d+)", error)[:1]) or 0) for error in errors})
+
+
+def _sizes(member: Answering) -> str:
+    status = member.status
+    quota = f", and the quota is {humanize_bytes(member.quota_bytes)}" if member.quota_bytes else ""
+    size, in_use = humanize_bytes(status.dbSize), humanize_bytes(status.dbSizeInUse)
+    text = f"{member.name}: the file has {size}, of which {in_use} are in use{quota}"
+    if (share := _uncompressed_share(member)) >= _NEARLY_FULL:
+        text += f"; uncompressed, the data takes {share:.0%} of --quota-uncompressed-bytes"
+    return text
+
+
+def _uncompressed_share(member: Answering) -> float:
+    """Of the second quota, which only miniraft has; 0 if it is unknown or off."""
+    size_bytes = member.metrics.value("miniraft_db_uncompressed_size_in_bytes") or 0
+    quota_bytes = member.metrics.value("miniraft_quota_uncompressed_bytes") or 0
+    return size_bytes / quota_bytes if quota_bytes > 0 else 0
+
+
+def _quota_share(member: Answering) -> float:
+    """Of the quota that is nearer."""
+    file_share = member.status.dbSize / member.quota_bytes if member.quota_bytes else 0
+    return max(file_share, _uncompressed_share(member))
+
+
+def _compact_revision(member: Answering) -> int | None:
+    found = member.metrics.value("etcd_debugging_mvcc_compact_revision")
+    return None if found is None else max(int(found), 0)
+
+
+def _history_revisions(member: Answering) -> int | None:
+    """Returns a lower bound: each key may account for one of the revisions since the last compaction."""
+    compacted, keys = _compact_revision(member), member.metrics.value("etcd_debugging_mvcc_keys_total")
+    if compacted is None or keys is None:
+        return None
+    return max(member.status.header.revision - max(compacted, 1) - int(keys), 0)
+
+
+def _freeing(facts: Facts) -> tuple[Command, ...]:
+    """Returns the commands that compact, unless that is done, and defragment."""
+    revision = max(one.status.header.revision for one in facts.answering)
+    defrag = facts.command("defrag", LONG_TIMEOUT)
+    if any((_compact_revision(one) or 0) >= revision for one in facts.answering):
+        return defrag
+    return (*facts.command("compaction", "--physical", str(revision), LONG_TIMEOUT), *defrag)
+
+
+def _by_themselves(members: list[Answering]) -> str:
+    """Returns a sentence on --auto-defragment, for members of a release that has it."""
+    flags = {one.name: one.metrics.value("miniraft_auto_defragment") for one in members}
+    if off := [name for name, is_on in flags.items() if is_on == 0]:
+        return f" With --auto-defragment, {listed(off)} would defragment without an operator."
+    if flags and all(flags.values()):
+        return (
+            " --auto-defragment is on: it frees only what is compacted, and only while all members are well."
+        )
+    return ""
+
+
+def _nearly_full(facts: Facts) -> list[Answering]:
+    return [one for one in facts.answering if _quota_share(one) >= _NEARLY_FULL]
+
+
+def _has_room(facts: Facts) -> bool:
+    """Whether every member is known to be far below its quota."""
+    is_known = len(facts.answering) == len(facts.members) and all(one.quota_bytes for one in facts.answering)
+    return is_known and all(_quota_share(one) < _ROOMY for one in facts.answering)
+
+
+def _needs_room(facts: Facts) -> bool:
+    return bool(_alarms(facts, "NOSPACE") or _nearly_full(facts))
+
+
+@check
+def room(facts: Facts) -> Results:
+    """The database has reached its quota, or nearly."""
+    is_uncompressed = any(_uncompressed_share(one) >= _NEARLY_FULL for one in facts.answering)
+    flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
+    advice = (
+        f"Run {facts.quoted('du')} first: it names the keys that have filled it, by the history that the next"
+        f" step discards. Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys,"
+        f" or raise {flag} on every member."
+    )
+    if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
+        advice += f" A learner refuses to defragment: promote {listed(learners)} first."
+    advice += _by_themselves(facts.answering)
+    if alarmed := _alarms(facts, "NOSPACE"):
+        # `alarm disarm` clears all alarms, and a damaged member must not serve again.
+        disarm = () if _alarms(facts, "CORRUPT") else facts.command("alarm", "disarm")
+        sentence, commands = "The database has reached its quota", (*_freeing(facts), *disarm)
+        if _has_room(facts):
+            sentence, commands = "The database once reached its quota", disarm
+            advice = "Every member has room now, so only disarm the alarm."
+        yield Finding(
+            "alarm-nospace",
+            True,
+            f"{sentence}, and the cluster refuses writes until the alarm is disarmed.",
+            (f"NOSPACE was raised by {listed(map(facts.name_of, alarmed))}", *map(_sizes, facts.answering)),
+            advice,
+            commands,
+        )
+    elif full := _nearly_full(facts):
+        share = max(map(_quota_share, full))
+        sentence = f"The database takes {share:.0%} of its quota; at 100% the cluster refuses writes."
+        yield Finding("quota", True, sentence, tuple(map(_sizes, full)), advice, _freeing(facts))
+    if unknown := [one.name for one in facts.answering if not one.status.dbSizeQuota and not one.metrics]:
+        yield Unchecked(f"The quota of {listed(unknown)}", "this version has it only in its metrics")
+
+
+@check_also_of_backups
+def compaction(facts: Facts) -> Results:
+    """History is long, and no compaction was made: never, or not for a day. No request shows the flags."""
+    member = max(facts.answering, key=lambda one: _history_revisions(one) or 0, default=None)
+    history = _history_revisions(member) if member else None
+    if member is None or history is None or history < _LONG_HISTORY_REVISIONS:
+        return
+    evidence = "it has never been compacted"
+    if facts.is_backup:
+        evidence += ", or was opened with --log, which keeps all"
+    if compacted := _compact_revision(member):
+        last = member.metrics.value("etcd_debugging_mvcc_db_compaction_last")
+        quiet_seconds = facts.now_unix_seconds - last if last else facts.uptime_seconds(member)
+        if last is None or quiet_seconds is None or quiet_seconds < DAY_SECONDS or facts.is_backup:
+            return
+        evidence = f"the last compaction was at revision {compacted}, at least {duration(quiet_seconds)} ago"
+    advice = "Start every member with --auto-compaction-retention=1h, unless Kubernetes or a job compacts."
+    commands = () if facts.is_backup or _needs_room(facts) else _freeing(facts)
+    if commands:
+        advice += f" These commands discard all history so far, and free its room. {_DEFRAG_COST}"
+    yield Finding(
+        "compaction-off",
+        0 < member.quota_bytes / 2 <= member.status.dbSizeInUse,
+        "Compaction seems to be off: the history grows until the database is full.",
+        (f"the database keeps at least {history:,} revisions of history", evidence),
+        advice,
+        commands,
+    )
+
+
+@check
+def fragmentation(facts: Facts) -> Results:
+    """Most of a large file is free. That needs no action, because later writes use the room."""
+
+    def is_fragmented(member: Answering) -> bool:
+        free_bytes = member.status.dbSize - member.status.dbSizeInUse
+        worth_bytes = min(member.quota_bytes / 10 or _WORTH_FREEING_BYTES, _WORTH_FREEING_BYTES)
+        return free_bytes >= max(worth_bytes, member.status.dbSizeInUse) and not member.status.isLearner
+
+    if (members := list(filter(is_fragmented, facts.answering))) and not _needs_room(facts):
+        urls = {one.url for one in members}
+        yield Finding(
+            "fragmentation",
+            False,
+            f"Most of the database file of {listed(one.name for one in members)} is free space.",
+            tuple(map(_sizes, members)),
+            f"New writes use it. To return it to the disk, defragment. {_DEFRAG_COST}"
+            + _by_themselves(members),
+            tuple(
+                command._replace(endpoints=own)
+                for command in facts.command("defrag", LONG_TIMEOUT)
+                if (own := tuple(url for url in command.endpoints if url in urls))
+            ),
+        )
+
+
+@check
+def hashes(facts: Facts) -> Results:
+    """Members have different keys at the same revision. Versions of etcd differ in what they hash."""
+    groups: dict[tuple[int, int, str], dict[int, int]] = {}
+    for one in facts.answering:
+        if one.hash:
+            groups.setdefault((*one.hash[:2], one.status.version), {})[one.id] = one.hash.value
+    if len(groups) > 1:
+        why = "only those with the same version and the same last compaction could be compared"
+        yield Unchecked("Whether all members have the same data", why)
+    for (revision, *_), values in groups.items():
+        if len(set(values.values())) > 1:
+            evidence = [
+                f"{facts.name_of(one)}: hash {value} at revision {revision}" for one, value in values.items()
+            ]
+            yield _different_data(facts, values, evidence)
+            return
+    # Equal hashes at the lowest revision do not show that a member has missed the last writes.
+    idle = list(filter(_is_idle, facts.answering))
+    for one, other in combinations(idle if facts.leader_id else (), 2):
+        index = one.status.raftAppliedIndex
+        if index == other.status.raftAppliedIndex and _position(one.status) != _position(other.status):
+            same = [member for member in idle if member.status.raftAppliedIndex == index]
+            values = {member.id: member.status.header.revision for member in same}
+            evidence = [
+                f"{facts.name_of(key)}: revision {value} at entry {index}" for key, value in values.items()
+            ]
+            yield _different_data(facts, values, evidence)
+            return
+
+
+def _is_idle(member: Answering) -> bool:
+    """Whether a member applies nothing: only then are the two numbers of its position read together."""
+    status = member.status
+    is_still = member.answered_twice and _position(member.first.status) == _position(status)
+    return is_still and status.raftAppliedIndex == status.raftIndex
+
+
+def _position(status: pb.StatusResponse) -> tuple[int, int]:
+    return status.raftAppliedIndex, status.header.revision
+
+
+def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -> Finding[Command]:
+    ((usual, count),) = Counter(values.values()).most_common(1)
+    advice = (
+        "No majority agrees. Save a snapshot of each, and compare them with 'miniraft open'. To keep only one"
+        " member's data, stop the others, and run doctor with their names in --lost."
+    )
+    commands = tuple(
+        Command(("snapshot", "save", f"member-{one.id:x}.db"), (one.url,))
+        for one in facts.answering
+        if one.id in values
+    )
+    if facts.voters and 2 * count > len(facts.voters):
+        odd = next(member_id for member_id, value in values.items() if value != usual)
+        commands = facts.command("doctor", f"--lost={facts.name_of(odd)}", without=odd)
+        advice = (
+            f"A majority agrees, and {facts.name_of(odd)} differs. If you give up its data, stop it. This"
+            f" command then shows how to replace {facts.name_of(odd)}:"
+        )
+    sentence = "The members have different data, so what a client reads depends on whom it asks."
+    return Finding("hashes-differ", True, sentence, tuple(evidence), advice, commands)
+
+
+@check
+def corruption(facts: Facts) -> Results:
+    """The members' own comparison has found a difference."""
+    if not (alarmed := _alarms(facts, "CORRUPT")):
+        return
+    present = [member.ID for member in facts.members if member.ID in alarmed]
+    agree = len({one.hash for one in facts.answering}) == 1 and facts.answering[0].hash is not None
+    advice = (
+        f"Compare the members with {facts.quoted('doctor', '--hashes')}; disarm the alarm once they agree."
+    )
+    commands: tuple[Command, ...] = ()
+    if agree and len(facts.answering) == len(facts.members):
+        advice = "All members have the same data now, so disarm the alarm."
+        commands = facts.command("alarm", "disarm")
+    elif facts.members and not present and 0 not in alarmed:
+        advice = "That member has been removed, so disarm the alarm."
+        commands = facts.command("alarm", "disarm")
+    elif len(facts.members) == 1:
+        advice = "Stop the member, and check its files with 'miniraft rescue DATA-DIR'."
+    about = listed(facts.name_of(one) if one else "an unknown member" for one in alarmed)
+    sentence = "The alarm CORRUPT is raised, and the cluster refuses writes until it is disarmed."
+    yield Finding("alarm-corrupt", True, sentence, (f"it is about {about}",), advice, commands)
+
+
+@check_also_of_backups
+def alarms_in_a_backup(facts: Facts) -> Results:
+    """The files were saved while an alarm was raised."""
+    for kind, meaning in (("NOSPACE", "refused writes"), ("CORRUPT", "had a member with different data")):
+        if facts.is_backup and (alarmed := _alarms(facts, kind)):
+            yield Finding(
+                f"alarm-{kind.lower()}",
+                False,
+                f"When these files were saved, the cluster {meaning}.",
+                (f"{kind} is raised for member {listed(f'{one:x}' for one in alarmed)}",),
+                "Run doctor on the live cluster, and on any cluster that you restore from them.",
+            )

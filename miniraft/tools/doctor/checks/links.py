@@ -1,0 +1,89 @@
+"""Checks of the connections between members that work.
+
+Raft gets by on the connections of one side, but lease renewals and snapshots need their own. Only metrics are
+read, so that asking leaves nothing in the members' logs.
+"""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import TYPE_CHECKING
+
+from miniraft.tools.doctor.checks.common import check, listed, url_update
+from miniraft.tools.doctor.report import Finding
+
+if TYPE_CHECKING:
+    from miniraft.tools.doctor.checks.common import Results
+    from miniraft.tools.doctor.facts import Answering, Facts
+    from miniraft.tools.doctor.report import Command
+
+    Faults = dict[tuple[int, int], str]  # by the ids of the member that reports it and of its peer
+
+_CONNECTING_SECONDS = 5  # after a start
+_PROBING_SECONDS = 30  # etcd probes a peer that fails every 4 s, and records the result every 5 s
+_ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
+
+
+def _fault(facts: Facts, one: Answering, peer: Answering) -> str:
+    """Returns what a member's metrics have against its link to a peer."""
+    peer_id = f"{peer.id:x}"
+    seconds = min(facts.uptime_seconds(member) or 0 for member in (one, peer))
+    count, total = (one.metrics.value(f"{_ROUND_TRIPS}_{part}", To=peer_id) for part in ("count", "sum"))
+    if seconds >= _PROBING_SECONDS and count and total == 0:
+        return f"{peer.name} has answered none of {one.name}'s probes since {one.name} started"
+    active = [
+        look.metrics.value("etcd_network_active_peers", Remote=peer_id) for look in (one.first, one.last)
+    ]
+    if seconds >= _CONNECTING_SECONDS and active == [0, 0]:
+        return f"{one.name} reports no connection with {peer.name}"
+    return ""
+
+
+@check
+def links(facts: Facts) -> Results:
+    """Members keep up, although connections between them fail."""
+    working = [one for one in facts.answering if not facts.is_behind(one)]
+    faults = {
+        (one.id, peer.id): fault
+        for one, peer in permutations(working, 2)
+        if (fault := _fault(facts, one, peer))
+    }
+    for member in facts.members:
+        witnesses = [one.id for one in working if one.id != member.ID]
+        if len(witnesses) > 1 and all((one, member.ID) in faults for one in witnesses):
+            yield Finding(
+                "peer-url",
+                True,
+                f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
+                (f"the member list has it at {', '.join(member.peerURLs)}",),
+                "Check its --listen-peer-urls, its peer certificate and the firewall. If it has moved,"
+                f" new flags are not enough: also run {url_update(facts, member.ID)}.",
+            )
+            faults = {pair: fault for pair, fault in faults.items() if member.ID not in pair}
+    if faults:
+        yield _failing_links(facts, faults)
+
+
+def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
+    """etcd's metric follows the last event of either direction, so it does not say which end is at fault."""
+    ends = dict.fromkeys(member_id for pair in faults for member_id in pair)
+    common = [one for one in ends if all(one in pair for pair in faults)]
+    between = listed(sorted(map(facts.name_of, ends)))
+    if len(common) == 1:
+        others = sorted(facts.name_of(one) for one in ends if one not in common)
+        between = f"{facts.name_of(common[0])} and its peers {listed(others)}"
+    places = (
+        f"the member list has {one.name}, {one.ID:x}, at {', '.join(one.peerURLs)}"
+        for one in facts.members
+        if one.ID in ends
+    )
+    return Finding(
+        "peer-link",
+        True,
+        f"Connections between {between} fail in at least one direction, so lease renewals and snapshots may"
+        " fail too.",
+        (*faults.values(), *places),
+        "The member that cannot call says why in its log: look for 'prober detected unhealthy status' or"
+        " 'cannot connect to peer'. Check the firewall, the name resolution and the peer certificate of that"
+        f" machine. If a peer has moved, run {facts.quoted('member', 'update', 'ID', '--peer-urls=URL')}.",
+    )

@@ -1,0 +1,444 @@
+"""Checks of who is in the cluster, who answers, and who keeps up."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.cli.keys.selection import counted
+from miniraft.common.loss import Loss, Observed, Permission, declare
+from miniraft.common.urls import Reach, reach_of
+from miniraft.tools.doctor.checks.common import (
+    AUTHORITIES_NEED_RESTART,
+    check,
+    joining,
+    listed,
+    replacement,
+    url_update,
+)
+from miniraft.tools.doctor.report import Command, Finding, Unchecked
+from miniraft.tools.doctor.upgrades import PREREQUISITES
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from miniraft.client import messages as pb
+    from miniraft.tools.doctor.checks.common import Results
+    from miniraft.tools.doctor.facts import Answering, Facts, Failure
+
+_START = (
+    "Start the member again, on its data directory: for instance with 'systemctl restart etcd' or 'docker"
+    " start'. It catches up by itself. If it exits, its log says why: 'miniraft doctor --from-log FILE'."
+)
+_OF_ANOTHER_CLUSTER = (
+    "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
+    " it, keep that directory if clients have written to it, and start it on the right one."
+)
+
+
+def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
+    return [one for one in facts.failures if one.member_id == member.ID]
+
+
+def _is_hidden(facts: Facts, member: pb.Member) -> bool:
+    """Whether a member works for the others, and only we do not get through to it."""
+    if any(one.is_silent for one in _failures(facts, member)):
+        return False  # a process that hangs keeps its connections
+    return facts.find(member.ID) is None and facts.is_connected(member.ID)
+
+
+def _is_working(facts: Facts, member: pb.Member) -> bool:
+    found = facts.find(member.ID)
+    return bool(found.status.leader) if found else _is_hidden(facts, member)
+
+
+def _has_majority(facts: Facts) -> bool:
+    """For a while after the others have died, a survivor still names a leader."""
+    return 2 * sum(_is_working(facts, member) for member in facts.voters) > len(facts.voters)
+
+
+def _sign_of_life(facts: Facts, member: pb.Member) -> str:
+    if found := facts.find(member.ID):
+        return f"it answers at {found.url}"
+    if facts.is_connected(member.ID):
+        return "its peers are connected to it"
+    for failure in _failures(facts, member):
+        if failure.other_cluster_id:
+            return ""
+        if failure.cause.is_permanent or failure.metrics:  # it refuses our certificate, or has no leader
+            return f"a server answers at {failure.url}"
+    return facts.peer_answers.get(member.ID, "")
+
+
+def declared_loss(facts: Facts) -> Loss:
+    """Checks --lost against what the members answer."""
+    if facts.lost and not facts.members:
+        return Loss(refusal="no member gave the member list. Use 'miniraft rescue' on the data directories")
+    observed = [
+        Observed(
+            member.ID,
+            facts.name_of(member.ID),
+            not member.isLearner,
+            _sign_of_life(facts, member),
+            _is_working(facts, member),
+        )
+        for member in facts.members
+    ]
+    return declare(facts.lost, observed)
+
+
+def _may_remove(facts: Facts, member: pb.Member) -> bool:
+    return facts.loss.permission is Permission.REPLACE and member.ID in facts.loss.member_ids
+
+
+def _causes(failures: list[Failure]) -> tuple[str, ...]:
+    return tuple(f"{one.url}: {one.cause.summary}" for one in failures)
+
+
+def _is_leaderless(failure: Failure) -> bool:
+    return failure.metrics.value("etcd_server_has_leader") == 0
+
+
+def _may_be_removed(facts: Facts, failure: Failure) -> bool:
+    """Whether nothing runs at a given endpoint, although no member is missing."""
+    is_complete = bool(facts.members) and all(facts.find(member.ID) for member in facts.members)
+    return is_complete and failure.cause.advises_start and not failure.metrics
+
+
+@check
+def split(facts: Facts) -> Results:
+    """Several clusters have one id. No command chooses between them: each may have writes of its own."""
+    if len(facts.sides) < 2:
+        return
+    evidence = []
+    for number, side in enumerate(facts.sides, 1):
+        names = listed(one.name or f"{one.ID:x}" for one in side[0].members)
+        revision = max(one.status.header.revision for one in side)
+        urls = ", ".join(one.url for one in side)
+        evidence.append(f"side {number} answers at {urls}; it is at revision {revision}, and lists {names}")
+    yield Finding(
+        "split",
+        True,
+        f"The cluster has split: there are {len(facts.sides)} leaders, and each takes writes that the others"
+        " never get.",
+        tuple(evidence),
+        "A member was started with --force-new-cluster, or members were started or restored separately. They"
+        " will not join again by themselves. Stop the clients, and save each side with these commands. Choose"
+        " the side to keep; 'miniraft open' shows what a file has. Then stop the other side's members and"
+        " keep them from restarting. Take --force-new-cluster out of every member's flags, and run"
+        " doctor again.",
+        tuple(
+            Command(("snapshot", "save", f"side-{number}.db"), (side[0].url,))
+            for number, side in enumerate(facts.sides, 1)
+        ),
+    )
+    yield Unchecked("Everything else", "it depends on which side you keep")
+
+
+@check
+def different_clusters(facts: Facts) -> Results:
+    """The given endpoints have more than one cluster id."""
+    if len(facts.clusters) > 1:
+        first, urls = next(iter(facts.clusters.items()))
+        yield Finding(
+            "different-clusters",
+            True,
+            f"The endpoints belong to {len(facts.clusters)} clusters, so clients see different data.",
+            tuple(f"cluster {one:x}: {', '.join(own)}" for one, own in facts.clusters.items()),
+            f"Give every client the endpoints of one cluster. The rest of this report is about {first:x}.",
+            (Command(("doctor",), tuple(urls)),),
+        )
+
+
+@check
+def no_leader(facts: Facts) -> Results:
+    """Members run, and none follows a leader."""
+    without = [one.name for one in facts.answering] + [
+        one.url for one in facts.failures if _is_leaderless(one)
+    ]
+    if facts.leader_id or not without:
+        return
+    evidence = [f"no leader is known to {listed(without)}"]
+    missing = [facts.name_of(member.ID) for member in facts.voters if not facts.find(member.ID)]
+    if facts.voters:
+        count = len(facts.voters)
+        evidence.append(f"{count - len(missing)} of {count} voters answer; a leader needs {count // 2 + 1}")
+    advice = (
+        "Check the network and the certificates between the members' peer URLs; their logs say what fails."
+    )
+    if facts.loss.permission is Permission.RECOVER:
+        advice = _forcing(facts)
+    elif 2 * len(missing) >= len(facts.voters):
+        declaration = "'miniraft rescue DATA-DIR'"
+        if missing:
+            declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
+        advice = (
+            f"Start {listed(missing or ['the other members'])}. Only if their data is lost for good,"
+            f" {declaration} shows how to go on without them."
+        )
+    yield Finding(
+        "no-leader", True, "The cluster has no leader, so it takes no writes.", tuple(evidence), advice
+    )
+
+
+def _forcing(facts: Facts) -> str:
+    """Returns the steps that make a new cluster from the surviving voter with the longest log."""
+    survivor_ids = [voter.ID for voter in facts.voters if voter.ID not in facts.loss.member_ids]
+    if silent := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
+        return f"First start {listed(silent)}, which may have the latest writes, or add that to --lost."
+    survivors = [member for member in facts.answering if member.id in survivor_ids]
+    if not survivors:
+        return "No voter is left. Use 'miniraft rescue' on the data directories."
+    furthest = max(survivors, key=lambda member: member.status.raftIndex)
+    flag = facts.write(Command(("--force-new-cluster",)))
+    add = facts.write(Command(("member", "add", "NAME", "--learner", "--peer-urls=URL"), (furthest.url,)))
+    return (
+        f"Stop every member but {furthest.name} and move their data directories away, or there will be two"
+        f" clusters. Then stop {furthest.name}, copy its data directory, and start it once with"
+        f" {flag}, which can lose the last writes. When it serves, restart it without that flag. For each"
+        f" further member, run `{add}`, and {joining(facts)}."
+    )
+
+
+@check
+def unreachable_members(facts: Facts) -> Results:
+    """A member that has run gives no answer."""
+    for member in facts.members:
+        if not facts.has_started(member) or facts.find(member.ID):
+            continue
+        failures = _failures(facts, member)
+        advice = failures[0].cause.advice if failures else "Give its client URL in --endpoints."
+        if _is_hidden(facts, member):
+            why = "; ".join(("its peers reach it, but this machine does not", *_causes(failures)))
+            yield Unchecked(f"Member {facts.name_of(member.ID)}", f"{why}. {advice}".removesuffix("."))
+            continue
+        sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
+        if not any(one.metrics for one in facts.answering):
+            evidence += ("without metrics, it is not known whether its peers reach it",)
+        if _may_remove(facts, member):
+            steps, commands = replacement(facts, member.ID)
+            advice = f"To replace it, keep it from restarting. {steps}"
+            yield Finding("unreachable", True, sentence, evidence, advice, commands)
+        elif member.ID in facts.loss.member_ids:
+            yield Finding("unreachable", True, sentence, evidence, "You have declared it lost.")
+        elif not facts.working_urls() or _sign_of_life(facts, member):
+            yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
+        else:
+            # Whatever the cause seems to be: the name of a stopped container or pod has no address.
+            start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
+            advice = f"{start} Only if its data is lost for good, this command shows how to replace it:"
+            if any(one.other_cluster_id for one in failures):
+                advice = (
+                    f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
+                )
+            commands = facts.command("doctor", f"--lost={member.name}")
+            yield Finding("unreachable", True, sentence, evidence, advice, commands)
+
+
+@check
+def unreachable_endpoints(facts: Facts) -> Results:
+    """A given endpoint fails, and is no address of a member that is missing."""
+    for one in facts.failures:
+        if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
+            sentence = f"The endpoint {one.url} does not answer."
+            advice = one.cause.advice
+            evidence: tuple[str, ...] = (one.cause.summary,)
+            if "unknown ca" in one.cause.summary and not facts.is_miniraft:
+                advice += f" {AUTHORITIES_NEED_RESTART}"
+            if _may_be_removed(facts, one):
+                evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
+                add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
+                advice = (
+                    "Correct the endpoint, or leave it out. If a member ran there and its log says that it"
+                    f" was removed, you can add it again: run {add}, give it a new --data-dir, and"
+                    f" {joining(facts)}."
+                )
+            elif facts.members:
+                advice += " If no member is there any more, leave it out."
+            if one.is_silent and not facts.answering:
+                advice += (
+                    " A member that has started without a majority answers nobody: start the others too."
+                )
+            if not (facts.answering or one.cause.is_permanent):
+                advice += (
+                    " If a member does not start, 'miniraft doctor --from-log FILE' reads its log, and"
+                    " 'miniraft rescue DATA-DIR' its files."
+                )
+            commands = facts.command("doctor")
+            yield Finding("bad-endpoint", True, sentence, evidence, advice, commands)
+    if not facts.answering:
+        yield Unchecked("All that needs a member's status", "no endpoint gave one")
+
+
+def _ports(urls: Iterable[str]) -> set[str]:
+    return {url.rpartition(":")[2] for url in urls}
+
+
+def _has_client_port(facts: Facts, new: pb.Member) -> bool:
+    started = [member for member in facts.members if member.name]
+    of_clients = _ports(url for member in started for url in member.clientURLs)
+    of_peers = _ports(url for member in started for url in member.peerURLs)
+    return bool(_ports(new.peerURLs) & (of_clients - of_peers))
+
+
+def _is_local(url: str) -> bool:
+    return reach_of(url) is not Reach.NETWORK
+
+
+@check
+def first_peer_url(facts: Facts) -> Results:
+    """A new member cannot reach the only one that has started, whose peer URL nobody has needed so far."""
+    started = [member for member in facts.members if facts.has_started(member)]
+    new_urls = [url for member in facts.members if member not in started for url in member.peerURLs]
+    if len(started) != 1 or not new_urls:
+        return
+    (first,) = started
+    if all(map(_is_local, first.peerURLs)) and not any(map(_is_local, new_urls)):
+        why = "from another machine, that address does not lead to it"
+    elif all(url in facts.closed_peer_urls for url in first.peerURLs):
+        why = "a connection from this machine to that address is refused"
+    else:
+        return
+    yield Finding(
+        "peer-url",
+        True,
+        f"A new member cannot connect to {first.name}, so it cannot join.",
+        (f"the member list has {first.name} at {', '.join(first.peerURLs)}", why),
+        f"Check its --listen-peer-urls. New flags do not change the list, nor does --force-new-cluster: run"
+        f" {url_update(facts, first.ID)}, which needs a leader. Give the new member that URL in"
+        " --initial-cluster too.",
+    )
+
+
+@check
+def never_started(facts: Facts) -> Results:
+    """A member has no name, and shows no sign of running."""
+    for member in facts.members:
+        if facts.has_started(member):
+            continue
+        weight = "it is a learner" if member.isLearner else "it already counts for the majority"
+        evidence = [f"its peer URL is {', '.join(member.peerURLs)}", weight]
+        if _has_client_port(facts, member):
+            evidence.append("that URL has the port on which the other members serve clients, not peers")
+        advice = (
+            "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
+            " --initial-cluster-state=existing and all members in --initial-cluster. If the URL is not its"
+            f" --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
+        )
+        commands = facts.command("doctor", f"--lost={member.ID:x}")
+        if _may_remove(facts, member):
+            advice = "You have declared it lost, so remove it:"
+            commands = facts.command("member", "remove", f"{member.ID:x}")
+        elif commands:
+            advice += " Only if it will never run, this command shows how to remove it:"
+        else:
+            advice += " Removing it needs a leader."
+        sentence = f"Member {member.ID:x} was added, but does not seem to have joined."
+        yield Finding("never-started", True, sentence, tuple(evidence), advice, commands)
+
+
+@check
+def no_spare(facts: Facts) -> Results:
+    """So many voters are out that the next failure stops the cluster."""
+    out = [facts.name_of(member.ID) for member in facts.voters if not _is_working(facts, member)]
+    count, needed = len(facts.voters), len(facts.voters) // 2 + 1
+    if facts.leader_id and out and count - len(out) == needed:
+        yield Finding(
+            "no-spare",
+            True,
+            "No member is spare: if one more fails, the cluster stops.",
+            (f"{count - len(out)} of {count} voting members work, and a leader needs {needed}",),
+            f"Bring back or replace {listed(out)} before you restart any other member.",
+        )
+
+
+@check
+def lagging(facts: Facts) -> Results:
+    """A member answers, but has not caught up in the time of the examination."""
+    for one in facts.answering:
+        if not (facts.leader_id and one.answered_twice and facts.is_behind(one)):
+            continue
+        if facts.members and all(one.id != member.ID for member in facts.members):
+            yield Finding(
+                "former-member",
+                True,
+                f"The member at {one.url} is no longer in the cluster, but still runs on old data.",
+                (f"the member list lacks its id, {one.id:x}",),
+                "Stop it and keep it from restarting, and do the same with any other former member."
+                " Together they could elect a second leader. Leave it out of the endpoints.",
+            )
+            continue
+        before, now = one.first.status.raftAppliedIndex, one.status.raftAppliedIndex
+        state = "lags behind the others" if one.status.leader else "is cut off from the leader"
+        yield Finding(
+            "lagging",
+            True,
+            f"Member {one.name} {state}, so its clients wait or read old data.",
+            (
+                f"it has applied entry {now}, {now - before} more than when the examination began",
+                f"by then the cluster had committed entry {facts.first_commit_index}",
+            ),
+            "If it has just started, let it catch up. Otherwise check its log, its disk, and the network"
+            " between the peer URLs.",
+        )
+
+
+@check
+def learners(facts: Facts) -> Results:
+    """A learner has caught up. With an odd number of voters it may be meant as a copy without a vote."""
+    for one in facts.answering:
+        if one.status.isLearner and not facts.is_behind(one):
+            is_even = len(facts.voters) % 2 == 0
+            yield Finding(
+                "learner",
+                bool(facts.voters) and is_even,
+                f"Member {one.name} is still a learner: it has no vote, and serves almost no requests.",
+                (f"it has caught up, to entry {one.status.raftAppliedIndex}",),
+                "Promote it." if is_even else "Promote it, and then add one more member for an odd number.",
+                facts.command("member", "promote", f"{one.id:x}"),
+            )
+
+
+@check
+def even_count(facts: Facts) -> Results:
+    """An even number of voters, unless a member is on its way in or out."""
+    count = len(facts.voters)
+    if not count or count % 2 or count < len(facts.members) or not all(one.name for one in facts.members):
+        return
+    survives = counted(count // 2 - 1, "failure")
+    add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
+    advice = f"Add a member with {add}, to survive one more."
+    if not _has_majority(facts):
+        advice = f"First bring back a majority. {advice}"
+    yield Finding(
+        "even-count",
+        count // 2 == 1,
+        f"The cluster has {count} voting members, and survives no more failures than with {count - 1}.",
+        (f"a leader needs {count // 2 + 1} of them, so it survives {survives}",),
+        advice,
+    )
+
+
+def _version(member: Answering) -> str:
+    release = member.metrics.label("miniraft_version", "version")
+    return f"miniraft {release}" if release else member.status.version
+
+
+@check
+def mixed_versions(facts: Facts) -> Results:
+    """The members run different versions. Only a metric tells the releases of miniraft apart."""
+    members = facts.answering
+    if len({one.status.version for one in members}) <= 1:
+        members = [one for one in members if one.metrics]
+    versions = sorted({_version(one) for one in members})
+    if len(versions) > 1:
+        oldest, *newer = sorted({version.rpartition(".")[0] for version in versions})
+        advice = "Finish the upgrade: restart the older members with the newest version, one at a time."
+        if newer and oldest in PREREQUISITES:
+            advice = f"{PREREQUISITES[oldest]} {advice}"
+        yield Finding(
+            "mixed-versions",
+            bool(newer),
+            "The members run different versions, which is meant only for the time of an upgrade.",
+            tuple(f"{one.name}: {_version(one)}" for one in members),
+            advice,
+        )

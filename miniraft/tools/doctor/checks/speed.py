@@ -1,0 +1,188 @@
+"""Checks of disks, peers, elections and open files.
+
+etcd's FAQ asks that 99% of the log's syncs take less than 10 ms, and 99% of the commits less than 25 ms. Its
+alerts fire when 1% of the syncs take over 500 ms, of the commits over 250 ms, or of the round trips over
+150 ms. Each limit here is the next bound of a bucket. Metrics count from a member's start, so they are read
+twice, to tell last week from now.
+
+A disk or peer is slow if a tenth of the timings between the readings were, and at least five; or a tenth of
+those since the start, and at least ten, unless all new ones were fast and so many that three would have been
+slow at the old rate. If most timings were slow, three are enough; since the start, the member must then have
+run for a minute.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.tools.doctor.checks.common import HOUR_SECONDS, check, duration, listed
+from miniraft.tools.doctor.metrics import Timings
+from miniraft.tools.doctor.report import Command, Finding
+
+if TYPE_CHECKING:
+    from miniraft.tools.doctor.checks.common import Results
+    from miniraft.tools.doctor.facts import Answering, Facts
+
+
+class _Limit(NamedTuple):
+    """A histogram, and the bound of one of its buckets."""
+
+    what: str
+    metric: str
+    seconds: float
+
+    def evidence(self, member: Answering, timings: Timings, when: str) -> str:
+        took = f"took over {self.seconds * 1000:.0f} ms"
+        return f"{member.name}: {timings.slow} of {timings.total} {self.what} {when} {took}"
+
+
+_SYNCS = ("syncs of the log", "etcd_disk_wal_fsync_duration_seconds")
+_COMMITS = ("commits of the database", "etcd_disk_backend_commit_duration_seconds")
+_ASKED = (_Limit(*_SYNCS, 0.016), _Limit(*_COMMITS, 0.032))
+_SLOW = (_Limit(*_SYNCS, 0.064), _Limit(*_COMMITS, 0.256))
+_ALERTS = (_Limit(*_SYNCS, 0.512), _Limit(*_COMMITS, 0.256))
+_ROUND_TRIP_SECONDS = 0.2048
+_RARE, _FREQUENT = 0.01, 0.1  # shares of the timings
+# How many slow timings are no accident. A majority needs few, because etcd times two round trips in 30 s.
+_MIN_IF_MOST, _MIN_JUST_NOW, _MIN_SINCE_START, _MIN_FOR_A_NOTE = 3, 5, 10, 100
+_SETTLED_SECONDS = 60  # before that, the totals are mostly of the start
+_LEADER_CHANGES = "etcd_server_leader_changes_seen_total"
+_MIN_ELECTIONS = 5  # more than a rolling restart shows to most members
+_ELECTIONS_PER_HOUR = 16  # the rate of etcd's own alert
+_MANY_FILES = 0.8  # of the limit; from there on etcd warns in its log
+
+
+def _exceeds(timings: Timings, share: float, least: int) -> bool:
+    return timings.slow >= max(share * timings.total, least)
+
+
+def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> str:
+    """Returns the evidence that something is slow, or ""."""
+    total = member.metrics.timings(limit.metric, limit.seconds, **labels)
+    recent = Timings()
+    if member.first.metrics:
+        recent = total.since(member.first.metrics.timings(limit.metric, limit.seconds, **labels))
+    if _exceeds(recent, _FREQUENT, _MIN_IF_MOST if recent.are_mostly_slow else _MIN_JUST_NOW):
+        return limit.evidence(member, recent, "just now")
+    has_settled = (facts.uptime_seconds(member) or 0) >= _SETTLED_SECONDS
+    least = _MIN_IF_MOST if has_settled and total.are_mostly_slow else _MIN_SINCE_START
+    if not _exceeds(total, _FREQUENT, least):
+        return ""
+    # It is mended if so many were quick just now that, at the old rate, several would have been slow.
+    is_mended = not recent.slow and recent.total * total.slow >= _MIN_IF_MOST * total.total
+    return "" if is_mended else limit.evidence(member, total, "since its start")
+
+
+def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
+    """Returns the evidence that 1% is beyond a limit. miniraft's writes do not wait for its commits."""
+    return tuple(
+        limit.evidence(member, timings, "since its start")
+        for limit in limits
+        if not (member.is_miniraft and limit[:2] == _COMMITS)
+        if _exceeds(timings := member.metrics.timings(limit.metric, limit.seconds), _RARE, least)
+    )
+
+
+@check
+def slow_disks(facts: Facts) -> Results:
+    """A disk is slow, stalls at times, or is only slower than etcd asks."""
+    slow = {
+        one.id: tuple(filter(None, (_slowness(facts, one, limit) for limit in _SLOW)))
+        for one in facts.answering
+    }
+    stalls = {one.id: _beyond(one, _ALERTS, _MIN_SINCE_START) for one in facts.answering}
+    # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
+    advice = (
+        "Stop what else keeps that disk or the processors busy: waiting for a processor counts in these times"
+        " too. Or stop the member, move its whole data directory to an SSD, and start it with the new"
+        " --data-dir; one member at a time. A restart also resets these counts."
+    )
+    quick = [
+        one
+        for one in facts.answering
+        if one.metrics and one.url in facts.working_urls() and not slow[one.id] and not stalls[one.id]
+    ]
+    for one in facts.answering:
+        moves = one.id == facts.leader_id and bool(quick)
+        urgent = f"{advice} Until then, let another member lead." if moves else advice
+        commands = (Command(("move-leader", f"{quick[0].id:x}"), (one.url,)),) if moves else ()
+        if slow[one.id]:
+            sentence = f"The disk of {one.name} is slow, which delays writes and can cause elections."
+            evidence = tuple(dict.fromkeys((*slow[one.id], *stalls[one.id])))
+            yield Finding("slow-disk", True, sentence, evidence, urgent, commands)
+        elif stalls[one.id]:
+            sentence = f"The disk of {one.name} stalls at times, often enough for etcd's own alert."
+            yield Finding("disk-stalls", True, sentence, stalls[one.id], urgent, commands)
+        elif evidence := _beyond(one, _ASKED, _MIN_FOR_A_NOTE):
+            sentence = (
+                f"The disk of {one.name} has been slower than etcd asks: 10 ms for 99% of the syncs, and"
+                " 25 ms for 99% of the commits."
+            )
+            yield Finding("slow-disk", False, sentence, evidence, advice)
+
+
+@check
+def slow_peers(facts: Facts) -> Results:
+    """Round trips between members are slow. Those to a member that is gone are left out."""
+    name = "etcd_network_peer_round_trip_time_seconds"
+    evidence = tuple(
+        line
+        for one in facts.answering
+        for peer in facts.answering
+        for limit in [_Limit(f"round trips to {peer.name}", name, _ROUND_TRIP_SECONDS)]
+        if (line := _slowness(facts, one, limit, To=f"{peer.id:x}"))
+    )
+    if evidence:
+        yield Finding(
+            "slow-peers",
+            True,
+            "Messages between members are slow, which delays writes and can cause elections.",
+            evidence,
+            "Check the network between them, and whether they lack processor time. If the distance is"
+            " intended, set --heartbeat-interval to the round trip and --election-timeout to ten times that."
+            " That prevents the elections, but this finding stays.",
+        )
+
+
+@check
+def frequent_elections(facts: Facts) -> Results:
+    """Most members have seen many leaders for their time: one member alone counts its own absences too."""
+    rates, evidence, just_now = [], [], []
+    for one in facts.answering:
+        before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (one.first, one.last))
+        if before and seen - before >= max(2, _ELECTIONS_PER_HOUR * facts.sample_seconds / HOUR_SECONDS):
+            just_now.append(one.name)
+        changes, uptime_seconds = int(seen) - 1, facts.uptime_seconds(one)  # the first leader is counted too
+        if uptime_seconds and changes >= _MIN_ELECTIONS and changes * HOUR_SECONDS > uptime_seconds:
+            rates.append(changes * HOUR_SECONDS / uptime_seconds)
+            evidence.append(
+                f"{one.name} has seen {changes} changes in its {duration(uptime_seconds)} of running"
+            )
+    is_usual = 2 * len(rates) > sum(bool(one.metrics) for one in facts.answering)
+    if is_usual or just_now:
+        recent = [f"{listed(just_now)} saw several changes during the examination"] if just_now else []
+        yield Finding(
+            "frequent-elections",
+            bool(just_now) or min(rates) >= _ELECTIONS_PER_HOUR,
+            "The leader changes often, and writes wait or fail each time.",
+            (*recent, *evidence),
+            "Unless it was moved on purpose, look for a slow disk, a lossy network or a lack of processor"
+            " time. Failing that, restart the members one by one with a longer --election-timeout.",
+        )
+
+
+@check
+def open_files(facts: Facts) -> Results:
+    """A member has nearly as many files and connections open as it may."""
+    for one in facts.answering:
+        used, allowed = (int(one.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
+        if used >= _MANY_FILES * allowed > 0:
+            yield Finding(
+                "open-files",
+                True,
+                f"Member {one.name} is running out of file descriptors, and will then take no connections.",
+                (f"it has {used} open, and may have {allowed}",),
+                "Each connection takes one: look for a client that does not close its connections. Or restart"
+                " the member with a higher limit, such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in"
+                " your shell does not apply to a service.",
+            )

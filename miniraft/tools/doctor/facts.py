@@ -1,0 +1,211 @@
+"""What an examination has seen of a cluster: the input of every check."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.loss import Loss
+from miniraft.tools.doctor.report import Command, Unchecked
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.cli.splits import Standpoint
+    from miniraft.client import messages as pb
+    from miniraft.client.inspection import Certificate
+    from miniraft.client.transport.diagnosis import Cause
+    from miniraft.tools.doctor.metrics import Metrics
+
+LEASES_EXPIRED = "etcd_debugging_server_lease_expired_total"
+OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that `miniraft open` lists
+
+
+class Look(NamedTuple):
+    """A member's answers at one moment."""
+
+    status: pb.StatusResponse
+    metrics: Metrics
+
+
+class Hash(NamedTuple):
+    """The hash of a member's keys. Those with the same two revisions must be equal."""
+
+    revision: int
+    compact_revision: int
+    value: int
+
+
+@dataclass
+class Answering:
+    """A member that answers. It was looked at twice, to tell a moment from a lasting state."""
+
+    url: str
+    name: str
+    first: Look
+    last: Look
+    hash: Hash | None = None
+    gateway_error: str = ""  # what its JSON gateway answers, if it fails
+
+    @property
+    def id(self) -> int:
+        """The member's id."""
+        return self.status.header.member_id
+
+    @property
+    def status(self) -> pb.StatusResponse:
+        """The latest status."""
+        return self.last.status
+
+    @property
+    def metrics(self) -> Metrics:
+        """The latest metrics."""
+        return self.last.metrics
+
+    @property
+    def is_miniraft(self) -> bool:
+        """Whether it is known to be miniraft. Only the metrics tell."""
+        return bool(self.metrics.label("miniraft_version", "version"))
+
+    @property
+    def answered_twice(self) -> bool:
+        """Whether the latest status is of the second look."""
+        return self.status is not self.first.status
+
+    def increase(self, metric: str, **labels: str) -> int:
+        """Returns how much a counter has grown between the two looks; 0 if either lacks it."""
+        before, now = (look.metrics.value(metric, **labels) for look in (self.first, self.last))
+        return 0 if before is None or now is None else max(int(now - before), 0)
+
+    @property
+    def quota_bytes(self) -> int:
+        """The quota; 0 if it is unknown or off. Before 3.6, only the metrics have it."""
+        return max(
+            self.status.dbSizeQuota or int(self.metrics.value("etcd_server_quota_backend_bytes") or 0), 0
+        )
+
+
+class Failure(NamedTuple):
+    """Why an address gave no status."""
+
+    url: str
+    cause: Cause
+    metrics: Metrics  # a member without a leader lets no user log in, but still shows these
+    member_id: int = 0  # 0: a given endpoint that the member list does not have
+    other_cluster_id: int = 0  # if a member of another cluster answers there
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the address takes connections, and then says nothing."""
+        return self.cause.is_silent
+
+
+class Seen(NamedTuple):
+    """A certificate, and where it was found."""
+
+    role: str  # server, peer, client or authority
+    place: str  # a URL or a file
+    certificate: Certificate
+    member_name: str = ""
+    host: str = ""  # that it must cover, if any
+
+
+class LeaseSample(NamedTuple):
+    """How many leases there are, and the time to live of some. That of an expired one is negative."""
+
+    total: int
+    ttls_seconds: list[int]
+
+
+@dataclass
+class Facts:
+    """All that was read."""
+
+    now_unix_seconds: float = 0.0
+    sample_seconds: float = 0.0  # between the two looks
+    clusters: dict[int, list[str]] = field(default_factory=dict)  # given URLs by id; the first is examined
+    members: list[pb.Member] = field(default_factory=list)
+    sides: list[list[Standpoint]] = field(default_factory=list)  # several: the cluster has split
+    lost: str = ""  # the value of --lost
+    loss: Loss = field(default_factory=Loss)  # what that permits
+    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only for --lost
+    answering: list[Answering] = field(default_factory=list)
+    failures: list[Failure] = field(default_factory=list)
+    certificates: list[Seen] = field(default_factory=list)
+    closed_peer_urls: list[str] = field(default_factory=list)  # tried only while a new member is missing
+    leases: LeaseSample | None = None  # taken only while many expire
+    unchecked: list[Unchecked] = field(default_factory=list)
+    write: Callable[[Command], str] = str  # makes the line that the user copies
+
+    @property
+    def is_backup(self) -> bool:
+        """Whether `miniraft open` serves this from files."""
+        return any(OPENED_PEER_URL in member.peerURLs for member in self.members)
+
+    @property
+    def is_miniraft(self) -> bool:
+        """Whether all members that answer are miniraft. Otherwise the advice is that for etcd."""
+        return bool(self.answering) and all(one.is_miniraft for one in self.answering)
+
+    @property
+    def voters(self) -> list[pb.Member]:
+        """The members that count for a majority."""
+        return [member for member in self.members if not member.isLearner]
+
+    @property
+    def leader_id(self) -> int:
+        """The leader of the latest term in which a member follows one, or 0."""
+        led = [one.status for one in self.answering if one.status.leader]
+        return max(led, key=lambda status: status.raftTerm).leader if led else 0
+
+    @property
+    def first_commit_index(self) -> int:
+        """How much was committed when the examination began."""
+        return max((one.first.status.raftIndex for one in self.answering), default=0)
+
+    def is_behind(self, member: Answering) -> bool:
+        """Whether a member has no leader, or still lacks what was committed at the beginning."""
+        return not member.status.leader or member.status.raftAppliedIndex < self.first_commit_index
+
+    def find(self, member_id: int) -> Answering | None:
+        """Returns a member if it answers."""
+        return next((one for one in self.answering if one.id == member_id), None)
+
+    def name_of(self, member_id: int) -> str:
+        """Returns a member's name, or else its id."""
+        names = (member.name for member in self.members if member_id == member.ID)
+        return next(names, "") or f"{member_id:x}"
+
+    def is_connected(self, member_id: int) -> bool:
+        """Whether a member that works with the leader reports a connection to this one."""
+        return any(
+            one.metrics.value("etcd_network_active_peers", Remote=f"{member_id:x}")
+            for one in self.answering
+            if one.status.leader
+        )
+
+    def has_started(self, member: pb.Member) -> bool:
+        """Whether a member has run. During an upgrade to etcd 3.6, a serving one can lack its name."""
+        return bool(member.name or self.find(member.ID) or self.is_connected(member.ID))
+
+    def uptime_seconds(self, member: Answering) -> float | None:
+        """Returns the time that a member's counters cover, if its metrics say so."""
+        started = member.metrics.value("process_start_time_seconds")
+        return None if started is None else max(self.now_unix_seconds - started, 1.0)
+
+    def working_urls(self, without: int = 0) -> tuple[str, ...]:
+        """Returns the URLs of the voters that take requests, the leader last."""
+        working = [one for one in self.answering if one.status.leader and not one.status.isLearner]
+        return tuple(
+            one.url for one in sorted(working, key=lambda one: one.id == self.leader_id) if one.id != without
+        )
+
+    def command(self, *words: str, without: int = 0) -> tuple[Command, ...]:
+        """Returns a command for the working members; none if there are none, because it would fail."""
+        urls = self.working_urls(without)
+        return (Command(words, urls),) if urls else ()
+
+    def quoted(self, *words: str, without: int = 0) -> str:
+        """Returns a command within a sentence: it must wait for an earlier step, or lacks a value."""
+        urls = self.working_urls(without) or tuple(one.url for one in self.answering)
+        return f"`{self.write(Command(words, urls))}`"

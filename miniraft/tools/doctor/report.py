@@ -1,0 +1,64 @@
+"""The result of an examination."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Generic, NamedTuple, TypeVar
+
+from miniraft.cli.command_lines import shell_line, spelled
+
+Line = TypeVar("Line")
+
+
+class Command(NamedTuple):
+    """A command that mends something."""
+
+    words: tuple[str, ...]
+    endpoints: tuple[str, ...] = ()  # the URLs to send it to; none: `words` begin with the program
+
+    def __str__(self) -> str:
+        if not self.endpoints:
+            return shell_line(self.words)
+        program, before, after = spelled(self.words)
+        return shell_line((program, *before, f"--endpoints={','.join(self.endpoints)}", *after))
+
+
+@dataclass(frozen=True)
+class Finding(Generic[Line]):
+    """One thing that is wrong. A check gives `Command`s, and a report has them as lines of text."""
+
+    name: str
+    needs_action: bool
+    sentence: str
+    evidence: tuple[str, ...]
+    advice: str  # what to do, including what the commands cost and what no command can do
+    commands: tuple[Line, ...] = ()
+
+
+class Unchecked(NamedTuple):
+    """Something that could not be checked."""
+
+    what: str
+    why: str
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+@dataclass(frozen=True)
+class Report:
+    """What was examined, the findings with those that need action first, and what is unknown."""
+
+    summary: str
+    findings: tuple[Finding[str], ...]
+    unchecked: tuple[Unchecked, ...]
+
+    @property
+    def needs_action(self) -> bool:
+        """Whether any finding does."""
+        return any(finding.needs_action for finding in self.findings)
+
+
+def printable(text: str) -> str:
+    """Escapes control characters: names and messages come from servers and logs."""
+    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

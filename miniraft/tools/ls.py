@@ -1,0 +1,45 @@
+"""`miniraft ls`: lists keys as if they were in folders."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.cli.command import command
+from miniraft.cli.console import to_bytes
+from miniraft.cli.failure import bad_arguments
+from miniraft.cli.flags import number, string, switch
+from miniraft.client import prefix
+
+if TYPE_CHECKING:
+    from miniraft.cli.invocation import Invocation
+
+
+@command(
+    "ls [options] [folder]",
+    switch("recursive", "list the keys of all levels"),
+    string("separator", "what ends the name of a folder", "/"),
+    number("rev", "read at this revision (0: the current one)"),
+)
+def list_folder(call: Invocation) -> None:
+    """List the keys and folders one level below a prefix (not in etcdctl).
+
+    etcd has no folders, only keys. A line that ends with the separator stands for all keys that begin with
+    it; those are skipped, not read.
+      ls /registry
+    """
+    separator, revision = to_bytes(call.flags["separator"]), max(call.flags["rev"], 0)
+    if not separator:
+        raise bad_arguments("--separator is empty", "To list all keys: ls --recursive")
+    if call.output.form != "simple":
+        raise bad_arguments("ls is only for `--write-out=simple`", "Use: get --prefix --keys-only <folder>/")
+    from miniraft.client.listing import folder_prefix
+
+    call.note_ignored(1)
+    folder = to_bytes(call.arguments[0]) if call.arguments else b""
+    with call.cluster.requesting() as client:
+        for found in (
+            client.scan(prefix(folder_prefix(folder, separator)), revision=revision, keys_only=True)
+            if call.flags["recursive"]
+            else client.list_folder(folder, separator=separator, revision=revision)
+        ):
+            call.output.raw_line(found.key)

@@ -1,0 +1,134 @@
+"""Replaces etcd's data with miniraft's, in the same directory, and keeps etcd's beside it.
+
+etcd's files are only read, and renamed at the very end, by `datadir.directory.new_directory`. After a kill
+the next start therefore begins again, as long as etcd could have run meanwhile, or completes the renames.
+"""
+
+from __future__ import annotations
+
+import errno
+from contextlib import closing
+from itertools import count
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.progress import OnProgress, no_progress
+from miniraft.datadir import layout
+from miniraft.datadir.directory import DataDirectoryError, new_directory, remove_undecided
+from miniraft.datadir.identity import restored_identity
+from miniraft.datadir.staging import InDoubtError
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.bolt.pages import BoltError
+from miniraft.etcd_files.snapshot.contents import SnapshotError
+from miniraft.etcd_files.snapshot.importing import Import
+from miniraft.member.position import store_config, store_position
+from miniraft.tools.migrate.takeover import TakeoverError
+from miniraft.tools.migrate.takeover.conversion import convert
+from miniraft.tools.migrate.takeover.obstacles import check_movable, check_quota
+from miniraft.tools.migrate.takeover.reading import locked, read_member
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from miniraft.datadir.directory import DataDirectory
+    from miniraft.etcd_files.log.entries import ApplySettings
+    from miniraft.etcd_files.snapshot.contents import Contents
+    from miniraft.tools.migrate.takeover.conversion import Conversion
+
+_ORIGINAL_NAME = "member.etcd"
+_ENTRIES_IN_A_WRITE = 100  # a segment is exceeded by at most one write
+
+
+class TakenOver(NamedTuple):
+    """The result of a takeover."""
+
+    conversion: Conversion
+    original: Path  # etcd's `member` folder
+
+
+def take_over(
+    root: Path,
+    wal: Path | None,
+    settings: ApplySettings,
+    reading: OnProgress = no_progress,
+    importing: OnProgress = no_progress,
+    *,
+    quota_bytes: int = -1,
+) -> TakenOver:
+    """Converts the data directory of a stopped etcd. Blocks. Raises TakeoverError.
+
+    `reading` reports on the log, `importing` on the keyspace. A negative `quota_bytes` is no quota.
+    """
+    log_folder = wal or layout.default_log_folder(root)
+    try:
+        check_movable(root, log_folder)
+        remove_undecided(root, wal)
+        name = _unused_name(root, log_folder)
+        with (
+            locked(root, log_folder),
+            new_directory(root, wal, set_aside=name) as directory,
+            read_member(root, log_folder, reading) as (etcd, keyspace),
+        ):
+            conversion = convert(etcd, settings)
+            size_bytes = _write(directory, conversion, keyspace, importing)
+            check_quota(root, conversion, size_bytes, quota_bytes)
+    except (BoltError, UnusableError) as error:
+        raise TakeoverError(
+            f"cannot take over etcd's data in {root}: {error}. Nothing was changed. If the other members "
+            "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
+            "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'. "
+            "To save what is left: 'miniraft rescue'"
+        ) from error
+    except SnapshotError as error:
+        remedy = f". {error.remedy}" if error.remedy else ""
+        raise TakeoverError(f"cannot take over etcd's data in {root}: {error.message}{remedy}") from error
+    except BlockingIOError as error:
+        raise TakeoverError(f"{root}: {error.strerror}") from error
+    except InDoubtError as error:
+        raise TakeoverError(str(error)) from error
+    except (OSError, DataDirectoryError) as error:
+        raise TakeoverError(
+            f"cannot take over etcd's data in {root}: {error}. {_advice(root, error)}"
+        ) from error
+    return TakenOver(conversion, root / name)
+
+
+def _advice(root: Path, error: Exception) -> str:
+    if not layout.is_etcds_directory(root):  # the renames could not be undone either
+        return "That data is intact, but was renamed. Do not start etcd: start miniraft again, to finish"
+    if isinstance(error, OSError) and error.errno == errno.EXDEV:
+        return (
+            "Nothing was changed. Its folder member cannot be renamed, as in a container whose image holds "
+            "the data: copy the data directory to a volume, and start with that as --data-dir"
+        )
+    return (
+        "Nothing was changed. This user must be able to read that data and to write beside it, and the disk "
+        "needs room for a copy; then start again"
+    )
+
+
+def _unused_name(*folders: Path) -> str:
+    """A directory that went back to etcd may hold the original of an earlier takeover."""
+    names = (f"{_ORIGINAL_NAME}{number if number > 1 else ''}" for number in count(1))
+    return next(name for name in names if not any((folder / name).exists() for folder in folders))
+
+
+def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: OnProgress) -> int:
+    """Returns the size of the new keyspace in bytes."""
+    log, position = conversion.log, conversion.position
+    identity = None  # that of an established member: etcd has run on the directory
+    with closing(directory.open_keyspace()) as store:
+        if position.index:
+            store.load(Import(keyspace, progress).runs())
+            if conversion.is_restored:
+                identity = restored_identity(store)
+            conversion.membership.write(store)
+            store_config(store, position.config)
+            store_position(store, position.index, position.term)
+            store.commit_now()
+        size_bytes = store.size_bytes()
+    with closing(directory.create_log(log.metadata, log.snapshot, identity)) as wal:
+        for start in range(0, len(log.entries), _ENTRIES_IN_A_WRITE):
+            wal.append(None, log.entries[start : start + _ENTRIES_IN_A_WRITE])
+        wal.append(log.hard_state, ())
+        wal.sync()
+    return size_bytes

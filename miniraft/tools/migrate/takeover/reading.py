@@ -1,0 +1,115 @@
+"""Opens the files of a stopped etcd, for reading only."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+from contextlib import ExitStack, closing, contextmanager
+from typing import TYPE_CHECKING
+
+from miniraft.common.version import API_VERSION
+from miniraft.datadir import layout
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.directory import received_keyspace, segments_of, snap_files
+from miniraft.etcd_files.log.membership import decode_snap_file, from_buckets
+from miniraft.etcd_files.log.wal import LogReader
+from miniraft.etcd_files.snapshot.contents import BoltContents, applied_index, value_of
+from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, NewerFormatError, check_storage_version
+from miniraft.tools.migrate.takeover import TakeoverError
+from miniraft.tools.migrate.takeover.conversion import EtcdMember
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from miniraft.common.progress import OnProgress
+    from miniraft.etcd_files.log.membership import Membership, SnapFile
+    from miniraft.etcd_files.log.wal import EtcdLog
+    from miniraft.etcd_files.snapshot.contents import Contents
+
+
+@contextmanager
+def locked(root: Path, wal: Path) -> Iterator[None]:
+    """Keeps etcd from starting on the directory. Raises TakeoverError if one is running there; OSError.
+
+    etcd has no lock file. It locks its keyspace, except while it defragments, and its last segments, with
+    `flock` or `fcntl` depending on the file and the system. On Linux neither kind notices the other.
+    """
+    with ExitStack() as held:
+        for path in (layout.keyspace_file(root), *_segments(root, wal)[-1:]):
+            file = held.enter_context(path.open("rb"))
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except OSError as error:
+                if error.errno not in (errno.EAGAIN, errno.EACCES):
+                    raise
+                raise TakeoverError(
+                    f"{root} is in use: an etcd has locked {path}. Nothing was changed. Stop that etcd, or "
+                    "give this member a directory of its own with --data-dir"
+                ) from None
+        yield
+
+
+@contextmanager
+def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[EtcdMember, Contents]]:
+    """Yields what an etcd left, and its keyspace. Raises TakeoverError, UnusableError, BoltError, OSError."""
+    file = layout.keyspace_file(root)
+    decoded = dict(filter(None, (decode_snap_file(path.read_bytes()) for path in snap_files(file.parent))))
+    with ExitStack() as opened:
+        keyspace = opened.enter_context(closing(BoltContents(file)))
+        log = _read_log(_segments(root, wal), None if _is_3_6_or_later(keyspace) else decoded, progress)
+        received = received_keyspace(file.parent, log.snapshot.index)
+        if applied_index(keyspace) < log.snapshot.index and received.exists():
+            keyspace = opened.enter_context(closing(BoltContents(received)))
+        snap_file = decoded.get((log.snapshot.index, log.snapshot.term))
+        index, stored = applied_index(keyspace), _stored_membership(keyspace)
+        yield EtcdMember(log, snap_file, index, stored, _is_3_6_or_later(keyspace)), keyspace
+
+
+def _segments(root: Path, wal: Path) -> list[Path]:
+    segments = segments_of(wal)
+    if not segments:
+        raise TakeoverError(
+            f"{root} holds the keyspace of an etcd, but its log is not in {wal}. Nothing was changed. Start "
+            "with the --wal-dir that etcd had. If the keyspace is a snapshot that was copied there, move it "
+            "out and restore it: 'etcdutl-py snapshot restore FILE'. If etcd never got as far as serving "
+            "here, remove its folder member"
+        )
+    return [wal / segment.name for segment in segments]
+
+
+def _read_log(
+    segments: list[Path], decoded: dict[tuple[int, int], SnapFile] | None, progress: OnProgress
+) -> EtcdLog:
+    """`decoded`: the snap files; None if the log may begin at a snapshot whose file is missing."""
+    reader = LogReader(lambda index, term: decoded is None or (index, term) in decoded)
+    done_bytes, total_bytes = 0, sum(path.stat().st_size for path in segments)
+    for path in segments:
+        data = path.read_bytes()
+        for offset in reader.read(str(path), data, is_last=path == segments[-1]):
+            progress(done_bytes + offset, total_bytes)
+        done_bytes += len(data)
+    return reader.finish()
+
+
+def _is_3_6_or_later(keyspace: Contents) -> bool:
+    """Whether etcd 3.6 or later wrote the keyspace. Raises TakeoverError if a later one than 3.7 did."""
+    stored = value_of(keyspace, b"meta", STORAGE_VERSION_KEY)
+    try:
+        check_storage_version(stored, keyspace.path)
+    except ValueError as error:
+        raise UnusableError(f"{keyspace.path} has no valid storage version: {error}") from None
+    except NewerFormatError as error:
+        raise TakeoverError(
+            f"{error.cause}. Nothing was changed. Downgrade that cluster first: "
+            f"'etcdctl downgrade enable {API_VERSION}'"
+        ) from None
+    return stored is not None
+
+
+def _stored_membership(keyspace: Contents) -> Membership:
+    return from_buckets(
+        (value for _, values in keyspace.runs(b"members") for value in values),
+        (key for keys, _ in keyspace.runs(b"members_removed") for key in keys),
+    )

@@ -1,0 +1,241 @@
+"""The command line of `miniraft rescue`."""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+from contextlib import closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
+
+import click
+
+from miniraft.common.loss import Loss, Observed, declare
+from miniraft.common.program import run_command
+from miniraft.etcd_files import FilesError
+from miniraft.tools.replay.command_line import explain, printable, release_of, scratch_option
+from miniraft.tools.rescue import RescueError
+from miniraft.tools.rescue.bar import Bar
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from miniraft.etcd_files.versions import Release
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.tools.rescue.building import Outcome
+    from miniraft.tools.rescue.evidence import Evidence
+
+_EXIT_CODES = {"complete": 0, "incomplete": 3, "nothing": 1}
+_PROBE_TIMEOUT_SECONDS = 3.0
+_PATH = click.Path(path_type=Path, readable=False)
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"]})
+@click.argument("paths", metavar="DIRECTORY...", nargs=-1, required=True, type=_PATH)
+@click.option(
+    "--output", "-o", metavar="FILE", type=_PATH, help="Write a snapshot, for etcdutl or etcdutl-py."
+)
+@click.option(
+    "--backup",
+    metavar="FILE",
+    multiple=True,
+    type=_PATH,
+    help="A snapshot of the same cluster, or a folder of them, to fill holes from. May be repeated.",
+)
+@click.option(
+    "--lost",
+    metavar="NAME,...",
+    multiple=True,
+    help="The members that can never start on their data again, or 'all'. If they are a majority and none "
+    "answers, print the commands that restore the cluster.",
+)
+@click.option(
+    "--initial-cluster",
+    metavar="NAME=URL,...",
+    default="",
+    help="The members for which the commands are printed, if their addresses or number are to change.",
+)
+@click.option(
+    "--write-out", "-w", type=click.Choice(["simple", "json"]), default="simple", help="The format."
+)
+@scratch_option
+@click.option(
+    "--etcd-version",
+    metavar="3.Y.Z",
+    help="The etcd that wrote the log. Asked for only if its releases would apply an entry differently.",
+)
+@click.option(
+    "--before-restore",
+    metavar="SEEN",
+    help="Only check that a restore may replace DIRECTORY: exit with 1 if it is in use, or has more than the "
+    "snapshot in --backup. Each printed restore begins with this, and has the value.",
+)
+def command(
+    *,
+    paths: Sequence[Path],
+    output: Path | None,
+    backup: Sequence[Path],
+    lost: Sequence[str],
+    initial_cluster: str,
+    write_out: str,
+    scratch_dir: Path | None,
+    etcd_version: str | None,
+    before_restore: str | None,
+) -> int:
+    """Say why a member does not start, and save what is left in its files.
+
+    Each DIRECTORY is a data directory of etcd or of miniraft, a part of one, or an archive. Name those of all
+    members that you have. Nothing in them is changed, and no member needs to run. It is tested with etcd 3.4
+    and 3.5; for 3.6 and 3.7 it follows their source.
+
+    Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
+    """
+    from miniraft.cli.keys.selection import to_json
+    from miniraft.etcd_files.packed import scratch_folder
+    from miniraft.tools.rescue import advice, report
+
+    if before_restore is not None and output:
+        raise click.UsageError("--before-restore only checks, and writes no --output")
+    new_cluster = _members(initial_cluster)
+    release = None if etcd_version is None else release_of(etcd_version)
+    scratch_dir = scratch_dir or scratch_folder()
+    try:
+        _check_places(paths, output, scratch_dir)
+        if before_restore is not None:
+            _check(paths, backup, before_restore, scratch_dir)
+            click.echo("This directory is not in use, and has nothing that the snapshot was made without.")
+            return 0
+        outcome = run(paths, backup, output, scratch_dir, release)
+    except OSError as error:
+        raise RescueError(explain(error, scratch_dir)) from error
+    steps = advice.steps(outcome, output, new_cluster, _declared(",".join(lost), outcome))
+    if write_out == "json":
+        click.echo(to_json(report.fields(outcome, output, steps)))
+    else:
+        click.echo("\n".join(map(printable, report.lines(outcome, output, steps))))
+    return _EXIT_CODES[report.verdict(outcome)]
+
+
+def _declared(lost: str, outcome: Outcome) -> Loss:
+    """Checks --lost. Without that flag, no connection is opened."""
+    if not lost:
+        return Loss()
+    from miniraft.cli.cluster import in_parallel
+    from miniraft.cli.liveness import sign_of_life
+    from miniraft.tools.rescue.judging.roster import label
+
+    locked = {directory.id: directory.name for directory in outcome.evidence.members if directory.is_in_use}
+
+    def observe(member: MemberInfo) -> Observed:
+        if member.id in locked:
+            sign = f"it has locked {locked[member.id]}"
+        else:  # a further client URL may be a load balancer's
+            sign = sign_of_life(member.client_urls[:1], member.peer_urls, _PROBE_TIMEOUT_SECONDS)
+        return Observed(member.id, label(member), not member.is_learner, sign)
+
+    return declare(lost, in_parallel(observe, outcome.roster.members))
+
+
+@contextmanager
+def _reading(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
+    from miniraft.etcd_files.snapshot.contents import SnapshotError
+    from miniraft.tools.rescue.reading.gathering import gathered
+
+    try:
+        with gathered(paths, backups, scratch, bar) as evidence:
+            yield evidence
+    except SnapshotError as error:
+        raise RescueError(". ".join(filter(None, (error.message, error.remedy)))) from error
+    except FilesError as error:
+        raise RescueError(str(error)) from error
+
+
+def run(
+    paths: Sequence[Path],
+    backups: Sequence[Path],
+    output: Path | None,
+    scratch_dir: Path,
+    release: Release | None,
+) -> Outcome:
+    """Reads, judges, and writes the snapshot. Blocks. Raises RescueError, OSError."""
+    from miniraft.etcd_files.snapshot.contents import StoreContents
+    from miniraft.etcd_files.snapshot.export import write_snapshot
+    from miniraft.tools.rescue.building import rescue
+
+    with TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch, closing(Bar()) as bar:
+        with _reading(paths, backups, Path(scratch), bar) as evidence:
+            outcome = rescue(evidence, Path(scratch), release, bar)
+        if outcome.saved and output:
+            with closing(StoreContents(outcome.saved.store_file)) as contents:
+                try:
+                    write_snapshot(contents, output, bar.stage("writing", 1))
+                except OSError as error:
+                    raise RescueError(
+                        f"cannot write {output}: {error.strerror}. Name another --output"
+                    ) from error
+    return outcome
+
+
+def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scratch_dir: Path) -> None:
+    """Raises RescueError unless a restore may replace the directory; OSError."""
+    from miniraft.tools.rescue.judging.replacing import Seen, objection
+
+    try:
+        seen = Seen.parse(seen_text)
+    except ValueError:
+        raise click.UsageError(
+            "--before-restore: copy its value from the report of 'miniraft rescue'"
+        ) from None
+    if missing := next((path for path in paths if not path.is_dir()), None):
+        raise RescueError(f"there is no folder {missing.absolute()}: change into the member's data directory")
+    with (
+        TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch,
+        closing(Bar()) as bar,
+        _reading(paths, snapshots, Path(scratch), bar) as evidence,
+    ):
+        snapshot = next((state for one in evidence.backups for state in one.states[:1]), None)
+        if snapshots and not (snapshot and snapshot.has_checksums):
+            raise RescueError(f"{snapshots[0]} is damaged, or is no snapshot: copy it again")
+        for member in evidence.members:
+            if reason := objection(member, seen, snapshot):
+                raise RescueError(f"{Path(member.name).absolute()} {reason}. Nothing was changed")
+
+
+def _members(text: str) -> Mapping[str, Sequence[str]]:
+    from miniraft.common.urls import parse_url
+
+    members: dict[str, list[str]] = {}
+    for part in filter(None, text.split(",")):
+        name, _, url = part.partition("=")
+        if not (name and url):
+            raise click.UsageError(f"--initial-cluster: {part!r} is not NAME=PEER-URL")
+        try:
+            members.setdefault(name, []).append(parse_url(url).text)
+        except ValueError as error:
+            raise click.UsageError(f"--initial-cluster: {part!r} is not NAME=PEER-URL: {error}") from None
+    return members
+
+
+def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path) -> None:
+    """Refuses before the long work. A write to a damaged directory could overwrite what is left in it."""
+    from miniraft.etcd_files.directory import is_data_directory
+
+    for path in paths:
+        is_data = is_data_directory(path)
+        for flag, place in (("--output", output), ("--scratch-dir", scratch_dir)):
+            if is_data and place and place.resolve().is_relative_to(path.resolve()):
+                raise RescueError(f"{place} is inside {path}, which is never changed: name another {flag}")
+    if output and os.path.lexists(output):
+        raise RescueError(f"{output} exists, and is never overwritten: name another --output")
+    if output and not os.access(output.absolute().parent, os.W_OK | os.X_OK):
+        raise RescueError(f"cannot write to the folder of {output}: name another --output")
+
+
+def main(words: Sequence[str]) -> int:
+    """Runs the command; returns the exit code."""
+    os.umask(0o077)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch folder is removed
+    gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
+    return run_command(command, "miniraft rescue", words, RescueError)

@@ -1,0 +1,55 @@
+"""Finds in the log the puts that a hole has swallowed, where no replay can reach them.
+
+Below a compaction, the state before a hole is gone. But the records on both sides of it show which entries
+lie between them. A put among those that nothing deletes later is probably one that the hole held.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING
+
+from sortedcontainers import SortedDict
+
+from miniraft.pb.rpc_pb2 import PutRequest
+from miniraft.raft.entry import EntryKind
+from miniraft.storage.keyspace.key_ranges import upper_bound
+from miniraft.tools.replay.writes import likely_writes, request_in
+from miniraft.tools.rescue.evidence import span_with
+from miniraft.tools.rescue.judging.histories import index_of, revision_before_log
+
+if TYPE_CHECKING:
+    from miniraft.tools.rescue.evidence import Log, Span
+    from miniraft.tools.rescue.judging.plans import Plan
+
+
+def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
+    """Returns the last put of each key that was written in a hole. The key may exist all the same."""
+    windows = _entries_of_holes(plan, log)
+    puts: SortedDict[bytes, PutRequest] = SortedDict()
+    for entry, _, _ in log.entries(windows[0][0]) if windows else ():
+        is_request = entry.kind == EntryKind.NORMAL and entry.data
+        for write in likely_writes(request_in(entry.data)) if is_request else ():
+            if not isinstance(write, PutRequest):
+                for key in [*puts.irange(write.key, upper_bound(write.key, write.range_end), (True, False))]:
+                    del puts[key]
+            # The replay may have refused a later put only because the key was missing.
+            elif span_with(windows, entry.index) or (entry.index > plan.base.index and write.key in puts):
+                puts[write.key] = write
+    return [put for put in puts.values() if not (put.ignore_value or put.ignore_lease)]
+
+
+def _entries_of_holes(plan: Plan, log: Log) -> list[Span]:
+    """Returns the indexes around each hole, from the last record before it that the log has to the next."""
+    base, holes, windows = plan.base, deque(plan.holes), []
+    before = 0
+    for record in base.records(revision_before_log(base, log)) if holes and log.puts else ():
+        index = index_of(record, log)
+        if not before < index <= base.index:
+            continue
+        if holes and holes[0][0] < record.place:
+            windows.append((before, index + 1))
+        while holes and holes[0][0] < record.place:
+            holes.popleft()
+        before = index
+    return [*windows, (before, base.index + 1)] if holes and log.puts else windows

@@ -1,0 +1,107 @@
+"""Decides whether a snapshot may replace a directory.
+
+`rescue` may reach no member, and have been given only an old directory. So each printed restore begins with
+this check, beside the directory that it would replace, and tells it what `rescue` had seen.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.tools.rescue.judging.histories import Relation, best_state, relation
+
+if TYPE_CHECKING:
+    from miniraft.tools.rescue.evidence import Evidence, Remains, State
+
+_MARK_BYTES = 4
+_NAME_IT = "Run 'miniraft rescue' again, with a copy of this directory among the others"
+_MAY_SERVE = f"If the cluster still has a majority, start it instead of restoring it. Otherwise: {_NAME_IT}"
+_CHOOSE = (
+    "Run 'miniraft rescue' on it alone to see what it has. To give that up, move the folder member away, and "
+    "leave an empty one with the same owner"
+)
+
+
+class Seen(NamedTuple):
+    """What a snapshot was made from."""
+
+    cluster_id: int
+    term: int  # these two: of the newest entry
+    last_index: int
+    marks: tuple[int, ...]  # one for each directory; the report has said what they have lost
+
+    def __str__(self) -> str:
+        return "-".join(f"{one:x}" for one in (self.cluster_id, self.term, self.last_index, *self.marks))
+
+    @classmethod
+    def parse(cls, text: str) -> Seen:
+        """Raises ValueError."""
+        cluster_id, term, last_index, *marks = (int(part, 16) for part in text.split("-"))
+        return cls(cluster_id, term, last_index, tuple(marks))
+
+
+def seen_in(evidence: Evidence) -> Seen:
+    """Returns what the check needs to know of the directories."""
+    members = [one for one in evidence.members if not one.is_blank]
+    cluster_id = max((one.log.cluster_id for one in members if one.log), default=0)
+    term, index = max(map(_newest_entry, members), default=(0, 0))
+    return Seen(cluster_id, term, max([index, *map(_committed, members)]), tuple(map(_mark, members)))
+
+
+def objection(member: Remains, seen: Seen, snapshot: State | None) -> str:
+    """Returns why a directory must not be replaced, and what to do. `snapshot`: only a complete one."""
+    if member.is_in_use:
+        return "is in use: its member runs. If the cluster serves, do not restore it. Otherwise stop it first"
+    if member.is_blank or _mark(member) in seen.marks:
+        return ""
+    cluster_id = member.log.cluster_id if member.log else 0
+    if cluster_id and seen.cluster_id and cluster_id != seen.cluster_id:
+        return f"is of another cluster, {cluster_id:x}, or has been restored already. {_CHOOSE}"
+    term, index = _newest_entry(member)
+    if (term, index) > (seen.term, seen.last_index) or _committed(member) > seen.last_index:
+        return (
+            f"is newer than the snapshot: it has entry {index:,} of term {term}, and the snapshot ends with "
+            f"entry {seen.last_index:,} of term {seen.term}. {_MAY_SERVE}"
+        )
+    if snapshot is None:
+        return (
+            f"may have what the snapshot lacks: that may be incomplete, and was made without it. {_NAME_IT}"
+        )
+    return _of_contents(member, snapshot)
+
+
+def _of_contents(member: Remains, snapshot: State) -> str:
+    """After a restore with the same flags, a cluster has the same ids, and counts its entries anew."""
+    state = best_state(member.databases[0]) if member.databases else None
+    if state and relation(state, snapshot) is Relation.DIFFERENT:
+        return f"has other writes than the snapshot at the same revisions. {_CHOOSE}"
+    if (revision := _revision(member)) > snapshot.revision:
+        return (
+            f"is newer than the snapshot: it has revision {revision:,}, and the snapshot ends with revision "
+            f"{snapshot.revision:,}. {_MAY_SERVE}"
+        )
+    return ""
+
+
+def _newest_entry(member: Remains) -> tuple[int, int]:
+    """Returns its term and index, which is the order in which Raft compares logs (section 5.4.1)."""
+    of_log = (member.log.last_term, member.log.last_index) if member.log else (0, 0)
+    return max([of_log, *((state.term, state.index) for state in member.states)])
+
+
+def _committed(member: Remains) -> int:
+    indexes = [*(state.index for state in member.states), *member.snap_files.values()]
+    return max([member.log.commit if member.log else 0, *indexes])
+
+
+def _revision(member: Remains) -> int:
+    loose = (one.loose_revision for one in member.databases)
+    return max([0, *loose, *(state.revision for state in member.states)])
+
+
+def _mark(member: Remains) -> int:
+    """Returns the same number for a directory and its copy, and another once the member has gone on."""
+    puts = [record.pair for state in member.states[:1] for record in state.last_puts]
+    facts = member.id, _newest_entry(member), _committed(member), _revision(member), puts
+    return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:_MARK_BYTES])

@@ -1,0 +1,134 @@
+"""Who is in the cluster, and whether a directory may speak for it.
+
+Only a voter's log shows that nothing came later: no leader waits for a learner, and none writes to a member
+that it has removed.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from miniraft.errors import EtcdError
+from miniraft.etcd_files import UnusableError
+from miniraft.etcd_files.log.membership import Membership, from_buckets
+from miniraft.member.membership.member_list import Cluster, decode_change, voters_of
+from miniraft.member.proposals import split_proposal
+from miniraft.pb.log_pb2 import PublishMember
+from miniraft.raft.entry import EntryKind
+from miniraft.storage.memory_store import MemoryStore
+from miniraft.storage.store import Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.raft.entry import Entry
+    from miniraft.tools.rescue.evidence import Evidence, Remains, State
+
+
+class Standing(StrEnum):
+    """What a directory's member is to its cluster."""
+
+    VOTER = "voter"  # also if nothing shows otherwise
+    LEARNER = "learner"
+    JOINING = "joining"  # its log ends before its own addition
+    REMOVED = "removed"
+    BLANK = "blank"
+
+
+class Roster(NamedTuple):
+    """The members at the end of the given files."""
+
+    members: Sequence[MemberInfo]
+    removed: frozenset[int]
+    known: dict[int, MemberInfo]  # also former members
+    is_current: bool  # no change can be missing up to that end
+    in_databases: Sequence[MemberInfo] = ()  # etcd's second copy of the list, if it can be compared
+
+    @property
+    def voters(self) -> list[MemberInfo]:
+        """The members that count for a majority."""
+        return voters_of(self.members)
+
+    def standing(self, member: Remains) -> Standing:
+        """Returns the standing of a directory."""
+        if member.is_blank:
+            return Standing.BLANK
+        if member.id in self.removed:
+            return Standing.REMOVED
+        if listed := next((one for one in self.members if one.id == member.id), None):
+            return Standing.LEARNER if listed.is_learner else Standing.VOTER
+        return Standing.JOINING if member.id and self.is_current else Standing.VOTER
+
+
+def label(member: MemberInfo) -> str:
+    """Returns a member's name, or else its ID."""
+    return member.name or f"{member.id:x}"
+
+
+class _Start(NamedTuple):
+    """A list of members as of an entry."""
+
+    is_rafts: bool  # up to etcd 3.5, the list in a database can contradict the one by which it votes
+    after_index: int
+    membership: Membership
+
+
+def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
+    """`states`: those of the members' history."""
+    log, starts = evidence.log, sorted(_starts(evidence, states), key=lambda start: start.after_index)
+    end = max([log.last_index, *(start.after_index for start in starts)])
+    known = {one.id: one for start in starts for one in start.membership.members}
+    named = {member.id: member for start in starts for member in start.membership.members if member.name}
+    reaching = [start for start in starts if log.has(start.after_index, end)]
+    best = max(reaching, key=lambda start: start[:2], default=starts[-1] if starts else None)
+    if best is None:
+        return Roster((), frozenset(), {}, is_current=False)
+    # The earliest start adds the names and addresses of members that have come and gone since.
+    _after(starts[0], log.member_changes, known)
+    members, removed = _after(best, log.member_changes, known)
+    members = tuple(_with_name(member, named) for member in members if member.id not in removed)
+    copies = [start for start in reaching if best.is_rafts and not start.is_rafts]
+    stored = {member for start in copies for member in _after(start, log.member_changes, {}).members}
+    return Roster(members, frozenset(removed), known, bool(reaching and members), sorted(stored))
+
+
+def _with_name(member: MemberInfo, named: dict[int, MemberInfo]) -> MemberInfo:
+    """One copy of the member list can lack what a member has published."""
+    source = member if member.name else named.get(member.id, member)
+    return member._replace(name=source.name, client_urls=source.client_urls)
+
+
+def _starts(evidence: Evidence, states: Sequence[State]) -> Iterator[_Start]:
+    for member in evidence.members:
+        if member.log and member.log.is_from_start and member.log.is_etcds:
+            yield _Start(True, 0, Membership())
+        yield from (_Start(True, index, one) for index, one in member.memberships.items() if one.members)
+    for state in states:
+        listed, removed = (state.buckets.get(one, {}) for one in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED))
+        with suppress(UnusableError):
+            yield from [_Start(False, state.index, from_buckets(listed.values(), removed))] if listed else ()
+
+
+def _after(start: _Start, changes: Sequence[Entry], known: dict[int, MemberInfo]) -> Membership:
+    """Applies the later changes, and notes in `known` every member on the way."""
+    store = MemoryStore()
+    start.membership.write(store)
+    cluster = Cluster(store)
+    for entry in changes:
+        with suppress(EtcdError, DecodeError, ValueError):  # the members have refused it too
+            if entry.index <= start.after_index:
+                continue
+            if entry.kind == EntryKind.CONFIG_CHANGE:
+                cluster.apply(store, decode_change(entry.data, sys.maxsize))
+            else:
+                cluster.publish(store, PublishMember.FromString(split_proposal(entry.data)[3]))
+            known.update((one.id, one) for one in cluster.members())
+    known.update((one.id, one) for one in cluster.members())
+    removed = (int(key, 16) for key, _ in store.scan(Bucket.MEMBERS_REMOVED))
+    return Membership(tuple(cluster.members()), tuple(removed))

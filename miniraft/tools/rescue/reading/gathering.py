@@ -1,0 +1,191 @@
+"""Finds the files in what the user has named, and reads them all."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack, closing, contextmanager
+from typing import TYPE_CHECKING
+
+from miniraft.etcd_files.directory import (
+    is_locked,
+    is_member_folder,
+    member_folder,
+    received_keyspaces,
+    segments_of,
+    snap_files,
+)
+from miniraft.etcd_files.log.membership import Membership, SnapFile, decode_snap_file
+from miniraft.etcd_files.packed import inputs_in, unpacked
+from miniraft.etcd_files.salvage.files import File
+from miniraft.storage.log.segment import segments_in
+from miniraft.storage.store import Bucket
+from miniraft.tools.rescue import RescueError
+from miniraft.tools.rescue.evidence import Evidence, Remains
+from miniraft.tools.rescue.reading.databases import read_database
+from miniraft.tools.rescue.reading.logs import LogFiles, read_logs, untouched
+from miniraft.tools.rescue.reading.repairs import repaired_log
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from pathlib import Path
+
+    from miniraft.tools.rescue.bar import Bar
+    from miniraft.tools.rescue.evidence import Database
+
+_MAX_SNAP_FILE_BYTES = 256 << 20
+_DATABASES_SHARE, _LOG_SHARE = 0.2, 0.25  # of the work that remains
+_OF_A_NEW_VOLUME = ("member", "lost+found", "lock", "wal.tmp", "fixtures")
+
+
+@contextmanager
+def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
+    """Yields the evidence, with its files open. Raises RescueError, SnapshotError, FilesError, OSError."""
+    with ExitStack() as opened:
+        gatherer = _Gatherer(scratch, opened, bar)
+        places = [one for path in paths for one in gatherer.inputs(path, "directory")]
+        gatherer.input_count = len(places) + len(backups)
+        members = _with_wal_dirs({place: gatherer.member(place) for place in places})
+        databases = [gatherer.database(one) for path in backups for one in gatherer.inputs(path, "backup")]
+        log = read_logs(gatherer.logs, bar.stage("reading the log", _LOG_SHARE))
+        yield Evidence(members, databases, log)
+        if changed := next((file for file in gatherer.files if file.has_changed()), None):
+            raise RescueError(
+                f"{changed.name} has changed meanwhile, so a member runs on this directory, and no second "
+                "one can start there. Stop it, or name a copy. "
+                "To save the data of a member that runs: 'etcdctl snapshot save'"
+            )
+
+
+def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
+    """Gives the folders with only a log to the directories without one, in order, if there are as many."""
+    without_log = [member for member in members.values() if member.log is None]
+    only_log = [
+        member
+        for place, member in members.items()
+        if segments_of(place) and not (member.databases or member.snap_files)
+    ]
+    if len(without_log) != len(only_log):
+        return [*members.values()]
+    for member, other in zip(without_log, only_log, strict=True):
+        member.log, member.is_blank = other.log, member.is_blank and other.is_blank
+        member.is_in_use |= other.is_in_use
+    return [member for member in members.values() if member not in only_log]
+
+
+def _identity(place: Path) -> Path:
+    """Returns the same path for a data directory and for the folders in it."""
+    return (member_folder(place) if place.is_dir() else None) or place.resolve()
+
+
+class _Gatherer:
+    """Opens each file once."""
+
+    def __init__(self, scratch: Path, opened: ExitStack, bar: Bar) -> None:
+        self.input_count = 1
+        self.files: list[File] = []
+        self.logs: list[LogFiles] = []
+        self._scratch, self._opened, self._bar = scratch, opened, bar
+        self._names: dict[str, str] = {}  # for the folders into which archives were unpacked
+        self._seen: set[Path] = set()
+
+    def inputs(self, path: Path, kind: str) -> Iterator[Path]:
+        """Yields the data directories in a path; if there are none, or for a backup, the files."""
+        if kind == "directory" and path.is_file() and segments_in([path.name]):
+            path = path.parent  # a segment is read with its neighbours
+        place = unpacked(path, self._scratch)
+        if place != path:
+            self._names[str(place)] = self._name(path)
+        found = inputs_in(place) if place.is_dir() else [place]
+        folders = [one for one in found if one.is_dir()]
+        found = folders if folders and kind == "directory" else [one for one in found if one not in folders]
+        if not found and kind == "directory" and place.is_dir() and _is_emptied(place):
+            found = [place]
+        if not found:
+            wanted = "member/snap, member/wal or a db file" if kind == "directory" else "a snapshot"
+            raise RescueError(f"{path} has no data of etcd or miniraft: name a folder with {wanted}")
+        for one in found:
+            if one != place and one.is_file():  # it may be packed itself
+                yield from self.inputs(one, kind)
+            elif (whole := _identity(one)) not in self._seen:  # a second name is no second copy
+                self._seen.add(whole)
+                yield one
+
+    def _name(self, path: Path) -> str:
+        text = str(path)
+        return next(
+            (name + text[len(one) :] for one, name in self._names.items() if text.startswith(one)), text
+        )
+
+    def _open(self, path: Path) -> File:
+        self.files.append(self._opened.enter_context(closing(File(path, self._name(path)))))
+        return self.files[-1]
+
+    def database(self, path: Path) -> Database:
+        share = _DATABASES_SHARE / self.input_count
+        return read_database(self._open(path), self._bar.stage("reading a database", share))
+
+    def member(self, path: Path) -> Remains:
+        """`path`: a data directory, a folder in it, a copy of such a folder, or a db file."""
+        if not path.is_dir():
+            return Remains(self._name(path), True, [self.database(path)], True, None, {})
+        member = member_folder(path)  # refuses a newer format
+        snap = wal = path
+        if member is not None and is_member_folder(member):
+            shown = next(
+                (one for one in (path / "member", path, path.parent) if one.resolve() == member), member
+            )
+            snap, wal = shown / "snap", shown / "wal"
+        segments = [wal / one.name for one in segments_of(wal)]
+        is_in_use = any(map(is_locked, (snap / "db", *segments[-1:], snap.parent.absolute().parent / "lock")))
+        log, received = self._log(wal), received_keyspaces(snap)[-1:]
+        snaps = {self._name(file): _snap_file(file) for file in snap_files(snap)}
+        found = Remains(
+            name=self._name(path),
+            is_etcds=log.facts.is_etcds if log else not (snap.parent / "format").exists(),
+            databases=[self.database(file) for file in (snap / "db", *received) if file.is_file()],
+            has_database=(snap / "db").is_file(),
+            log=log.facts if log else None,
+            snap_files={name: index for name, (index, _) in snaps.items()},
+            memberships={index: one.membership for index, one in snaps.values()},
+            unplaced_ids=max(snaps.values())[1].unplaced_ids if snaps else (),
+            has_v2_keys=bool(snaps) and max(snaps.values())[1].has_v2_keys,
+            is_in_use=is_in_use,
+            owner=_owner(snap) if self._name(path) == str(path) and snap.exists() else "",
+        )
+        if _has_no_data(found):
+            facts = untouched(log) if log else None
+            found.is_blank, found.log = bool(facts or not log), facts or found.log
+        if log and not found.is_blank:  # a blank one may be of other first members than the cluster's
+            self.logs.append(log)
+        return found
+
+    def _log(self, wal: Path) -> LogFiles | None:
+        files = {one: self._open(wal / one.name) for one in segments_of(wal) if (wal / one.name).is_file()}
+        for segment in reversed(files):
+            if (broken := wal / f"{segment.name}.broken").is_file():
+                return repaired_log(self._name(wal), files, segment, self._open(broken))
+        return LogFiles(self._name(wal), files) if files else None
+
+
+def _has_no_data(member: Remains) -> bool:
+    is_empty = all(one.states and not one.damage and one.loose_revision <= 1 for one in member.databases)
+    has_more = any(state.revision > 1 or state.buckets.get(Bucket.AUTH_USERS) for state in member.states)
+    return is_empty and not (has_more or member.snap_files)
+
+
+def _is_emptied(folder: Path) -> bool:
+    """Whether a folder has nothing but what a new volume has, or a member's first moments leave."""
+    return all(one.name in _OF_A_NEW_VOLUME for one in folder.iterdir())
+
+
+def _owner(path: Path) -> str:
+    try:
+        return f"the user {path.owner()}"
+    except KeyError:
+        return f"the user {path.stat().st_uid}"
+
+
+def _snap_file(path: Path) -> tuple[int, SnapFile]:
+    """The index is -1 if the file is damaged."""
+    with closing(File(path, "")) as file:
+        decoded = decode_snap_file(file.read(0, _MAX_SNAP_FILE_BYTES))
+    return (decoded[0][0], decoded[1]) if decoded else (-1, SnapFile(Membership(), has_v2_keys=False))

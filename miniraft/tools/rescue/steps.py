@@ -1,0 +1,39 @@
+"""A step of the advice, and the words of its commands."""
+
+from __future__ import annotations
+
+import shlex
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.tools.rescue.building import Outcome
+
+
+class Step(NamedTuple):
+    """A sentence, and the commands that it announces."""
+
+    sentence: str
+    commands: tuple[str, ...] = ()
+    action: str = ""  # for programs: health, doctor, add, declare, refused, check, restore or disarm
+    member: str = ""  # the name of the one that it is about
+
+
+def program_for(outcome: Outcome, name: str) -> str:
+    """Returns etcd's program, or its twin if the files are miniraft's."""
+    return name if all(member.is_etcds for member in outcome.findings) else f"{name}-py"
+
+
+def to_be_set(variable: str, meaning: str) -> str:
+    """Returns a word for what no file says. The shell refuses the command until the variable is set."""
+    return f'"${{{variable}:?set it to {meaning}}}"'
+
+
+def etcdctl(outcome: Outcome, asked: Iterable[MemberInfo], *words: str, program: str = "") -> str:
+    """Returns a command for these members. etcdctl would refuse --endpoints if the variable is exported."""
+    urls = ",".join(url for one in asked for url in one.client_urls[:1])
+    endpoints = shlex.quote(urls) if urls else to_be_set("ENDPOINTS", "the client URLs of the members")
+    program = program or program_for(outcome, "etcdctl")
+    return f"ETCDCTL_ENDPOINTS={endpoints} {program} {shlex.join(words)}".strip()

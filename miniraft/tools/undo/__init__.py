@@ -1,0 +1,1 @@
+"""`miniraft history` and `miniraft revert`. The logic is in `miniraft.client.undo`."""

@@ -1,0 +1,106 @@
+"""A message carries its remedy as data, and each program says it in the words of its own user."""
+
+import asyncio
+import copy
+import errno
+import pickle
+from types import SimpleNamespace
+
+import pytest
+
+from miniraft.cli.failure import server_error
+from miniraft.cli.options import gather
+from miniraft.common.advice import Advice, Setting, Task, Words
+from miniraft.common.urls import Reach, reach_of
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.embed.trouble import words_for
+from miniraft.errors import NoSpace
+from miniraft.member.identity import stop_messages
+from miniraft.member.identity.introduction import Introduction
+from miniraft.member.start.bootstrap import BootstrapError
+from miniraft.server.config.load import load
+from miniraft.server.config.remedies import with_remedy
+from miniraft.server.start.bootstrap import bootstrap
+from miniraft.server.start.self_heal import SelfHeal
+
+EMBEDDED = words_for(listen="")
+POD = ("--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a:1")
+
+
+def words_of(*flags):
+    return SelfHeal(load(flags, {}).config).words
+
+
+def test_the_parts_survive_an_exception_a_sum_and_a_copy():
+    error = ValueError("full: " + Advice("delete keys", Setting("--quota", ", or raise {}")) + ".")
+    assert str(error) == "full: delete keys, or raise --quota."
+    for text in (str(error), copy.deepcopy(str(error)), pickle.loads(pickle.dumps(str(error)))):
+        assert Words({"--quota": "quota="}).say(text) == "full: delete keys, or raise quota=."
+        assert Words({}).say(text) == "full: delete keys."
+
+
+def test_a_flag_in_a_path_is_not_taken_for_advice(tmp_path):
+    folder = tmp_path / "--data-dir {}"
+    first = DataDirectory(folder)
+    with pytest.raises(DataDirectoryError) as refused:
+        DataDirectory(folder)
+    first.release()
+    assert str(refused.value).endswith("of its own with --data-dir")
+    said = EMBEDDED.say(str(refused.value))
+    assert said.startswith(f"{folder}: another process")
+    assert said.endswith("of its own with folder=")
+
+
+def test_nobody_is_told_of_a_flag_that_they_lack():
+    text = with_remedy(OSError(errno.EROFS, "read-only"), "data")
+    assert text.endswith("(mount the file system for writing, or correct --data-dir or --wal-dir)")
+    assert EMBEDDED.say(text).endswith("(mount the file system for writing, or correct folder=)")
+
+
+@pytest.mark.parametrize("message", [stop_messages.replaced, stop_messages.outnumbered, stop_messages.forked])
+def test_each_user_replaces_a_member_in_their_own_way(message):
+    text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
+    assert "etcdctl member remove 2" in text
+    chart = words_of(*POD)
+    assert "kubectl delete pvc/data-store-0" in chart.say(text)
+    for words in (chart, EMBEDDED):
+        assert words.tasks[Task.REPLACE_MEMBER] in words.say(text)
+        assert "--" not in words.say(text)
+    assert "member remove" not in words_of("--self-heal").say(text)
+
+
+def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):
+    config = load(["--force-new-cluster"], {}).config
+    folder = DataDirectory(tmp_path)
+    with pytest.raises(BootstrapError, match=r"--force-new-cluster creates .* or omit the flag") as refused:
+        asyncio.run(bootstrap(config, folder, None, None))
+    folder.release()
+    for words in (words_of(*POD), EMBEDDED):
+        said = words.say(with_remedy(refused.value, "data"))
+        assert said.startswith("the file force-new-cluster creates a cluster")
+        assert "--" not in said
+
+
+@pytest.mark.parametrize(
+    ("variables", "command"),
+    [
+        ({}, "2. etcdctl-py defrag --cluster --command-timeout=30m"),
+        ({"ETCDCTL_COMMAND_TIMEOUT": "9s"}, "2. ETCDCTL_COMMAND_TIMEOUT=30m etcdctl-py defrag --cluster"),
+    ],
+)
+def test_a_printed_command_does_not_give_a_flag_beside_its_variable(variables, command):
+    words = gather({}, SimpleNamespace(environment=variables)).words()
+    assert command in [words.say(note).strip() for note in server_error(NoSpace()).notes]
+
+
+@pytest.mark.parametrize(
+    ("reach", "urls"),
+    [
+        (Reach.SOCKET, "unix://n1:1 unixs:///run/a.sock"),
+        (Reach.LOOPBACK, "http://localhost:1 https://127.1.2.3:1 http://[::1]:1"),
+        (Reach.UNSPECIFIED, "http://0.0.0.0:1 http://[::]:1"),
+        (Reach.NETWORK, "http://10.0.0.1:1 http://127.0.0.1.example:1 http://localhost.example:1 nonsense"),
+    ],
+)
+def test_where_a_url_leads(reach, urls):
+    assert {reach_of(url) for url in urls.split()} == {reach}

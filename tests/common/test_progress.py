@@ -1,0 +1,32 @@
+"""Progress is rare in logs and pipes, and one line on a terminal."""
+
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from miniraft.common import progress
+from miniraft.common.progress import Progress
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(progress, "time", clock)
+    return clock
+
+
+def test_a_pipe_gets_a_line_every_ten_seconds(clock, capsys):
+    with Progress("copying") as shown:
+        for clock.now in range(26):
+            shown(clock.now, 25)
+    assert capsys.readouterr() == ("", "copying: 40%\ncopying: 80%\n")
+
+
+@pytest.mark.parametrize(("last", "end"), [(3, "\n"), (4, "\rcopying: 100%\n"), (9, "\rcopying: 100%\n")])
+def test_a_terminal_gets_one_line_that_is_ended_once(clock, capsys, monkeypatch, last, end):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with Progress("copying") as shown:
+        for done in range(1, last + 1):
+            shown(done, 4)
+    assert capsys.readouterr().err == "\rcopying: 25%" + end

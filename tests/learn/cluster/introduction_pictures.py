@@ -1,0 +1,93 @@
+"""Takes a screenshot before and after the action of each step of the introduction, on a desktop and a phone.
+
+python -m tests.learn.cluster.introduction_pictures FOLDER [--playground] [WIDTHxHEIGHT ...]
+
+Those two pictures alone should show what the step teaches. Contact sheets put them side by side.
+"""
+
+import argparse
+import base64
+import contextlib
+import tempfile
+from pathlib import Path
+
+from miniraft.learn.playground.build import build
+from tests.learn.playground.test_playground_page import serving
+from tests.support.browser import running_browser
+from tests.support.free_ports import free_ports
+from tests.support.introduction import run_introduction
+from tests.support.local_cluster import running
+
+SETTLE_MS = 1500  # members glide to their places, and the replay of a write ends
+SHEET_WIDTH = 2000
+
+
+@contextlib.contextmanager
+def new_cluster():
+    """Yields the URL of its page."""
+    words = ("--nodes", "3", "--base-port", str(free_ports(9)[0] + 1))
+    with tempfile.TemporaryDirectory() as folder, running(Path(folder), *words) as cluster:
+        url = cluster.wait_for("^web url=").partition("=")[2]
+        cluster.wait_for("^ready ")
+        yield url
+        cluster.stop()
+
+
+def take(page, url, prefix):
+    """Returns the files, in order."""
+    files = []
+
+    def look(step, when):
+        page.wait_for_timeout(SETTLE_MS if when in ("before", "after") else 500)
+        files.append(
+            Path(f"{prefix}-{step:02}-{sum(f'-{step:02}-' in one.name for one in files)}-{when}.png")
+        )
+        page.screenshot(path=files[-1])
+
+    page.set_default_timeout(120_000)
+    page.on("pageerror", print)
+    page.goto(url)
+    run_introduction(page, look)
+    return files
+
+
+def make_sheets(browser, files, prefix, width):
+    columns, rows = (2, 3) if width > 900 else (4, 2)
+    with contextlib.closing(
+        browser.new_page(viewport={"width": min(SHEET_WIDTH, columns * (width + 8)), "height": 100})
+    ) as page:
+        for number, first in enumerate(range(0, len(files), columns * rows), 1):
+            figures = "".join(
+                f'<div>{file.stem}<img width="100%" src="data:image/png;base64,'
+                f'{base64.b64encode(file.read_bytes()).decode()}"></div>'
+                for file in files[first : first + columns * rows]
+            )
+            style = f"margin: 0; display: grid; gap: 8px; grid-template-columns: repeat({columns}, 1fr)"
+            page.set_content(f'<body style="{style}">{figures}</body>')
+            page.screenshot(path=f"{prefix}-{number}.png", full_page=True)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("sizes", nargs="*", default=["1400x900", "390x844"], metavar="WIDTHxHEIGHT")
+    parser.add_argument("--playground", action="store_true", help="instead of a local cluster")
+    options = parser.parse_intermixed_args()
+    options.folder.mkdir(parents=True, exist_ok=True)
+    with running_browser() as browser, tempfile.TemporaryDirectory() as site:
+        if options.playground:
+            build(Path(site))
+        for size in options.sizes:
+            width, height = map(int, size.split("x"))
+            name = f"{'playground' if options.playground else 'cluster'}-{size}"
+            page = browser.new_page(
+                viewport={"width": width, "height": height}, reduced_motion="no-preference"
+            )
+            source = serving(Path(site)) if options.playground else new_cluster()
+            with source as url, contextlib.closing(page):
+                files = take(page, url, options.folder / name)
+            make_sheets(browser, files, options.folder / f"sheet-{name}", width)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,481 @@
+"""The checks of `doctor` on given facts: their limits, and states that take a real cluster days to reach."""
+
+import ast
+import inspect
+import re
+import shlex
+from functools import partial
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+import miniraft.tools.doctor
+from miniraft.cli.command_lines import LONG_TIMEOUT, note_on_variables
+from miniraft.cli.console import Console
+from miniraft.cli.options import gather
+from miniraft.cli.splits import Standpoint, sides_of
+from miniraft.client import messages as pb
+from miniraft.client import rpcs
+from miniraft.client.inspection import Certificate
+from miniraft.client.transport.diagnosis import Cause
+from miniraft.tools.doctor import Command
+from miniraft.tools.doctor.checks import judge
+from miniraft.tools.doctor.command import line_of
+from miniraft.tools.doctor.facts import Answering, Facts, Failure, Hash, LeaseSample, Look, Seen
+from miniraft.tools.doctor.metrics import Metrics, Timings
+from tests.support.etcdctl import run_ours
+from tests.support.free_ports import free_port
+from tests.test_architecture import IO_MODULES, read
+from tests.tools.doctor import incidents, test_doctor
+
+HOUR, DAY = 3600, 86_400
+NOW = 1000 * DAY
+SYNCS = "etcd_disk_wal_fsync_duration_seconds"
+ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
+ELECTIONS = "etcd_server_leader_changes_seen_total"
+
+
+def look(number, metrics="", uptime_seconds=30 * DAY, revision=100, **status):
+    usual = {"leader": 1, "raftIndex": 50, "raftAppliedIndex": 50, "version": "3.6.1", "dbSizeQuota": 2 << 30}
+    header = pb.ResponseHeader(member_id=number, revision=revision)
+    text = f"process_start_time_seconds {NOW - uptime_seconds:e}\n{metrics}"
+    return Look(pb.StatusResponse(header=header, **usual | status), Metrics(text))
+
+
+def member(number, before=None, now="", **more):
+    first = look(number, now if before is None else before, **more)
+    return Answering(f"http://n{number}:2379", f"n{number}", first, look(number, now, **more))
+
+
+def cluster(*answering, count=3, **more):
+    given = {one.id: one for one in answering}
+    listed = [pb.Member(ID=n, name=f"n{n}", peerURLs=[f"http://n{n}:2380"]) for n in range(1, count + 1)]
+    return Facts(
+        NOW, members=listed, answering=[given.get(one.ID) or member(one.ID) for one in listed], **more
+    )
+
+
+def found(facts):
+    """Returns whether each finding needs action."""
+    return {one.name: one.needs_action for one in judge(facts).findings}
+
+
+def syncs(quick, slow=0, stalled=0, *, tardy=0):
+    """`tardy` ones take 20 ms, `slow` ones 100 ms, `stalled` ones 600 ms."""
+    counts = {0.016: quick, 0.064: quick + tardy, 0.512: quick + tardy + slow}
+    buckets = "".join(f'{SYNCS}_bucket{{le="{bound}"}} {count}\n' for bound, count in counts.items())
+    return f"{buckets}{SYNCS}_count {quick + tardy + slow + stalled}\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "expected"),
+    [
+        (syncs(10**6), syncs(10**6 + 1, 5), {"slow-disk": True}),  # a month of quick ones does not hide it
+        (syncs(10**6), syncs(10**6 + 14, 7), {"slow-disk": True}),  # every third
+        (syncs(10**6), syncs(10**6, 0, 2), {}),  # a hiccup
+        (syncs(100, 5000), syncs(100, 5000), {"slow-disk": True}),  # idle, and slow whenever it was used
+        (syncs(100, 5000), syncs(105, 5000), {"slow-disk": False}),  # mended
+        (syncs(8000, 0, 2000), syncs(8005, 0, 2000), {"slow-disk": True}),  # five quick ones prove nothing
+        (syncs(8000, 0, 2000), syncs(8500, 0, 2000), {"disk-stalls": True}),  # nor does a quiet moment
+        (syncs(1000, 0, 20), syncs(1010, 0, 20), {"disk-stalls": True}),
+        (syncs(10**6, 0, 20), syncs(10**6, 0, 20), {}),  # one bad minute
+        (syncs(9000, tardy=1000), syncs(9000, tardy=1000), {"slow-disk": False}),
+        (syncs(10**6, tardy=1000), syncs(10**6, tardy=1000), {}),
+        (syncs(10**6), syncs(5, 1), {}),  # restarted in between
+    ],
+)
+def test_a_disk_is_judged_by_etcds_limits(before, now, expected):
+    assert found(cluster(member(2, before, now))) == expected
+
+
+def test_the_timings_of_a_start_are_no_rule():
+    assert found(cluster(member(2, now=syncs(2, 4), uptime_seconds=5))) == {}
+
+
+@pytest.mark.parametrize(
+    ("seen", "uptime_seconds", "expected"),
+    [
+        ((6, 5, 4, 3, 2), 600, {}),  # the worst rolling restart
+        ((50, 1, 1, 1, 1), 600, {}),  # one member was often cut off
+        ((100,) * 5, 300 * DAY, {}),
+        ((100,) * 5, DAY, {"frequent-elections": False}),
+        ((100,) * 5, HOUR, {"frequent-elections": True}),
+    ],
+)
+def test_elections_are_counted_for_their_time(seen, uptime_seconds, expected):
+    members = [
+        member(n, now=f"{ELECTIONS} {one}", uptime_seconds=uptime_seconds) for n, one in enumerate(seen, 1)
+    ]
+    assert found(cluster(*members, count=5)) == expected
+
+
+def test_elections_during_the_examination():
+    troubled = member(1, f"{ELECTIONS} 3", f"{ELECTIONS} 5")
+    assert found(cluster(troubled, sample_seconds=3)) == {"frequent-elections": True}
+    assert found(cluster(troubled, sample_seconds=HOUR)) == {}
+    assert found(cluster(member(1, f"{ELECTIONS} 3", f"{ELECTIONS} 4"))) == {}
+
+
+@pytest.mark.parametrize(
+    ("keys", "compacted", "ago_seconds", "in_use_bytes", "expected"),
+    [
+        (10, -1, None, 0, {"compaction-off": False}),
+        (10, -1, None, 1 << 30, {"compaction-off": True}),
+        (45_000, -1, None, 0, {}),  # written once each
+        (10, 5, HOUR, 0, {}),
+        (10, 5, 3 * DAY, 0, {"compaction-off": False}),  # once, by hand
+    ],
+)
+def test_compaction(keys, compacted, ago_seconds, in_use_bytes, expected):
+    values = {"keys_total": keys, "compact_revision": compacted}
+    values["db_compaction_last"] = NOW - ago_seconds if ago_seconds else 0
+    text = "".join(f"etcd_debugging_mvcc_{name} {value}\n" for name, value in values.items())
+    only = member(1, now=text, revision=50_000, dbSize=in_use_bytes, dbSizeInUse=in_use_bytes)
+    assert found(cluster(only, count=1)) == expected
+
+
+def test_a_member_with_a_leader_lags_only_behind_what_was_committed_before():
+    leader = member(1)
+    leader.last = look(1, raftIndex=9000, raftAppliedIndex=9000)
+    assert found(cluster(leader)) == {}
+    assert found(cluster(leader, member(2, raftAppliedIndex=49))) == {"lagging": True}
+
+
+def test_a_member_is_down_only_if_its_peers_miss_it_or_it_hangs():
+    def without_n3(summary, is_connected, **kind):
+        facts = cluster(member(1, now=f'etcd_network_active_peers{{Local="1",Remote="3"}} {is_connected}'))
+        facts.answering.pop()
+        facts.failures.append(Failure("http://n3:2379", Cause(summary, "Look.", **kind), Metrics(), 3))
+        return facts
+
+    down = {"unreachable": True, "no-spare": True}
+    assert found(without_n3("connection refused", 0)) == down
+    assert found(without_n3("it accepts connections but does not answer", 1, is_silent=True)) == down
+    assert found(without_n3("connection refused", 1)) == {}
+    assert judge(without_n3("connection refused", 1)).unchecked[0].what == "Member n3"
+
+
+def linked(down=(), unanswered=(), uptimes=()):
+    """`down` and `unanswered` have 31 if n3 reports so about n1. The first members have `uptimes`."""
+
+    def metrics(own):
+        return "".join(
+            f'etcd_network_active_peers{{Local="{own}",Remote="{peer}"}} {int(10 * own + peer not in down)}\n'
+            f'{ROUND_TRIPS}_count{{To="{peer}"}} 4\n'
+            f'{ROUND_TRIPS}_sum{{To="{peer}"}} {0 if 10 * own + peer in unanswered else 0.01}\n'
+            for peer in {1, 2, 3} - {own}
+        )
+
+    seconds = dict(enumerate(uptimes, 1))
+    return cluster(*(member(n, now=metrics(n), uptime_seconds=seconds.get(n, DAY)) for n in (1, 2, 3)))
+
+
+@pytest.mark.parametrize(
+    ("facts", "named"),
+    [
+        (linked(), None),
+        # As etcd 3.4 and 3.5 report them. The healthy follower, too, says that it has no connection.
+        (linked([31, 32, 23]), "between n3 and its peers n1 and n2 fail"),
+        (linked([31, 32, 23], [31, 32], [DAY, DAY, 9]), "between n3 and its peers n1 and n2 fail"),
+        (linked([], [31, 32], [DAY, DAY, 40]), "between n3 and its peers n1 and n2 fail"),  # calls hang
+        (linked([31]), "between n1 and n3 fail"),
+        (linked([23], uptimes=[DAY, DAY, 9]), "between n2 and n3 fail"),  # either may be at fault
+        (linked([31, 32, 23], uptimes=[DAY, 2]), "between n1 and n3 fail"),  # one witness accuses nobody
+        (linked([13, 23, 32]), "The other members cannot connect to n3"),
+        (linked([13, 23, 31, 32], [31, 32], [DAY, DAY, 2]), None),  # it has just started
+        (linked([], [13, 23], [DAY, DAY, 20]), None),  # the others have waited for it
+    ],
+)
+def test_a_link_that_fails_in_one_direction(facts, named):
+    assert [named in one.sentence for one in judge(facts).findings] == [True] * bool(named)
+
+
+def test_a_link_that_has_come_back_is_in_order():
+    facts = linked([31, 32])
+    facts.answering[2].last = linked().answering[2].last
+    assert found(facts) == {}
+
+
+@pytest.mark.parametrize("leader", [0, 1, 2])
+@pytest.mark.parametrize("survivor", [1, 2])
+def test_the_only_survivor_is_never_to_be_removed(survivor, leader):
+    facts = cluster(member(survivor, leader=leader), count=2)
+    facts.answering = [facts.find(survivor)]
+    (even,) = (one for one in judge(facts).findings if one.name == "even-count")
+    assert ("remove" in even.advice, even.commands) == (False, ())
+
+
+def test_a_learner_is_not_the_one_to_go_on_alone():
+    facts = cluster(member(1, leader=0), member(3, leader=0, isLearner=True, raftIndex=60))
+    facts.members[2].isLearner = True
+    del facts.answering[1]
+    assert "--force-new-cluster" not in str(judge(facts))
+    assert "--lost=n2" in judge(facts).findings[0].advice
+    facts.lost = "n2"
+    assert "n1, copy its data directory, and start it once with --force" in judge(facts).findings[0].advice
+
+
+@pytest.mark.parametrize("lost", ["", "3"])
+@pytest.mark.parametrize("answering_count", [1, 3])
+def test_serving_members_without_names_are_left_alone(answering_count, lost):
+    facts = linked()
+    facts.lost = lost
+    del facts.answering[answering_count:]
+    for listed in facts.members[1:]:
+        listed.name = ""
+    assert found(facts) == {}
+    assert ("refused: 3 is running" in str(judge(facts).unchecked)) == bool(lost)
+
+
+@pytest.mark.parametrize(
+    ("lost", "answering_count", "leader", "said"),
+    [
+        ("n1", 4, 1, "n1 is running: it answers"),
+        ("n6", 4, 1, "The members are n1, n2"),
+        ("n5", 2, 1, "these do not serve: n3, n4"),
+        ("n3,n4,n5", 2, 1, "still has a leader"),
+        ("n3,n4,n5", 1, 0, "First start n2"),
+        ("n2", 1, 0, "n2 is running: at its peer URL"),
+    ],
+)
+def test_a_declared_loss_is_checked(lost, answering_count, leader, said):
+    facts = cluster(member(1, leader=leader), count=5, lost=lost, peer_answers={2: "at its peer URL"})
+    del facts.answering[answering_count:]
+    report = str(judge(facts))
+    assert said in report
+    assert not re.search("member remove|--force-new-cluster", report)
+
+
+@pytest.mark.parametrize("line", ["member remove 3", "snapshot restore a.db", "rm -r data"])
+def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
+    monkeypatch.setattr(
+        "miniraft.tools.doctor.checks.members.url_update", lambda f, _: f.quoted(*line.split())
+    )
+    facts = cluster()
+    facts.members.append(pb.Member(ID=4))
+    with pytest.raises(AssertionError, match="needs a declared loss"):
+        judge(facts)
+
+
+def test_an_upgrade_names_its_prerequisites():
+    assert "needs 3.5.32" in judge(cluster(member(2, version="3.5.16"))).findings[0].advice
+
+
+def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
+    errors = ["memberID:2 alarm:NOSPACE ", "memberID:2 alarm:CORRUPT "]
+    facts = cluster(member(1, errors=errors, dbSize=2 << 30), count=2)
+    advice = " ".join(one.advice for one in judge(facts, lambda command: f"{command} --user=ann").findings)
+    quoted = re.findall("`(.*?)`", advice)
+    assert len(quoted) == 3
+    assert all("--endpoints=http://n2:2379,http://n1:2379" in one and "--user=ann" in one for one in quoted)
+
+
+def test_hashes_are_compared_only_where_they_must_be_equal():
+    facts = cluster()
+    for one, own in zip(facts.answering, (Hash(9, 1, 7), Hash(9, 1, 7), Hash(9, 5, 8)), strict=True):
+        one.hash = own
+    assert found(facts) == {}
+    assert judge(facts).unchecked
+    facts.answering[1].hash = Hash(9, 1, 6)
+    (finding,) = judge(facts).findings
+    assert finding.name == "hashes-differ"
+    assert [line.split()[2:4] for line in finding.commands] == [["snapshot", "save"]] * 2, (
+        "either may be right"
+    )
+
+
+def test_a_member_that_has_missed_a_write_is_found_without_hashes():
+    (finding,) = judge(cluster(member(3, revision=99))).findings
+    assert finding.commands == ("miniraft doctor --endpoints=http://n2:2379,http://n1:2379 --lost=n3",)
+    applying = [member(number, revision=100 + number, raftIndex=51) for number in (1, 2, 3)]
+    assert "hashes-differ" not in found(cluster(*applying))
+
+
+def test_a_full_database_does_not_disarm_the_alarm_of_a_damaged_member():
+    errors = ["memberID:2 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT "]
+    report = judge(cluster(member(1, errors=errors)))
+    assert [one.name for one in report.findings] == ["alarm-nospace", "alarm-corrupt"]
+    assert "disarm" not in str([one.commands for one in report.findings])
+
+
+def test_an_alarm_that_has_outlived_its_cause_costs_no_history():
+    def commands(size_bytes):
+        (finding,) = judge(
+            cluster(member(1, errors=["memberID:2 alarm:NOSPACE "], dbSize=size_bytes))
+        ).findings
+        return [line.split()[2] for line in finding.commands]
+
+    assert (commands(20_000), commands(2 << 30)) == (["alarm"], ["compaction", "defrag", "alarm"])
+
+
+def standpoint(number, leader, listed, url=None):
+    members = [pb.Member(ID=n, clientURLs=[url or f"http://n{n}"]) for n in listed]
+    return Standpoint(url or f"http://n{number}", look(number, leader=leader).status, members)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "count"),
+    [
+        (standpoint(1, 1, [1]), standpoint(2, 3, [1, 2, 3]), 2),  # --force-new-cluster
+        (standpoint(1, 1, [1]), standpoint(1, 1, [1], "http://twin"), 2),  # started with the same flags
+        (standpoint(1, 1, [1]), standpoint(1, 1, [1])._replace(url="http://alias"), 1),
+        (standpoint(1, 1, [1, 2, 3]), standpoint(2, 2, [1, 2, 3]), 1),  # has not heard of the election
+        (standpoint(1, 3, [1, 2, 3]), standpoint(4, 2, [1, 2, 3, 4]), 1),  # nor of the new member
+        (standpoint(1, 1, [1]), standpoint(2, 0, [1, 2, 3]), 1),
+    ],
+)
+def test_a_split_needs_more_than_two_names_of_leaders(one, other, count):
+    assert len(sides_of([one, other])) == len(sides_of([other, one])) == count
+
+
+def test_every_findings_advice_is_followed_on_the_real_etcd():
+    names = {
+        call.args[0].value
+        for path in Path(miniraft.tools.doctor.__file__).parent.glob("checks/*.py")
+        for call in ast.walk(ast.parse(path.read_text()))
+        if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding"
+        if isinstance(call.args[0], ast.Constant)
+    }
+    tests = [one for module in (test_doctor, incidents) for one in vars(module).values()]
+    followed = {name for one in tests if inspect.isfunction(one) for name in getattr(one, "follows", ())}
+    assert names == followed, "write a test with @follows that runs on etcd"
+    page = (Path(__file__).parents[3] / "docs/operating/doctor.md").read_text()
+    assert {name for name in names if f"`{name}`" not in page} == set()
+
+
+def certificate(life_seconds, left_seconds, subject="CN=n1", issuer="CN=ca"):
+    return Certificate(NOW + left_seconds - life_seconds, NOW + left_seconds, subject, issuer, "", bool)
+
+
+def test_short_lived_certificates_and_unused_authorities_are_in_order():
+    server = Seen("server", "https://n1:2379", certificate(DAY, 10 * HOUR), "n1")
+    old, unused = (
+        Seen("authority", "ca.crt", certificate(DAY, -DAY, name)) for name in ("CN=ca", "CN=other")
+    )
+    renewed = Seen("authority", "ca.crt", certificate(900 * DAY, 800 * DAY, "CN=ca"))
+    assert found(cluster(certificates=[server, renewed, old, unused])) == {}
+    assert found(cluster(certificates=[server, old])) == {"certificate-expiry": True}
+    assert "restart the members" in judge(cluster(certificates=[server, old])).findings[0].advice
+    ours = member(1, now='miniraft_version{version="1"} 1')
+    assert "without a restart" in judge(cluster(ours, count=1, certificates=[server, old])).findings[0].advice
+
+
+def reads(count, slow, sent_bytes, snapshot_pieces=0):
+    return (
+        f'grpc_server_msg_sent_total{{grpc_method="Range"}} {count}\n'
+        f'grpc_server_msg_sent_total{{grpc_method="Snapshot"}} {snapshot_pieces}\n'
+        f"etcd_server_slow_apply_total {slow}\netcd_network_client_grpc_sent_bytes_total {sent_bytes}\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("now", "expected"),
+    [
+        (reads(500, 5, 10**8), {"large-reads": True}),
+        (reads(500, 5, 10**6), {}),  # a busy machine
+        (reads(500, 0, 10**8), {}),  # pages
+        (reads(500, 5, 10**8, snapshot_pieces=3000), {}),  # a backup
+        ("etcd_debugging_mvcc_watcher_total 99999", {}),
+        ("etcd_debugging_mvcc_watcher_total 100000", {"many-watches": False}),
+        ("etcd_debugging_mvcc_watcher_total 3.2e+07", {"many-watches": True}),
+    ],
+)
+def test_what_clients_do(now, expected):
+    assert found(cluster(member(1, reads(0, 0, 0), now))) == expected
+
+
+def test_a_lease_that_is_gone_is_not_overdue():
+    assert found(cluster(leases=LeaseSample(1000, [-1, 0, 60]))) == {}
+    assert found(cluster(leases=LeaseSample(1000, [-600, 0, 60]))) == {"lease-backlog": True}
+
+
+def test_a_local_peer_url_matters_only_to_a_new_member_elsewhere():
+    facts = cluster(count=1)
+    facts.members[0].peerURLs[:] = ["http://localhost:2380"]
+    assert found(facts) == {}
+    facts.members.append(pb.Member(ID=2, peerURLs=["http://127.0.0.1:22380"], isLearner=True))
+    assert found(facts) == {"never-started": True}
+    facts.members[1].peerURLs[:] = ["http://n2:2380"]
+    assert found(facts) == {"peer-url": True, "never-started": True}
+
+
+def test_a_members_name_stays_text():
+    facts = cluster()
+    name = facts.members[2].name = "-n3; \x1b[2J $(reboot)"
+    facts.answering.pop()
+    facts.lost = "3"
+    finding = judge(facts).findings[0]
+    assert "\x1b" not in finding.sentence + finding.advice + "".join(finding.commands)
+    facts.members[2].name = name = name.replace("\x1b", "")
+    assert shlex.split(judge(facts).findings[0].commands[1])[-2:] == ["--", name]
+
+
+def test_what_is_no_metric_is_passed_over():
+    metrics = Metrics('<html>\netcd_a NaN\netcd_b x\n# etcd_c 1\netcd_d{a="1",b="2"} 1.5e+03 17\n')
+    assert [metrics.value(f"etcd_{name}") for name in "abcd"] == [None, None, None, 1500]
+    assert metrics.value("etcd_d", b="3") is None
+    assert metrics.timings("etcd_d", 0.128) == Timings()
+
+
+def test_checks_do_no_input_or_output():
+    folder = Path(miniraft.tools.doctor.__file__).parent
+    for path in set(folder.rglob("*.py")) - {
+        folder / "gathering.py",
+        folder / "__init__.py",
+        folder / "logs/files.py",
+    }:
+        source = read(path)
+        assert not {module.partition(".")[0] for module, *_ in source.imports} & IO_MODULES, path
+        assert not source.io_calls, path
+
+
+# The command ----------------------------------------------------------------------------------
+@pytest.mark.parametrize("word", ["--sample=2h", "--sample=-1s", "--metrics-urls=ftp://a", "surplus"])
+def test_bad_arguments(word):
+    outcome = run_ours(f"--endpoints=127.0.0.1:{free_port()}", "doctor", word)
+    assert (outcome.code, outcome.out) == (128, b"")
+
+
+def test_nobody_answers():
+    outcome = run_ours(f"--endpoints=127.0.0.1:{free_port()}", "doctor")
+    assert outcome.code == 1
+    assert b"connection refused" in outcome.out
+    assert b"Not checked:" in outcome.out
+
+
+def test_commands_do_not_conflict_with_the_users_variables(etcd):
+    etcd.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
+    variables = {"ETCDCTL_ENDPOINTS": etcd.endpoint, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
+    text = run_ours("doctor", "--sample=0s", environment=variables).out.decode()
+    assert f"    ETCDCTL_ENDPOINTS={etcd.url} etcdctl-py alarm disarm\n" in text
+
+
+def test_commands_have_their_endpoints_and_what_the_shell_lacks():
+    exported = {
+        "ENDPOINTS": "https://a:2379",
+        "CACERT": "/ca.crt",
+        "USER": "ann:secret",
+        "COMMAND_TIMEOUT": "1s",
+    }
+    console = Console(BytesIO(), BytesIO(), BytesIO(), {f"ETCDCTL_{k}": v for k, v in exported.items()})
+    line = partial(line_of, console, gather({}, console))
+    assert (
+        line(Command(("doctor",), ("https://a:2379",))) == "ETCDCTL_ENDPOINTS=https://a:2379 miniraft doctor"
+    )
+    assert "the same ETCDCTL_* variables" in note_on_variables(console, gather({}, console))[0]
+    assert line(Command(("defrag", LONG_TIMEOUT), ("https://b:2379",))) == (
+        "ETCDCTL_ENDPOINTS=https://b:2379 ETCDCTL_COMMAND_TIMEOUT=30m etcdctl-py defrag"
+    )
+    assert line(Command(("doctor",), ("https://a:2379",)), is_whole=True) == (
+        "ETCDCTL_ENDPOINTS=https://a:2379 ETCDCTL_CACERT=/ca.crt ETCDCTL_USER=ann miniraft doctor"
+    )
+
+
+def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
+    cause = Cause("the name 'n3' has no address", "Check the spelling.")
+    facts = cluster(failures=[Failure("http://n3:2379", cause, Metrics(""), 3)])
+    del facts.answering[2]
+    (finding,) = (one for one in judge(facts).findings if one.name == "unreachable")
+    assert finding.advice.startswith("Start the member again")
+    assert "Check the spelling." in finding.advice

@@ -1,0 +1,25 @@
+"""The hash of a file, which is computed in many steps."""
+
+from contextlib import closing
+
+from miniraft.etcd_files.snapshot.contents import BoltContents
+from miniraft.etcd_files.snapshot.status import hash_kv
+from miniraft.storage.keyspace.keyspace import Keyspace
+from tests.tools.migrate.snapshot.own_store import exported_snapshot, filled_store
+
+
+class Counted(BoltContents):
+    pairs_read = 0
+
+    def runs(self, bucket):
+        for run in super().runs(bucket):
+            self.pairs_read += len(run[0])
+            yield run
+
+
+def test_each_step_goes_on_where_the_last_one_ended(tmp_path):
+    with closing(filled_store(tmp_path / "store", keys=10_000)) as store:
+        expected = Keyspace(store).hash_kv(0)
+    with closing(Counted(exported_snapshot(tmp_path, keys=10_000))) as contents:
+        assert hash_kv(contents) == expected
+        assert contents.pairs_read < 30_000  # once for the index, once for the hash

@@ -1,0 +1,256 @@
+"""`miniraft backup`, to a folder and to S3."""
+
+import hashlib
+import json
+import os
+import signal
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from etcdctl_py.commands import snapshot
+from miniraft.client import Client, rpcs
+from miniraft.client import messages as pb
+from miniraft.testing import Etcd, EtcdCluster
+from miniraft.tools.backup.retention import backups_in
+from tests.support.etcdctl import run_ours, running
+from tests.support.s3 import running_s3
+from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
+from tests.support.waiting import until
+
+
+def back_up(endpoints, target, *words):
+    return run_ours("--endpoints", endpoints, "backup", str(target), *words)
+
+
+def names(folder):
+    return sorted(file.name for file in folder.iterdir())
+
+
+@pytest.fixture
+def member():
+    with Etcd() as one:
+        yield one
+
+
+@pytest.mark.parametrize(
+    "kind",
+    ["miniraft", *(pytest.param(kind, marks=pytest.mark.programs) for kind in ("etcd", "etcd-3.4"))],
+)
+def test_a_backup_has_the_last_write_and_only_then_are_old_ones_deleted(kind, tmp_path):
+    target = tmp_path / "my backups"
+    with (
+        running_server(tmp_path, *FAST_ELECTION, program=PROGRAMS[kind](), own_flags=()) as address,
+        Client(address) as client,
+    ):
+        saved = []
+        for number in range(3):
+            client.put("counter", f"number {number}")
+            done = back_up(address, target, "--keep=2", "-w=json")
+            assert done.code == 0, done.error_text
+            saved.append(json.loads(done.out))
+            (target / "notes.txt").touch()
+    files = [Path(one["location"]) for one in saved]
+    assert [one["revision"] for one in saved] == [2, 3, 4]
+    assert names(target) == [files[1].name, files[2].name, "notes.txt"]
+    assert done.error_text == f"Deleted {files[0]}\n"
+    assert b"number 2" in files[2].read_bytes()
+    assert (files[2].stat().st_mode & 0o777, target.stat().st_mode & 0o777) == (0o600, 0o700)
+
+
+@pytest.mark.slow
+def test_it_takes_a_healthy_follower_with_tls_and_a_user_and_nothing_without_a_majority(tmp_path):
+    with EtcdCluster(3, tls=True) as cluster:
+        endpoints = ",".join(map(cluster.url, cluster.names))
+        tls = (f"--cacert={cluster.cacert}", f"--cert={cluster.cert}", f"--key={cluster.key}")
+        for words in ("user add root:secret", "user add ann:secret", "auth enable"):
+            assert run_ours("--endpoints", endpoints, *tls, *words.split()).code == 0
+        refused = back_up(endpoints, tmp_path, *tls, "--user=ann:secret")
+        assert (refused.code, "needs the role root" in refused.error_text, names(tmp_path)) == (1, True, [])
+
+        leader = cluster.wait_for_leader()
+        down, healthy = (name for name in cluster.names if name != leader)
+        cluster.kill(down)
+        done = back_up(endpoints, tmp_path, *tls, "--user=root:secret")
+        assert done.out.decode().endswith(f"from {cluster.url(healthy)})\n"), done.error_text
+        assert done.error_text.startswith(f"Warning: {cluster.url(down)} is not healthy")
+
+        before = names(tmp_path)
+        cluster.kill(healthy)
+        failed = back_up(endpoints, tmp_path, *tls, "--user=root:secret", "--keep=1", "--command-timeout=1s")
+    assert (failed.code, failed.last_error) == (1, "Error: no backup was made: no member is healthy")
+    assert names(tmp_path) == before
+
+
+def _cut(content):
+    return content[:-1000]
+
+
+def _not_a_database_with_the_right_checksum(content):
+    zeros = bytes(len(content) - 32)
+    return zeros + hashlib.sha256(zeros).digest()
+
+
+@pytest.mark.parametrize(
+    ("damage", "cause"),
+    [(_cut, "sha256 checksum not found"), (_not_a_database_with_the_right_checksum, "snapshot is damaged")],
+)
+def test_a_bad_snapshot_leaves_no_file_and_deletes_none(member, tmp_path, monkeypatch, damage, cause):
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (good,) = tmp_path.iterdir()
+    monkeypatch.setattr(
+        snapshot, "_answers", lambda *_: [pb.SnapshotResponse(blob=damage(good.read_bytes()))]
+    )
+    failed = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert (failed.code, failed.out, names(tmp_path)) == (5, b"", [good.name])
+    assert cause in failed.last_error
+
+
+def test_an_undeletable_backup_does_not_stop_pruning(member, tmp_path):
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (first,) = tmp_path.iterdir()
+    prefix, cluster_id, moment, revision = first.name.split("-")
+    older, held = (tmp_path / f"{prefix}-{cluster_id}-{year}{moment[4:]}-{revision}" for year in (2016, 2020))
+    older.touch()
+    held.mkdir()
+    done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert (older.exists(), held.exists(), first.exists()) == (False, True, False)
+    assert done.code != 0
+    assert held.name in done.last_error
+    assert "1 of 3 expired backups" in done.error_text
+
+
+def test_after_a_bad_snapshot_the_next_member_is_asked(member, tmp_path, monkeypatch):
+    whole, bad = snapshot._answers, [[pb.SnapshotResponse(blob=b"cut")]]
+    monkeypatch.setattr(snapshot, "_answers", lambda *given: bad.pop() if bad else whole(*given))
+    done = back_up(f"{member.endpoint},{member.url}", tmp_path)
+    assert (done.code, len(names(tmp_path))) == (0, 1)
+    assert done.error_text.startswith(f"Warning: no snapshot from {member.endpoint}: sha256")
+
+
+def test_a_cluster_that_lost_its_data_does_not_push_out_its_backups(member, tmp_path):
+    member.client.put("precious", "data")
+    assert back_up(member.endpoint, tmp_path).code == 0
+    (precious,) = names(tmp_path)
+    member.reset()
+    done = back_up(member.endpoint, tmp_path, "--keep=1")
+    assert f"{precious} has a later revision than the cluster" in done.error_text
+    assert [one.revision for one in backups_in(names(tmp_path))] == [2, 1]
+
+
+def test_a_full_cluster_is_backed_up_and_a_corrupt_one_is_not(member, tmp_path):
+    member_id = member.client.call(rpcs.STATUS, pb.StatusRequest()).header.member_id
+    for alarm, code in (("NOSPACE", 0), ("CORRUPT", 1)):
+        member.client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=member_id, alarm=alarm))
+        done = back_up(member.endpoint, tmp_path, "--keep=1")
+        assert (done.code, len(names(tmp_path))) == (code, 1), done.error_text
+    assert "the alarm CORRUPT is raised" in done.error_text
+
+
+def test_endpoints_of_two_clusters_are_refused(member, tmp_path):
+    with Etcd("--initial-cluster-token=other") as other:
+        failed = back_up(f"{member.endpoint},{other.endpoint}", tmp_path)
+    assert (failed.last_error, names(tmp_path)) == ("Error: the endpoints belong to different clusters", [])
+
+
+@pytest.mark.parametrize(
+    ("target", "cause"),
+    [
+        ("file", "it is a file"),
+        ("not/mounted", "No such file or directory"),
+        ("gs://bucket", "cannot keep backups in"),
+        ("s3://", "cannot keep backups in"),
+        ("s3://bucket", "needs the library boto3"),
+    ],
+)
+def test_a_wrong_target_is_refused_with_the_cause(member, tmp_path, monkeypatch, target, cause):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(sys.modules, "boto3", None)
+    (tmp_path / "file").touch()
+    assert cause in back_up(member.endpoint, target).last_error
+    assert names(tmp_path) == ["file"]
+
+
+def test_what_a_killed_run_left_is_removed_but_not_what_another_is_writing(member, tmp_path):
+    left, growing = (tmp_path / f".etcdctl-py-backup-{name}.part" for name in ("left", "growing"))
+    left.touch()
+    growing.touch()
+    os.utime(left, (0, 0))
+    assert back_up(member.endpoint, tmp_path).code == 0
+    assert (left.exists(), growing.exists()) == (False, True)
+
+
+@pytest.mark.slow
+def test_every_reports_an_outage_and_goes_on(member, tmp_path):
+    target = tmp_path / "backups"
+    with running(tmp_path, "--endpoints", member.endpoint, "backup", str(target), "--every=1s") as run:
+        run.wait_for(b"Saved and verified")
+        member.stop()
+        run.wait_for(b"Trying again in 1s.")
+        member.start()
+        member.client.put("after", "the outage")
+        run.wait_for(b"-rev2.db")
+        until(lambda: names(target)[0].endswith(".part"), "the next snapshot")
+        run.process.terminate()
+        assert run.process.wait() == 128 + signal.SIGTERM
+    assert len(backups_in(names(target))) == len(names(target))
+
+
+def _refusing_checksums():
+    """Returns a `send` that answers a checksum header as Backblaze's B2 did in issue 327 of s3transfer."""
+    from botocore.awsrequest import AWSResponse
+    from botocore.httpsession import URLLib3Session
+
+    send = URLLib3Session.send
+
+    def refusing(session, request):
+        for name in request.headers:
+            if "checksum" in name.lower():
+                text = f"<Error><Code>InvalidArgument</Code><Message>Unsupported {name}</Message></Error>"
+                return AWSResponse(request.url, 400, {}, SimpleNamespace(stream=[text.encode()].copy))
+        return send(session, request)
+
+    return refusing
+
+
+@pytest.mark.programs
+def test_backups_in_s3(member, tmp_path, monkeypatch):
+    scratch = tmp_path / "scratch"
+    scratch.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(scratch))
+    with running_s3(tmp_path, monkeypatch, "backups") as s3:
+
+        def keys():
+            return [one["Key"] for one in s3.list_objects_v2(Bucket="backups")["Contents"]]
+
+        s3.put_object(Bucket="backups", Key="prod/etcd-notes.txt", Body=b"mine")
+        assert back_up(member.endpoint, "s3://backups/prod/").code == 0
+        for number in range(10):  # enough for an upload in parts
+            member.client.put(f"large/{number}", os.urandom(1_000_000))
+        done = back_up(member.endpoint, "s3://backups/prod", "--keep=1", "-w=json")
+        key = json.loads(done.out)["location"].removeprefix("s3://backups/")
+        assert keys() == [key, "prod/etcd-notes.txt"]
+        content = s3.get_object(Bucket="backups", Key=key)["Body"].read()
+        assert (len(content) > 10_000_000, hashlib.sha256(content[:-32]).digest()) == (True, content[-32:])
+
+        with monkeypatch.context() as changed:
+            changed.setattr("botocore.httpsession.URLLib3Session.send", _refusing_checksums())
+            assert back_up(member.endpoint, "s3://backups/prod", "--keep=1").code == 0
+            changed.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_supported")
+            said = back_up(member.endpoint, "s3://backups/prod").error_text
+            assert ("=when_required" in said, "ACCESS_KEY" in said) == (True, False)
+        key = keys()[0]
+
+        assert "NoSuchBucket" in back_up(member.endpoint, "s3://missing").last_error
+        with monkeypatch.context() as changed:
+            changed.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+            assert "SignatureDoesNotMatch" in back_up(member.endpoint, "s3://backups/prod").last_error
+        with monkeypatch.context() as changed:
+            changed.setattr(
+                "miniraft.tools.backup.targets.Bucket._upload",
+                lambda _bucket, _file, key: s3.put_object(Bucket="backups", Key=key, Body=b"other"),
+            )
+            assert "other bytes" in back_up(member.endpoint, "s3://backups/prod", "--keep=1").last_error
+        assert (keys(), names(scratch)) == ([key, "prod/etcd-notes.txt"], [])
