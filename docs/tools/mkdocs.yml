@@ -38,20 +38,20 @@ nav:
       - The Python client: programming/client.md
       - Client guarantees: programming/client-guarantees.md
       - Testing with pytest: programming/testing.md
-      - Inside your program: programming/embed.md
+      - Embedded etcd: programming/embed.md
   - Operating any etcd:
       - Disaster recovery: operating/recovery.md
-      - I deleted something: operating/undo.md
+      - Recovering deleted keys: operating/undo.md
       - etcd does not start: operating/does-not-start.md
       - Troubleshooting with doctor: operating/doctor.md
       - Disk usage: operating/du.md
       - Backups: operating/backups.md
       - Opening a backup: operating/open.md
-      - Watch any cluster: operating/view.md
+      - Web UI: operating/view.md
   - Operating miniraft:
       - Docker: operating/docker.md
-      - On Kubernetes, with Helm: operating/helm.md
-      - From Bitnami's chart: operating/from-bitnami.md
+      - Helm chart: operating/helm.md
+      - Migrating from Bitnami's chart: operating/from-bitnami.md
       - Clustering and reconfiguration: operating/members.md
       - Running under systemd or kubeadm: operating/in-etcds-place.md
       - Migrating from etcd: operating/from-etcd.md
@@ -59,20 +59,20 @@ nav:
       - Monitoring: operating/monitoring.md
       - Load by client and prefix: operating/top.md
       - Automatic defragmentation: operating/defragment.md
-      - Upgrade: operating/upgrade.md
+      - Upgrading miniraft: operating/upgrade.md
   - Reference:
       - Glossary: reference/glossary.md
       - Error messages: reference/errors.md
       - The JSON API: reference/json-api.md
       - Limits: reference/limits.md
-      - What differs from etcd: reference/differences.md
-      - Failures and guarantees: reference/reliability.md
-      - Who is a member: reference/membership.md
-      - Measurements: reference/measurements.md
-      - What was run: reference/what-was-run.md
-      - Reference of the client: reference/client.md
-      - Commands of miniraft: reference/commands/index.md
-      - Flags of a member: reference/commands/flags.md
+      - Differences from etcd: reference/differences.md
+      - Fault tolerance and guarantees: reference/reliability.md
+      - Cluster membership: reference/membership.md
+      - Performance benchmarks: reference/measurements.md
+      - Compatibility: reference/what-was-run.md
+      - Client API: reference/client.md
+      - Commands: reference/commands/index.md
+      - Server flags: reference/commands/flags.md
       - etcdctl-py: reference/commands/etcdctl-py.md
       - etcdutl-py: reference/commands/etcdutl-py.md
       - Metrics: reference/metrics.md

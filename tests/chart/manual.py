@@ -7,9 +7,9 @@ import yaml
 
 from tests.chart.namespace import CHART
 
-HELM, RECOVERY, FROM_BITNAMI = (
+HELM, RECOVERY, FROM_BITNAMI, UPGRADE = (
     (CHART.parent / "docs" / "operating" / f"{name}.md").read_text()
-    for name in ("helm", "recovery", "from-bitnami")
+    for name in ("helm", "recovery", "from-bitnami", "upgrade")
 )
 
 

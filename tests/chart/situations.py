@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.chart.conftest import new_namespace
-from tests.chart.manual import HELM, RECOVERY, block, follow, follow_manual
+from tests.chart.manual import HELM, RECOVERY, UPGRADE, block, follow, follow_manual
 from tests.chart.namespace import CHART
 from tests.chart.node import Node
 from tests.chart.release import Release
@@ -232,13 +232,13 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     assert "would lose its majority when this upgrade stops store-2" in store.refusal("upgrade", image=image)
 
     healthy = store.containers("store-1", "store-2")
-    follow_manual(store, '"OnDelete"')
+    follow_manual(store, '"OnDelete"', UPGRADE)
     # The values of the earlier chart lack the new ones, and its image stays.
     store.namespace.helm("upgrade", "store", CHART, "--reuse-values")
     store.wait_for_write()
     assert store.containers(*healthy) == healthy
     mend()
-    follow_manual(store, '"RollingUpdate"')
+    follow_manual(store, '"RollingUpdate"', UPGRADE)
     assert store.settle(3) == ids
     store.helm("upgrade", image=image)
     assert store.settle(3) == ids

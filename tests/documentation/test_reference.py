@@ -48,6 +48,9 @@ def test_the_pages_and_sections_that_the_programs_name_exist():
         ("undo.md", "", "I deleted something"),
         ("members.md", "", ""),
         ("helm.md", "", ""),
+        ("operating/from-bitnami.md", "", "With a snapshot"),
+        ("operating/certificates.md", "", "Rotate the authority"),
+        ("operating/helm.md", "from-chart-050-or-earlier", ""),
         ("certificates.md", "", "Rotate the authority"),
         ("guide.md", "", "Backup and restore"),
     }

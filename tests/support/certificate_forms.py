@@ -219,7 +219,7 @@ REFUSED = {
     "sha1-intermediate": indirect(ANY, options="-sha1"),
 }
 
-# The differences: see docs/operating/certificates.md, Certificates made for etcd.
+# The differences: see docs/operating/certificates.md, Existing etcd certificates.
 ONLY_GO_ACCEPTS = {
     "rsa-1024": direct(key="rsa:1024"),
     "rsa-1024-authority": direct(ca_options={"key": "rsa:1024"}),
