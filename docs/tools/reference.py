@@ -68,6 +68,7 @@ _EXPLAINED_IN = {
 VARIABLES = {
     "NO_COLOR": "If set, turns off colours in the log and in the live view of `miniraft cluster`.",
     "TERM": "`dumb` turns off colours in the log.",
+    "MALLOC_ARENA_MAX": "The number of malloc arenas of glibc. If unset, a member uses one, to save memory.",
     "XDG_CACHE_HOME": "Where `miniraft playground` keeps what it has built, instead of `~/.cache`.",
     "TMPDIR": "Where `miniraft open` keeps its copy of the data, unless `--scratch-dir` is given.",
     "MINIRAFT_KUBERNETES": "The folder of kube-apiserver, kubectl and the others, if not on the PATH.",
