@@ -79,6 +79,6 @@ nav:
       - Environment variables: reference/environment.md
   - Internals:
       - Read the code: internals/read-the-code.md
-      - How miniraft is built: internals/architecture.md
+      - Architecture: internals/architecture.md
       - How it is tested: internals/how-it-is-tested.md
-      - Working on miniraft: contributing.md
+      - Contributing: contributing.md
