@@ -292,11 +292,12 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
     leader = healthy.wait_leader()
     follower, *alive = (name for name in healthy.members if name != leader)
     healthy.put(leader, "before", "1")
+    since_the_kill = f"--since={time.time():.3f}"
     healthy.docker("kill", healthy.container(leader), healthy.container(follower))
     healthy.put_soon(alive, "after", "2")
     assert [healthy.get(name, "before") for name in alive] == ["1", "1", "1"]
     successor = healthy.wait_leader(among=alive)
-    log = healthy.compose("logs", "--no-color", successor).stdout
+    log = healthy.compose("logs", "--no-color", since_the_kill, successor).stdout
     assert "standing for election" in log
     assert "received the vote" in log
     assert not re.findall(r".*(?:vote|election|leader of term).*=.*", log)
