@@ -36,7 +36,7 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     client = (tmp_path / "site" / "reference" / "client.html").read_text()
     assert set(re.findall(r'href="#([^"]+)"', client)) <= set(re.findall(r'id="([^"]+)"', client))
     recipes = (tmp_path / "site" / "programming" / "client.html").read_text()
-    assert 'href="../reference/client.html">the reference' in recipes
+    assert 'href="../reference/client.html">API reference' in recipes
 
     (tmp_path / "docs" / "learning" / "majority.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
     done = subprocess.run(
