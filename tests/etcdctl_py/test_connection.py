@@ -48,10 +48,12 @@ def handshake_only(certificate):
             # Closing the listener ends the wait with an error.
             with contextlib.suppress(OSError):
                 while True:
-                    connection, _ = listener.accept()
-                    with connection, context.wrap_socket(connection, server_side=True) as secured:
-                        while secured.recv(4096):
-                            pass
+                    threading.Thread(target=stay_silent, args=[listener.accept()[0]], daemon=True).start()
+
+        def stay_silent(connection):
+            with contextlib.suppress(OSError), context.wrap_socket(connection, server_side=True) as secured:
+                while secured.recv(4096):
+                    pass
 
         thread = threading.Thread(target=serve)
         thread.start()
