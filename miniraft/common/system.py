@@ -175,7 +175,7 @@ def use_one_malloc_arena() -> None:
 
     With glibc's arena for each thread, the log that a thread reads at startup costs up to 90 MB for good.
     """
-    if IS_LINUX and "MALLOC_ARENA_MAX" not in os.environ:
+    if IS_LINUX:
         import ctypes
 
         arena_max = -8  # M_ARENA_MAX
