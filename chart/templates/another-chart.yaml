@@ -78,7 +78,7 @@ Helm renders the files from z to a, so this refusal also says that the values ha
     {{- $steps = append $steps "Upgrade the other chart with removeMemberOnContainerTermination=false, and without a preStop hook, which may remove the members as they stop" }}
   {{- end }}
   {{- if lt (int $.Values.replicas) (int .replicas) }}
-    {{- $steps = append $steps (printf "Set replicas=%d, and scale down only after the move" (int .replicas)) }}
+    {{- $steps = append $steps (printf "Set replicas=%d, and scale down only after the migration" (int .replicas)) }}
   {{- end }}
   {{- if lt (int ($theirs.status).updatedReplicas) (int ($theirs.status).replicas) }}
     {{- $steps = append $steps (printf "Wait until all its pods have the current settings: `%s rollout status statefulset/%s`" $kubectl $name) }}

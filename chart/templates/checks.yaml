@@ -7,7 +7,7 @@
   {{- fail (printf "%q cannot name a Service and a CronJob: choose a release name or a fullnameOverride that begins with a letter, and has at most 45 small letters, digits and hyphens" $name) }}
 {{- end }}
 {{- if ne (empty $tls.memberSecret) (empty $tls.clientSecret) }}
-  {{- fail "set both tls.memberSecret and tls.clientSecret, or neither: each must trust the other's authority" }}
+  {{- fail "set both tls.memberSecret and tls.clientSecret, or neither: each must trust the other's CA" }}
 {{- end }}
 {{- if and $tls.memberSecret (or $tls.issuerRef $tls.extraHosts) }}
   {{- fail "tls.issuerRef and tls.extraHosts have no effect on your own Secrets: remove them, or tls.memberSecret and tls.clientSecret" }}

@@ -26,7 +26,7 @@
 {{- $lastDown := last $pods.down }}
 {{- range reverse $pods.unguarded }}
 {{- if gt . $lastDown }}
-  {{- fail (printf "%s is not ready, so the cluster would lose its majority when this upgrade stops %s, which is from an earlier chart and cannot wait. See `%s describe pod %s`, and upgrade once it is ready. If only this upgrade can mend it, see \"From chart 0.5.0 or earlier\" in docs/operating/helm.md" $lastDown . $kubectl $lastDown) }}
+  {{- fail (printf "%s is not ready, so the cluster would lose its majority when this upgrade stops %s, which is from an earlier chart and cannot wait. See `%s describe pod %s`, and upgrade once it is ready. If only this upgrade can fix it, see \"From chart 0.5.0 or earlier\" in docs/operating/helm.md" $lastDown . $kubectl $lastDown) }}
 {{- end }}
 {{- end }}
 {{- end }}

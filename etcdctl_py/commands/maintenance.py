@@ -29,7 +29,7 @@ _CLUSTER = switch("cluster", "use all endpoints from the cluster's member list")
 ENDPOINT = Group("endpoint", "show health, status and data hash of single members", _CLUSTER)
 
 _DISK_IS_FULL = (
-    "  The member's disk has no room for a copy of the database: 'endpoint status -w json' shows its size as"
+    "  The member's disk has no space for a copy of the database: 'endpoint status -w json' shows its size as"
     " dbSizeInUse.\n  Free that much on the disk, or enlarge it. Then run this again, and restart the member"
     " if it has exited."
 )

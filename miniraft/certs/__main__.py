@@ -73,13 +73,13 @@ def instructions(folder: Path, request: Request) -> Iterator[str]:
 )
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
 @click.option("--days", default=365, show_default=True, help="Validity of the certificates, in days.")
-@click.option("--ca-days", default=3650, show_default=True, help="Validity of the two authorities, in days.")
+@click.option("--ca-days", default=3650, show_default=True, help="Validity of the two CAs, in days.")
 @click.option("--owner", metavar="UID:GID", help="Make this user and group own the files (requires root).")
 @click.option(
     "--renew",
     is_flag=True,
     help="Replace certificates that expire within 30 days, lack a host "
-    "or have a different common name. Keys and authorities are kept.",
+    "or have a different common name. Keys and CAs are kept.",
 )
 @click.option(
     "--new-key",
@@ -87,7 +87,7 @@ def instructions(folder: Path, request: Request) -> Iterator[str]:
     multiple=True,
     metavar="NAME",
     help="Replace the key and certificate of a member, `client` or client-NAME, for example after a leak; "
-    "can be repeated. The old certificate stays valid until it expires: revoke it, or rotate the authority.",
+    "can be repeated. The old certificate stays valid until it expires: revoke it, or rotate the CA.",
 )
 @click.option("--quiet", is_flag=True, help="Print only errors.")
 @click.pass_context

@@ -155,7 +155,7 @@ def _check_existing(folder: Folder, leaf: _Leaf, request: Request) -> None:
     _check_key(folder, leaf.file, certificate)
     if not folder.exists(f"{leaf.authority}.crt"):
         raise CertificateError(
-            f"{path} exists, but the authority that signed it, {leaf.authority}.crt, is missing; "
+            f"{path} exists, but the CA that signed it, {leaf.authority}.crt, is missing; "
             "put it back, or choose another folder with --out"
         )
     try:
@@ -197,7 +197,7 @@ def _ensure_authority(folder: Folder, name: str, request: Request) -> Outcome:
         _check_key(folder, name, certificate)
         if certificate.not_valid_after_utc <= datetime.now(UTC):
             raise CertificateError(
-                f"the authority {folder.path / name}.crt expired on {_day(certificate)}; "
+                f"the CA {folder.path / name}.crt expired on {_day(certificate)}; "
                 "create a new set in another folder with --out, and let members trust both during the switch"
             )
         return Outcome(f"{name}.crt", "kept", certificate.not_valid_after_utc)
@@ -223,7 +223,7 @@ def _plan(folder: Folder, leaf: _Leaf, request: Request) -> str:
         action = "renewed"
     if folder.exists(f"{leaf.authority}.crt") and not folder.exists(f"{leaf.authority}.key"):
         raise CertificateError(
-            f"cannot create {file}: the authority's key, {folder.path / leaf.authority}.key, is missing; "
+            f"cannot create {file}: the CA's key, {folder.path / leaf.authority}.key, is missing; "
             "put it back, or create a new set in another folder with --out"
         )
     return action

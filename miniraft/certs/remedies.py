@@ -27,25 +27,25 @@ _SHORT_KEY = Weakness(
     f"issue it again with a new key: openssl genrsa -out new.key 2048 && {_REQUEST} new.key | {_SIGN}",
 )
 _SHORT_AUTHORITY_KEY = Weakness(
-    "the RSA key of its authority has fewer than 2048 bits",
-    "create a new authority and certificates: miniraft certs --member NAME=HOST",
+    "the RSA key of its CA has fewer than 2048 bits",
+    "create a new CA and certificates: miniraft certs --member NAME=HOST",
 )
 _WEAK_HASH = Weakness(
     "it or an intermediate certificate is signed with SHA-1 or MD5",
     f"sign it again: {_REQUEST} OLD.key | {_SIGN}",
 )
 _PURPOSE = Weakness(
-    "its key usage, or that of its authority, does not allow this use",
+    "its key usage, or that of its CA, does not allow this use",
     "issue it again for servers and clients: printf 'keyUsage=digitalSignature\\n"
     "extendedKeyUsage=serverAuth,clientAuth\\nnsCertType=server,client' > usage.ext && "
     f"{_REQUEST} OLD.key | {_SIGN} -extfile usage.ext",
 )
 _NOT_PERMITTED = Weakness(
-    "one of its names is outside its authority's name constraints; without DNS names, the common name counts",
+    "one of its names is outside its CA's name constraints; without DNS names, the common name counts",
     f"issue it again with permitted names: {_REQUEST} OLD.key | {_SIGN} -subj /CN=NAME",
 )
 _EXCLUDED = Weakness(
-    "one of its names is or covers a name that its authority's name constraints exclude",
+    "one of its names is or covers a name that its CA's name constraints exclude",
     "issue it again without that name",
 )
 # By the reason of an error in loading our certificate, and by the code of one in verifying the other end's

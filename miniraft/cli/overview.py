@@ -26,7 +26,7 @@ GROUPS = {
         Command("drill", "miniraft.learn.lab.drills.command", "practise for the CKA exam"),
     ),
     "Look into any etcd, and repair it": (
-        Command("doctor", CLIENT, "say what is wrong, such as why writes fail, and how to mend it"),
+        Command("doctor", CLIENT, "say what is wrong, such as why writes fail, and how to fix it"),
         Command("view", "miniraft.view.command", "watch the members live, and browse the keys"),
         Command("ls", CLIENT, "list the keys and folders below a prefix"),
         Command("du", CLIENT, "show what fills the database"),

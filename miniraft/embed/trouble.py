@@ -107,7 +107,7 @@ def _without_data(own: Own, answers: Sequence[Answer]) -> str:
     if not clusters:
         if missing := _missing(own, answers):
             return f"the first start of a cluster needs all its members{missing}. Start what is missing"
-        return "the members are founding their cluster"
+        return "the members are bootstrapping their cluster"
     leading = next((one for one in clusters if one.has_leader), None)
     if leading is None:
         return (

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 REMOVED = "the member has been permanently removed from the cluster"
 _COMPACTION_SLICE_AT_DRAIN = 50
 _NO_LEADER_STATUS = "etcdserver: no leader"
-_RECOVERING_STATUS = "catching up from an old copy, without a vote"
+_RECOVERING_STATUS = "catching up from a stale copy, without a vote"
 
 
 class MemberStatus(NamedTuple):

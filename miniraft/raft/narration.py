@@ -219,7 +219,7 @@ class Narrator:
         fields: dict[str, Any] = {"last_index": seen.last_index}
         if seen.witness:
             fields["reported_by"] = self._name_of(seen.witness)
-        message = "its data directory is an old copy: catching up without a vote, which needs "
+        message = "its data directory is a stale copy: catching up without a vote, which needs "
         if seen.is_sole_voter:
             message += (
                 "another member that leads. If this is still the only voter, put back its current directory; "
@@ -235,7 +235,7 @@ class Narrator:
     def _majority_forgot(self, seen: MajorityForgot, _now_ms: int) -> Line:
         names = sorted(map(self._name_of, seen.members))
         message = (
-            f"most members run on old copies of their data directories ({', '.join(names)}). The cluster "
+            f"most members run on stale data directories ({', '.join(names)}). The cluster "
             f"continues from the newest log, which ends at entry {seen.last_index}: writes that were "
             "acknowledged after that entry may be lost, and their revisions may be used again"
         )

@@ -76,7 +76,7 @@ def start(raft: Raft, witness: int) -> Recovery:
         is_sole_voter = raft.config.voters == (raft.member_id,)
         raft.observations.append(RecoveryStarted(raft.log.last_index, witness, is_sole_voter))
         if raft.role != Role.FOLLOWER:
-            election.become_follower(raft, raft.term, NO_MEMBER, "old copy")
+            election.become_follower(raft, raft.term, NO_MEMBER, "stale copy")
         raft.pending_ack = None
     return raft.recovery
 

@@ -30,7 +30,7 @@ def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
     usage = resource.getrusage(resource.RUSAGE_SELF)
     file_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     space, _ = resource.getrlimit(resource.RLIMIT_AS)
-    yield counter("process_cpu_seconds_total", "Processor time used.", usage.ru_utime + usage.ru_stime)
+    yield counter("process_cpu_seconds_total", "CPU time used.", usage.ru_utime + usage.ru_stime)
     yield gauge("process_start_time_seconds", "Unix time of the start.", started_unix_seconds)
     yield gauge("process_max_fds", "File descriptors allowed.", file_limit)
     yield gauge("os_fd_limit", "File descriptors allowed.", file_limit)

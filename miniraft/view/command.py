@@ -48,17 +48,17 @@ def _etcdctl_options(function: Function) -> Function:
 @click.option(
     "--listen",
     metavar="[IP:]PORT",
-    help="Address of the page for the browser. Whoever can reach it acts with the viewer's permissions.  "
+    help="Address of the web UI. Whoever can reach it acts with the viewer's permissions.  "
     f"[default: {DEFAULT_LISTEN}, or a free port if that is in use]",
 )
 @click.option(
     "--keys/--no-keys",
     default=None,
-    help="Let the page list all keys, and show their values and history.  [default: only on loopback]",
+    help="Let the web UI list all keys, and show their values and history.  [default: only on loopback]",
 )
-@click.option("--no-web", is_flag=True, help="Do not serve the page.")
+@click.option("--no-web", is_flag=True, help="Do not serve the web UI.")
 @click.option(
-    "--compose", is_flag=True, help="Docker Compose runs the members: show its commands on the page."
+    "--compose", is_flag=True, help="Docker Compose runs the members: show its commands in the web UI."
 )
 @click.option("--compose-file", metavar="FILE", help="The -f of those commands; implies --compose.")
 @_etcdctl_options
@@ -74,7 +74,7 @@ def command(
     compose_file: str | None,
     **_flags: str | None,
 ) -> None:
-    """Show a running cluster in the terminal and as a page in the browser.
+    """Show a running cluster in the terminal and in a web UI.
 
     It connects as etcdctl does, with the same flags and variables, and finds the other members in the member
     list. Of a real etcd, and to a user other than root, it shows what Status and MemberList tell.
@@ -82,7 +82,7 @@ def command(
     if context.invoked_subcommand is not None:
         return
     if no_web and listen:
-        raise click.UsageError("--no-web serves no page; leave out --listen")
+        raise click.UsageError("--no-web serves no web UI; leave out --listen")
     host, port = _address(listen or DEFAULT_LISTEN)
     has_keys = ipaddress.ip_address(host).is_loopback if keys is None else keys
     from miniraft.view.run import Page, show
@@ -115,7 +115,7 @@ def partition(context: click.Context, /, groups: tuple[str, ...], **_flags: str 
 @_etcdctl_options
 @click.pass_context
 def heal(context: click.Context, /, **_flags: str | None) -> None:
-    """Mend every link that was cut."""
+    """Restore every link that was cut."""
     from miniraft.view.run import cut
 
     click.echo(cut(*_connection(context), ()))

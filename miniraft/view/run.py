@@ -105,7 +105,7 @@ def _warning(page: Page, *, is_compose: bool) -> str:
     if ipaddress.ip_address(page.host).is_loopback:
         return ""
     advice = "publish the port on 127.0.0.1 only" if is_compose else "prefer 127.0.0.1 and an SSH tunnel"
-    danger = f"the page has no login, so all who reach port {page.port} have the viewer's permissions"
+    danger = f"the web UI has no login, so all who reach port {page.port} have the viewer's permissions"
     keys = "They can list every key" if page.has_keys else 'The view "Keys" is off; --keys turns it on'
     return f"warning: {danger}; {advice}. {keys}"
 

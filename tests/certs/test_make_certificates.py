@@ -176,7 +176,7 @@ def test_a_certificate_of_another_authority_is_refused(existing, tmp_path):
 def test_a_missing_authority_is_refused(existing):
     folder, refused = existing
     (folder / "ca.crt").unlink()
-    refused("authority that signed it, ca.crt, is missing")
+    refused("CA that signed it, ca.crt, is missing")
 
 
 def test_mismatched_or_missing_keys_are_refused(existing):
@@ -230,7 +230,7 @@ def test_the_authority_key_is_needed_only_to_create_certificates(existing, key):
     folder, refused = existing
     (folder / key).unlink()
     assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
-    message = f"authority's key, .*/{key}, is missing"
+    message = f"CA's key, .*/{key}, is missing"
     refused(message, TWO_MEMBERS._replace(members=(*TWO_MEMBERS.members, Member("n3", ()))))
     refused(message, TWO_MEMBERS._replace(new_keys=("n1",)))
 

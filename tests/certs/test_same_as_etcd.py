@@ -170,7 +170,7 @@ def test_members_verdict_on_each_other_and_their_warnings_agree(made, version):
     [
         ("rsa-1024", "its RSA key has fewer than 2048 bits"),
         ("plain-sha1", "signed with SHA-1"),
-        ("any-usage-of-both", "its key usage, or that of its authority"),
+        ("any-usage-of-both", "its key usage, or that of its CA"),
         ("common-name-outside-constraints", "the common name counts"),
     ],
 )

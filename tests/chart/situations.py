@@ -363,7 +363,7 @@ def test_a_full_volume(store, node):
     volume = node.volume("data-store-0")
     node.run("sh", "-c", '! cat /dev/zero >"$0/filler"', volume)
     assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
-    store.wait_for_line("store-0", "make room; the member then recovers by itself")
+    store.wait_for_line("store-0", "free disk space; the member then recovers by itself")
     assert "big/29" in store.ask("store-0", "get", "big/", "--prefix", "--keys-only")
     for _ in range(2):  # more than its log has reserved
         assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0

@@ -166,7 +166,7 @@ def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(runni
         (copied.data / "member" / "snap" / "db").unlink()
     running.start(witness, copied)
     until(lambda: "counts only if all voters agree" in witness.log(), "an election that lacks a vote")
-    assert "old copy" in copied.log()
+    assert "stale copy" in copied.log()
     copied.kill()
     assert "catching_up" in (copied.data / "member" / "identity").read_text()
     running.start(leaving, copied)

@@ -222,7 +222,7 @@ def test_an_unknown_authority(tls_server, tmp_path):
     assert f"authority unknown to {untrusted.cert_file}" in stderr
     assert "that signed the server's with --cacert" in stderr
     stderr, _ = failure("--endpoints", f"https://{tls_server}", "get", "k")
-    assert "authority unknown to the system's authorities" in stderr
+    assert "authority unknown to the system's CAs" in stderr
 
 
 def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(

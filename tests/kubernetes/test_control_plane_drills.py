@@ -151,7 +151,7 @@ class TestOneNode:
         elif cause == "authority":
             flag = "--etcd-cafile=/etc/kubernetes/pki/"
             with learner.edited((flag, f"{flag}front-proxy-"), file=API_SERVER):
-                learner.told("front-proxy-ca.crt, is not the authority")
+                learner.told("front-proxy-ca.crt, is not the CA")
         elif cause == "client-certificate":
             certificate = "certfile=/etc/kubernetes/pki/apiserver-"
             with learner.edited((f"{certificate}kubelet", f"{certificate}etcd"), file=API_SERVER):

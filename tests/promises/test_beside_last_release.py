@@ -59,4 +59,4 @@ def test_they_forward_writes_change_the_members_and_elect_each_other(tmp_path):
                 start(follower)
                 follower.status()
         assert [pair.version for pair in new.pairs()] == [1] * 4
-        assert not any("old copy" in member.log() for member in members)
+        assert not any(text in member.log() for member in members for text in ("old copy", "stale copy"))

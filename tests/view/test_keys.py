@@ -351,7 +351,7 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             client.auth.add_user("root", None)
             client.auth.grant_role("root", "root")
             client.auth.enable()
-            assert "miniraft cluster --no-keys" in wait_for_text(tab, "#key-access", "looks as root")
+            assert "miniraft cluster --no-keys" in wait_for_text(tab, "#key-access", "reads as root")
             tab.locator("#key-details .summary").first.wait_for(state="detached")
             wait_for_text(tab, ".pairs", "live")
             client.auth.disable()

@@ -191,7 +191,7 @@ def test_compose_behind_a_published_port(tmp_path):
     words = (f"--endpoints=127.0.0.1:{free_port()}", "--compose-file=my five.yml", "--listen=0.0.0.0:0")
     with viewing(tmp_path, *words) as viewer:
         url = page_of(viewer)
-        viewer.wait_for("warning: the page has no login")
+        viewer.wait_for("warning: the web UI has no login")
         (hello,) = visit(url, host="localhost:8080")
         assert hello["source"] == "compose"
         assert hello["commands"]["kill"] == "docker compose -f 'my five.yml' kill {name}"

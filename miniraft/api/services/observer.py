@@ -37,7 +37,7 @@ _MAX_DEPTH = 100
 
 class _TooManyViewers(KnownError):
     code = Code.RESOURCE_EXHAUSTED
-    message = f"this member has {MAX_VIEWERS} viewers already: close one, or open the page that one serves"
+    message = f"this member has {MAX_VIEWERS} viewers already: close one, or open the web UI that one serves"
 
 
 class _TooManySamples(KnownError):

@@ -293,7 +293,7 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
                 _CERT,
                 " and ",
                 _KEY,
-                ", signed by the authority it trusts.",
+                ", signed by the CA it trusts.",
             ),
             is_permanent=has_alert,
         )
@@ -321,15 +321,15 @@ def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError)
     if code in UNKNOWN_AUTHORITY and endpoint.given_context:
         return Cause(
             "the server's certificate is signed by an authority unknown to ssl_context",
-            f"{endpoint.peer_port_hint}Load that authority's certificate with load_verify_locations().",
+            f"{endpoint.peer_port_hint}Load that CA's certificate with load_verify_locations().",
             is_permanent=True,
         )
     if code in UNKNOWN_AUTHORITY:
-        trusted = endpoint.files[0] or "the system's authorities"
+        trusted = endpoint.files[0] or "the system's CAs"
         return Cause(
             f"the server's certificate is signed by an authority unknown to {trusted}",
             endpoint.peer_port_hint
-            + Advice("Give the authority's certificate that signed the server's with ", _CACERT, "."),
+            + Advice("Give the CA certificate that signed the server's with ", _CACERT, "."),
             is_permanent=True,
         )
     if code in NAME_MISMATCH:

@@ -53,11 +53,11 @@ _data_dir = click.option("--data-dir", help=_HELP)
 @click.option(
     "--web-port",
     type=int,
-    help="Port on 127.0.0.1 of the page for the browser; 0: no page.  "
+    help="Port on 127.0.0.1 of the web UI; 0: no web UI.  "
     "[default: one below the first member's port, so 2378]",
 )
-@click.option("--no-web", is_flag=True, help="Do not serve the page.")
-@click.option("--no-keys", is_flag=True, help='Serve the page without "Keys", which lists keys and values.')
+@click.option("--no-web", is_flag=True, help="Do not serve the web UI.")
+@click.option("--no-keys", is_flag=True, help='Serve the web UI without "Keys", which lists keys and values.')
 @click.pass_context
 def command(
     context: click.Context,
@@ -78,7 +78,7 @@ def command(
 
     The data is kept when the cluster is stopped, and the next start continues with it. On a
     terminal, a live view shows the members and reacts to single keys; otherwise, lines are
-    printed until SIGTERM or SIGINT. Both show the URL of a page for the browser, with a picture of
+    printed until SIGTERM or SIGINT. Both show the URL of the web UI, with a picture of
     the members, a timeline, puts and gets, and scenarios to try.
     """
     if context.invoked_subcommand is not None:
@@ -205,7 +205,7 @@ def partition(context: click.Context, groups: tuple[str, ...], data_dir: str | N
 @_data_dir
 @click.pass_context
 def heal(context: click.Context, data_dir: str | None) -> None:
-    """Mend every link that was cut."""
+    """Restore every link that was cut."""
     from miniraft.learn.cluster.control import ask
 
     click.echo(ask(_folder(context, data_dir), "heal")["message"])

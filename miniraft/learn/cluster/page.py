@@ -28,10 +28,10 @@ async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) 
     try:
         listener = listen(where.port)
     except OSError as error:
-        problem = f"port {where.port} for the page cannot be used: {error.strerror}"
+        problem = f"port {where.port} for the web UI cannot be used: {error.strerror}"
         if where.chosen:
             raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
-        yield f"no page in the browser: {problem}; choose one with --web-port"
+        yield f"no web UI: {problem}; choose one with --web-port"
         return
     async with serving(source, listener, has_keys=has_keys):
         yield ""

@@ -49,7 +49,9 @@ class Requests:
         """Runs kubectl. The answer's `message` is its output."""
         line, name = _fields(body, "line", "node")
         if not _LINES.fullmatch(line):
-            raise BadRequest("the page runs only the kubectl lines of its scenarios; type others in a shell")
+            raise BadRequest(
+                "the web UI runs only the kubectl lines of its scenarios; type others in a shell"
+            )
         nodes = {node.name: node for node in self._installation.nodes}
         if name and name not in nodes:
             raise BadRequest(f"there is no such node; send one of {', '.join(nodes)}, or none")

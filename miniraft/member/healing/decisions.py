@@ -203,7 +203,7 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
         if not may_found:
             return Place(Start.WAIT, reason="no member has data, but --initial-cluster-state is existing")
         if name != min(wanted.members):
-            return Place(Start.WAIT, reason=f"all are empty: {min(wanted.members)} founds the cluster")
+            return Place(Start.WAIT, reason=f"all are empty: {min(wanted.members)} bootstraps the cluster")
         return Place(Start.FOUND)
     cluster = max(clusters, key=lambda seen: (seen.has_leader, seen.applied_index))
     own = next((one for one in cluster.members if set(one.peer_urls) == set(wanted.members[name])), None)
@@ -378,7 +378,7 @@ def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
             if learner.id in now.absent and wanted.name_of(learner):
                 yield _removal(learner, now, f"this learner does not answer, and {name} waits for its turn")
         if not any(map(wanted.name_of, learners)):
-            reason = "--max-learners leaves no room for it: promote or remove the other learners"
+            reason = "--max-learners is reached: promote or remove the other learners"
             yield Step(Change.NONE, name, reason=reason)
 
 

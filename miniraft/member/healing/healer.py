@@ -111,7 +111,7 @@ class Healer:
                 if place.start is Start.WAIT:
                     self._report(place.reason, place.fix)
                 elif _would_found(place, held) and waited_ms < LISTEN_MS:
-                    self._report("before it founds a cluster, it listens for one that has a member here")
+                    self._report("before it bootstraps a cluster, it listens for one that has a member here")
                 # Without a leader, a member that lags may need the vote of one that was removed.
                 elif place.start is not Start.RESUME or not self._was_turned_away or waited_ms >= _RETRY_MS:
                     break
@@ -139,7 +139,7 @@ class Healer:
             return decisions.place_for_founder(wanted, await self._around.read_kept_claims())
         if place.start is Start.FOUND and has_former_data:
             reason = "this member has belonged to a cluster, and no member of that answers"
-            fix = "start them; to found a new cluster, remove member.removed-* from the data directory"
+            fix = "start them; to bootstrap a new cluster, remove member.removed-* from the data directory"
             return Place(Start.WAIT, reason=reason, fix=fix)
         return place
 

@@ -129,15 +129,15 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
     if any(has_forked(subject, witness) for subject, witness in pairs):
         return Verdict(
             Difference.ENTRIES,
-            f"{one} and {other} have committed different entries: the cluster was continued from old copies "
-            "of data directories, without the members that knew better. Stop the members whose data you do "
+            f"{one} and {other} have committed different entries: the cluster was continued from stale "
+            "data directories, without the members that had newer data. Stop the members whose data you do "
             "not want, remove them, and add them again with empty data directories",
         )
     for subject, witness in pairs:
         if is_old_copy(subject, witness) and not subject.directory.is_catching_up:
             return Verdict(
                 Difference.OLD_COPY,
-                f"{subject} has less data than {witness} knows it to have: its data directory is an old "
+                f"{subject} has less data than {witness} knows it to have: its data directory is a stale "
                 "copy. If it does not catch up by itself, put back the current one, or remove the member and "
                 "add it again",
             )

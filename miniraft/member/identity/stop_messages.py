@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 _KEEP_OWN_DATA = ". To keep this member's data instead, as " + remedies.LOST_MAJORITY
 CANNOT_RECORD = (
-    "its data directory is an old copy, and it cannot record that in member/identity: free some space or "
+    "its data directory is a stale copy, and it cannot record that in member/identity: free some space or "
     "check the disk, then start the member again"
 )
 
@@ -77,7 +77,7 @@ def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     """For an old copy of a sole voter that has committed entries of its own."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
     return (
-        f"{own} was started on an old copy of its data directory, from when it was the only voter, and has "
+        f"{own} was started on a stale copy of its data directory, from when it was the only voter, and has "
         f"gone on alone. Its cluster has other entries, and a leader (reported by {peer.name}). Writes that "
         "this member has accepted since are only in this data directory, and another start may overwrite "
         "them: move it away. Then put back the current one, or " + replace
@@ -89,5 +89,5 @@ def contradicted(own: Introduction, cause: str, urls: Sequence[str]) -> str:
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
     return (
         f"{own} has data that its cluster no longer continues ({cause}): the leader was elected by members "
-        "that run on old copies of their data directories. To join them, " + replace + _KEEP_OWN_DATA
+        "that run on stale data directories. To join them, " + replace + _KEEP_OWN_DATA
     )

@@ -151,7 +151,7 @@ class Defragmenter:
             if answer is None:
                 return f"{name} is of an earlier release: defragment it, then run 'etcdctl alarm disarm'"
             if not answer.has_room:
-                return f"{name} is still at its quota: 'miniraft doctor' says how to make room"
+                return f"{name} is still at its quota: 'miniraft doctor' says how to free space"
         for alarm in alarms:
             request = AlarmRequest(action="DEACTIVATE", memberID=alarm.member_id, alarm="NOSPACE")
             await service.propose(RequestKind.ALARM, request.SerializeToString())

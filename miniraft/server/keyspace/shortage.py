@@ -68,7 +68,7 @@ class ShortageWatch:
             "error",
             f"out of space: {effect}",
             error=member.shortage,
-            fix="make room; the member then recovers by itself. 'etcdctl snapshot save' still works",
+            fix="free disk space; the member then recovers by itself. 'etcdctl snapshot save' still works",
         )
 
     def _of_log(self) -> NoRoomError | None:

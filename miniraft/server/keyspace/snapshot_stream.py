@@ -122,7 +122,7 @@ async def _from_socket(
     loop = asyncio.get_running_loop()
     while blob := await loop.sock_recv(ours, blob_bytes):
         digest.update(blob)
-        reason = f"the client read nothing for {STALL_SECONDS:g} s, and the disk has no room to keep it"
+        reason = f"the client read nothing for {STALL_SECONDS:g} s, and the disk has no space to keep it"
         stall = loop.call_later(STALL_SECONDS, process.kill, reason)
         try:
             yield blob

@@ -137,7 +137,7 @@ class _SnapshotWriter:
         if free_bytes < self._total_bytes + _SPARE_BYTES:
             raise OSError(
                 f"a snapshot of {self._total_bytes} bytes does not fit on the disk of {self._path.parent}: "
-                f"{free_bytes} bytes are free; make room there"
+                f"{free_bytes} bytes are free; free more space there"
             )
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
         self._descriptor = os.open(self._path, flags, 0o600)

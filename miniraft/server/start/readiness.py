@@ -128,7 +128,7 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif node.member.raft.recovery is not None:
-        message = "catching up from an old copy: it needs a majority of the other members, or all voters"
+        message = "catching up from a stale copy: it needs a majority of the other members, or all voters"
         is_fix_shown = is_long
         advice = {"fix": "start the missing members, and upgrade earlier releases; " + remedies.LOST_MAJORITY}
     elif reached < quorum:

@@ -201,7 +201,7 @@ class SelfHeal(Placement, Surroundings):
     async def _make_room(self, needed_bytes: int) -> None:
         """Only while the cluster is known to have a leader, and so to need no former data."""
         for copy in await asyncio.to_thread(self._former.make_room, needed_bytes):
-            log.event("warn", "self-heal: former data is deleted, to make room to heal", folder=str(copy))
+            log.event("warn", "self-heal: former data is deleted, to free disk space", folder=str(copy))
 
     # Surroundings -----------------------------------------------------------------------------
     def now_ms(self) -> int:

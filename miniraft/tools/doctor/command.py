@@ -36,7 +36,7 @@ _WIDTH = 100
     Flag("lost", LIST, [], "names or IDs of members whose data is lost for good: print the recovery steps"),
 )
 def doctor(call: Invocation) -> None:
-    """Say what is wrong with the cluster, and print the commands that mend it.
+    """Say what is wrong with the cluster, and print the commands that fix it.
 
     It examines all members, also those that --endpoints leaves out, and changes nothing. The exit code is 1
     if something needs action. A member that does not answer or catch up within --command-timeout is reported.
@@ -148,5 +148,5 @@ def _lines(report: Report, notes: list[str]) -> Iterator[str]:
         for one in report.unchecked:
             yield from wrap(f"{one}.", initial_indent="  - ", subsequent_indent="    ")
     problems = sum(finding.needs_action for finding in report.findings)
-    verdict = f"{counted(problems, 'problem')} to mend." if problems else "Nothing needs action."
+    verdict = f"{counted(problems, 'problem')} to fix." if problems else "Nothing needs action."
     yield f"\n{verdict}" if report.findings or report.unchecked else verdict

@@ -82,7 +82,7 @@ def command(
     """Serve a backup or a data directory through etcd's API, read-only, until Ctrl-C.
 
     PATH is a snapshot, a db file or a data directory, of miniraft or of etcd 3.4 or 3.5; those of 3.6 and
-    3.7 should work, but were never tried. It may be packed with zip, gzip, bzip2, xz or tar. Nothing in it is
+    3.7 worked in a single trial. It may be packed with zip, gzip, bzip2, xz or tar. Nothing in it is
     changed. No login is asked for: whoever has the files can read all of them anyway.
     """
     if path is None and log is None:

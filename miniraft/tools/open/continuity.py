@@ -67,7 +67,7 @@ class Continuity:
         self._is_restored |= is_restore
         last_missing = entry.index if is_snapshot else entry.index - 1
         if self._backup is None and (self._is_restored or not self.seen):
-            restore = "a restore" if self._is_etcds else "a restore or a takeover"
+            restore = "a restore" if self._is_etcds else "a restore or an in-place migration"
             start = restore if self._is_restored else f"entry {last_missing + 1}"
             raise NoBeginningError(
                 f"the log in {self.folder} does not go back to the beginning, only to {start}",

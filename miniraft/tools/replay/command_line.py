@@ -34,6 +34,6 @@ def explain(error: OSError, scratch_dir: Path) -> str:
     """Returns an error of the file system with its remedy."""
     reason = error.strerror or str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return f"{scratch_dir}: {reason}. Name a disk with more room with --scratch-dir"
+        return f"{scratch_dir}: {reason}. Name a disk with more free space with --scratch-dir"
     remedy = ". Run this as the user that owns it, or on a copy" if isinstance(error, PermissionError) else ""
     return f"{error.filename}: {reason}{remedy}" if error.filename else reason

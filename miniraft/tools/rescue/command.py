@@ -88,7 +88,7 @@ def command(
 
     Each DIRECTORY is a data directory of etcd or of miniraft, a part of one, or an archive. Name those of all
     members that you have. Nothing in them is changed, and no member needs to run. It is tested with etcd 3.4
-    and 3.5; for 3.6 and 3.7 it follows their source.
+    and 3.5, and was tried once with 3.6 and 3.7.
 
     Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
     """

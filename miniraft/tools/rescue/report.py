@@ -39,7 +39,7 @@ def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Itera
         elif findings == [ONLY_A_DATABASE]:
             yield f"{title}: no damage was found."
         else:
-            yield f"{title}: damaged." if findings else f"{title}: the files are sound."
+            yield f"{title}: damaged." if findings else f"{title}: the files are intact."
         yield from _with_effects(findings)
     if hazards := _hazards(outcome):
         yield "Upgrade hazards:"
@@ -116,9 +116,9 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
         )
     if saved.revision == 1:
         yield (
-            "No key was ever written here. If the cluster had keys, this is a new one, founded on an empty "
-            "directory, so do not restore it. Check --data-dir, its mount, and any script that empties it. "
-            "The keys are in the old directory, another member's, or a backup."
+            "No key was ever written here. If the cluster had keys, this is a new one, bootstrapped on an "
+            "empty directory, so do not restore it. Check --data-dir, its mount, and any script that "
+            "empties it. The keys are in the old directory, another member's, or a backup."
         )
     voter_count = len(outcome.roster.voters)
     voters = (one for one in outcome.findings if outcome.roster.standing(one) is Standing.VOTER)

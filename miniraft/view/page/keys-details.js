@@ -51,7 +51,7 @@ export class Details {
     return working(this.place, "counting", this.signal, async () => {
       const { path, keys, tableRows } = await ask("about", { id: this.id }, this.signal);
       this.#showPath(path);
-      const room = html("section", { class: "room" }, html("h3", {}, "What takes the room"));
+      const room = html("section", { class: "room" }, html("h3", {}, "Disk usage"));
       const listed = html("div", { class: "listed" });
       /** @param {boolean} withPuts */
       const list = (withPuts) => {
@@ -134,7 +134,7 @@ export class Details {
    */
   #offerRoom(section, atOnce) {
     const place = section.appendChild(html("div"));
-    const about = "Shows the room of these keys and of their earlier values. It reads every key here once.";
+    const about = "Shows the space used by these keys and their earlier values. It reads every key here once.";
     const offer = () => place.replaceChildren(button("measure", measure), note(about));
     const measure = () => {
       const stopping = new AbortController();

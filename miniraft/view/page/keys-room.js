@@ -27,7 +27,7 @@ const bytesOf = (...groups) => groups.reduce((sum, group) => sum + group.live_by
  */
 export function roomParts(room, isAll, shape, open) {
   const groups = room.groups.filter((group) => bytesOf(group)).sort((a, b) => bytesOf(b) - bytesOf(a));
-  if (!groups.length) return [note("Nothing here takes any room.")];
+  if (!groups.length) return [note("Nothing here uses any space.")];
   /** @param {string} id */
   const lookInto = (id) => open(id, true, { measures: true });
   const map = html("div", { class: "map", "aria-hidden": "true" }, tiles(groups, shape, 1, lookInto));

@@ -82,7 +82,7 @@ function examine() {
     /** @type {Finding[]} */
     const findings = report.findings;
     const problems = findings.filter((finding) => finding.needs_action).length;
-    const verdict = problems ? `${counted(problems, "problem")} to mend` : "nothing needs action";
+    const verdict = problems ? `${counted(problems, "problem")} to fix` : "nothing needs action";
     const summary = html(
       "summary",
       {},

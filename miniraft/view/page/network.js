@@ -111,7 +111,7 @@ export class Network {
     this.#button("heal").disabled = this.#button("draw").disabled = !this.#usable;
     this.#button("split").disabled = !this.#usable || !chosen.length || chosen.length === this.#moment?.members.length;
     this.#button("link").disabled = !this.#usable || !isLink;
-    setText(this.#button("link"), cut ? "mend their link" : "cut their link");
+    setText(this.#button("link"), cut ? "restore their link" : "cut their link");
   }
 
   /** @param {boolean} on */

@@ -106,7 +106,7 @@ function link([one, other], places, cuts, voted, lesson) {
     if (cuts.sides.some(({ members }) => members.includes(one.name) !== members.includes(other.name))) return null;
     const { x, y } = along(...line(one, other), 0.5);
     return svg("g", { class: "cut", "data-link": JSON.stringify(names) },
-      svg("title", {}, `The link between ${list(names)} is cut. Click to mend it.`),
+      svg("title", {}, `The link between ${list(names)} is cut. Click to restore it.`),
       svg("path", { d: pathThrough(line(one, other)) }),
       svg("circle", { cx: x, cy: y, r: 12 }),
       svg("text", { x, y: y + 5 }, "✕"));

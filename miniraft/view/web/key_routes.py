@@ -63,11 +63,11 @@ POLL_SECONDS = 0.7
 ABANDONED_SECONDS = 20.0
 TIMEOUT_SECONDS = 30.0  # of each request to the cluster
 _AS_ROOT = (
-    "Authentication is on. This page looks as root, with the cluster's client certificate, so whoever opens "
+    "Authentication is on. The web UI reads as root, with the cluster's client certificate, so whoever opens "
     "it can read every key. Values show when you choose a key. To do without Keys, stop the cluster and "
     "start it with:"
 )
-_NO_USER = "Authentication is on, and without TLS this page has no user. For a page that looks as root, type:"
+_NO_USER = "Authentication is on, and without TLS the web UI has no user. For one that reads as root, type:"
 
 
 class _Abandoned(Exception):
@@ -98,7 +98,7 @@ class _Job:
         try:
             result.set_result({"ok": True} | work(self._progress))
         except _Abandoned:
-            result.set_result(_failed("the page stopped asking, so the work was given up; try again"))
+            result.set_result(_failed("the web UI stopped asking, so the work was given up; try again"))
         except EtcdError as error:
             result.set_result(_failed(_explained(error)))
         except Exception as error:  # noqa: BLE001 (the request raises it)

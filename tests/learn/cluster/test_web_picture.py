@@ -131,7 +131,7 @@ def test_the_keyboard_cuts_a_link_and_splits(page):
     for name in ("n2", "n3"):
         page.locator(f"#chosen [name={name}]").press("Space")
     page.locator("#link").press("Enter")
-    wait_for_text(page, "#link", "mend their link")
+    wait_for_text(page, "#link", "restore their link")
     page.locator("#split").press("Enter")
     page.wait_for_function("() => document.querySelectorAll('#picture .sum').length === 3")
     wait_for_text(page, "#why", "A leader needs 2 of 3 votes, and no side has that many members running.")

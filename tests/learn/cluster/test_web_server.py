@@ -244,7 +244,7 @@ def test_a_port_in_use_disables_the_page_unless_it_was_chosen_explicitly(folder)
     with socket.create_server(("127.0.0.1", layout.page_port)):
         url, problem = served()
         assert url == ""
-        assert f"port {layout.page_port} for the page cannot be used" in problem
+        assert f"port {layout.page_port} for the web UI cannot be used" in problem
         assert "--web-port" in problem
         with pytest.raises(ClusterError, match=r"cannot be used: .*; choose another --web-port, or --no-web"):
             served(web_port=layout.page_port)

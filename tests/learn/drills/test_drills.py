@@ -30,7 +30,7 @@ def test_backup(tmp_path):
     with started("backup", tmp_path) as learner:
         wrong_authority = learner.drill("solution").replace("pki/etcd/ca.crt", "pki/ca.crt")
         learner.shell(wrong_authority, refused="certificate|no answer|deadline")
-        learner.told("There is no file", "an authority of its own")
+        learner.told("There is no file", "its own CA")
         learner.shell(f"cp cp1/var/lib/etcd/member/snap/db {SNAPSHOT}")
         learner.told("not a whole snapshot", "member/snap/db")
         learner.shell(f"cp cp1/opt/backup/last-week.db {SNAPSHOT}")

@@ -29,7 +29,7 @@ def told_by_its_leader(can_store):
 def test_the_beginning_and_the_end_of_a_recovery_are_recorded():
     cluster, follower, stored = told_by_its_leader(can_store=True)
     assert stored == [True]
-    assert follower.member.status().errors == ("catching up from an old copy, without a vote",)
+    assert follower.member.status().errors == ("catching up from a stale copy, without a vote",)
     cluster.tick(3)
     assert (stored, follower.stopped, follower.member.status().errors) == ([True, False], "", ())
 

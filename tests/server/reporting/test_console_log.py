@@ -137,7 +137,7 @@ def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lin
             await eventually(lambda: not stale and one.connected_since_ms(other.member.member_id))
 
     asyncio.run(scenario())
-    assert not [line for line in lines() if "old copy" in line]
+    assert not [line for line in lines() if "stale copy" in line]
 
 
 @pytest.mark.parametrize("is_cut", [True, False])

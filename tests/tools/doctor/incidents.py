@@ -346,7 +346,7 @@ def test_the_disk_has_no_room_to_defragment_etcd_18810(start, tmp_path):
                 patient.client.put(f"/app/{number % 60}", bytes(50_000))
         fill(disk, 1_000_000)
         found = patient.wait_for("alarm-nospace")["alarm-nospace"]
-        assert "room on its disk for a copy" in found["advice"]
+        assert "disk space for a copy" in found["advice"]
         compaction, defrag, disarm = found["commands"]
         patient.run_line(compaction)
         assert "Free that much on the disk" in patient.run(*defrag.split()[2:]).error_text

@@ -216,7 +216,7 @@ class Incident:
         try:
             report = rescued(*words)[1]
         except RescueError as error:
-            if "two histories" not in str(error):
+            if "divergent histories" not in str(error):
                 raise
             self._choose_a_history(members, copies)
             report = rescued(*words)[1]

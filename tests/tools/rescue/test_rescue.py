@@ -125,7 +125,7 @@ def test_parts_of_a_directory_are_one_member(lives, tmp_path):
 
 
 def test_two_histories_are_never_merged(lives, tmp_path):
-    with pytest.raises(RescueError, match="two histories"):
+    with pytest.raises(RescueError, match="divergent histories"):
         rescued(lives / "first", lives / "second")
     for name, other in (("first", "second"), ("second", "first")):
         data = copy(lives / name, tmp_path / name)

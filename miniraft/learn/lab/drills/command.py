@@ -70,7 +70,7 @@ def command(context: click.Context) -> None:
     "are free]",
 )
 @click.option(
-    "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: drawn at random]"
+    "--cause", help="What is wrong, to repeat a drill; `check` names it.  [default: chosen at random]"
 )
 def start(name: str, data_dir: str | None, base_port: int | None, cause: str | None) -> None:
     """Prepare a drill and print its task.
@@ -223,7 +223,7 @@ def restart(site: Site, name: str) -> None:
 def join(site: Site, name: str) -> None:
     """Make the node NAME a control plane node, like `kubeadm join --control-plane` on it.
 
-    The node needs the cluster's authorities and its key for service accounts. This issues the node's own
+    The node needs the cluster's CAs and its key for service accounts. This issues the node's own
     certificates, adds its member to etcd, and writes its manifests.
     """
     from miniraft.learn.lab.drills.joining import join_node

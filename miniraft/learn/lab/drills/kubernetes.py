@@ -207,7 +207,7 @@ class DrillKubernetes:
             with contextlib.suppress(KeyError, ValueError):  # `expect_serving` judges the member's own files
                 if not pki.is_signed_by(pki.read_certificates(files["cert-file"])[0], authority):
                     short = self._site.short(authority)
-                    problem = f"its --etcd-cafile, {short}, is not the authority of the member on {node.name}"
+                    problem = f"its --etcd-cafile, {short}, is not the CA of the member on {node.name}"
                     problems.setdefault("etcd-cafile", problem)
                 if problem := pki.client_certificate_problem(certificate, key, files["trusted-ca-file"]):
                     problem = f"its client certificate {self._site.short(certificate)} {problem}"

@@ -144,9 +144,7 @@ def client_certificate_problem(file: Path, key_file: Path, trusted: Path) -> str
     if certificate.not_valid_after_utc < datetime.now(UTC):
         return f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}"
     if not is_signed_by(certificate, trusted):
-        return (
-            f"was signed by {certificate.issuer.rfc4514_string()}, an authority that this etcd does not trust"
-        )
+        return f"was signed by {certificate.issuer.rfc4514_string()}, a CA that this etcd does not trust"
     return "" if allows(certificate, CLIENT) else "lacks the extended key usage clientAuth"
 
 
@@ -161,7 +159,7 @@ def server_certificate_problem(site: Site, node: EtcdNode, file: Path, min_days:
         return f"expired on {end:%Y-%m-%d}"
     if not is_signed_by(certificate, site.etcd_credentials(node) / "ca.crt"):
         return (
-            f"was signed by {certificate.issuer.rfc4514_string()}, not by the authority that etcd's clients "
+            f"was signed by {certificate.issuer.rfc4514_string()}, not by the CA that etcd's clients "
             "trust, which is the original ca.crt in pki/etcd"
         )
     if not CertificateNames(certificate).covers(HOST):

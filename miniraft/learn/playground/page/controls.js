@@ -62,7 +62,7 @@ const slider = html("input", {
   min: 0,
   step: "any",
   "aria-label": "Time of the run",
-  title: "Takes the cluster back. What you do then replaces what came after.",
+  title: "Rewinds the cluster. What you do then replaces what came after.",
   oninput: () => {
     isDragging = true;
     setText(clock, seconds(Number(slider.value)));

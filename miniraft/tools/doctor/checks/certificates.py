@@ -17,7 +17,7 @@ _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are 
 _OUR_AUTHORITIES = ("CN=miniraft authority", "CN=miniraft peer authority")
 _RELOADED = "Members read new certificate files without a restart."
 _NEW_AUTHORITY = (
-    "Renew the authority with its old key, so that its certificates stay valid. A new key must be trusted"
+    "Renew the CA with its old key, so that its certificates stay valid. A new key must be trusted"
     ' everywhere before any certificate of it is used: see "Rotate the authority"'
     " (docs/operating/certificates.md)."
 )
@@ -25,7 +25,7 @@ _NEW_AUTHORITY = (
 
 def _title(seen: Seen) -> str:
     if seen.role == "authority":
-        return f"the authority {seen.certificate.subject} in {seen.place}"
+        return f"the CA {seen.certificate.subject} in {seen.place}"
     if seen.role == "client":
         return f"the client certificate {seen.place}"
     owner = f" of {seen.member_name}" if seen.member_name else ""
@@ -52,7 +52,7 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
 
 
 def _advice(start: str, commands: tuple[Command, ...]) -> str:
-    where = " Run the command where the authorities' keys are, and copy the files to the members."
+    where = " Run the command where the CA keys are, and copy the files to the members."
     return f"{start} {_RELOADED}{where if commands else ''}"
 
 

@@ -28,7 +28,7 @@ _ROOMY = 0.5  # of the quota: so far below it that no request has raised the ala
 _LONG_HISTORY_REVISIONS = 10_000
 _WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
 _DEFRAG_COST = (
-    "A member needs room on its disk for a copy of what is in use. A member of etcd answers nobody while it"
+    "A member needs disk space for a copy of what is in use. A member of etcd answers nobody while it"
     " defragments; the command takes the leader last."
 )
 
@@ -132,7 +132,7 @@ def room(facts: Facts) -> Results:
         sentence, commands = "The database has reached its quota", (*_freeing(facts), *disarm)
         if _has_room(facts):
             sentence, commands = "The database once reached its quota", disarm
-            advice = "Every member has room now, so only disarm the alarm."
+            advice = "Every member has free space now, so only disarm the alarm."
         yield Finding(
             "alarm-nospace",
             True,
@@ -168,7 +168,7 @@ def compaction(facts: Facts) -> Results:
     advice = "Start every member with --auto-compaction-retention=1h, unless Kubernetes or a job compacts."
     commands = () if facts.is_backup or _needs_room(facts) else _freeing(facts)
     if commands:
-        advice += f" These commands discard all history so far, and free its room. {_DEFRAG_COST}"
+        advice += f" These commands discard all history so far, and free its space. {_DEFRAG_COST}"
     yield Finding(
         "compaction-off",
         0 < member.quota_bytes / 2 <= member.status.dbSizeInUse,

@@ -93,7 +93,7 @@ def slow_disks(facts: Facts) -> Results:
     stalls = {one.id: _beyond(one, _ALERTS, _MIN_SINCE_START) for one in facts.answering}
     # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
     advice = (
-        "Stop what else keeps that disk or the processors busy: waiting for a processor counts in these times"
+        "Stop what else keeps that disk or the CPUs busy: waiting for a CPU counts in these times"
         " too. Or stop the member, move its whole data directory to an SSD, and start it with the new"
         " --data-dir; one member at a time. A restart also resets these counts."
     )
@@ -138,7 +138,7 @@ def slow_peers(facts: Facts) -> Results:
             True,
             "Messages between members are slow, which delays writes and can cause elections.",
             evidence,
-            "Check the network between them, and whether they lack processor time. If the distance is"
+            "Check the network between them, and whether they lack CPU time. If the distance is"
             " intended, set --heartbeat-interval to the round trip and --election-timeout to ten times that."
             " That prevents the elections, but this finding stays.",
         )
@@ -166,7 +166,7 @@ def frequent_elections(facts: Facts) -> Results:
             bool(just_now) or min(rates) >= _ELECTIONS_PER_HOUR,
             "The leader changes often, and writes wait or fail each time.",
             (*recent, *evidence),
-            "Unless it was moved on purpose, look for a slow disk, a lossy network or a lack of processor"
+            "Unless it was moved on purpose, look for a slow disk, a lossy network or a lack of CPU"
             " time. Failing that, restart the members one by one with a longer --election-timeout.",
         )
 

@@ -102,7 +102,7 @@ def _advice(root: Path, error: Exception) -> str:
         )
     return (
         "Nothing was changed. This user must be able to read that data and to write beside it, and the disk "
-        "needs room for a copy; then start again"
+        "needs space for a copy; then start again"
     )
 
 

@@ -80,8 +80,8 @@ def _relation_of_members(one: Remains, other: Remains) -> Relation:
 
 def _two_histories(finding: str) -> RescueError:
     return RescueError(
-        f"{finding}. These are two histories, as of two clusters, or after a restore or --force-new-cluster, "
-        "and they are never merged. Run this for each directory alone, and choose"
+        f"{finding}. These are divergent histories, as of two clusters, or after a restore or "
+        "--force-new-cluster, and they are never merged. Run this for each directory alone, and choose"
     )
 
 

@@ -44,7 +44,7 @@ class Backup(Drill):
             "All that a client needs is named in cp1/etc/kubernetes/manifests/etcd.yaml.",
             "`etcdctl snapshot save FILE` needs --endpoints, --cacert, --cert and --key.",
             "They match the manifest's --listen-client-urls, --trusted-ca-file, --cert-file and --key-file. "
-            "pki/ca.crt is the authority of Kubernetes; etcd has its own, in pki/etcd.",
+            "pki/ca.crt is the Kubernetes CA; etcd has its own, in pki/etcd.",
         ]
 
     def solution(self) -> str:
@@ -61,7 +61,7 @@ class Backup(Drill):
         if not file.is_file():
             raise Unsolved(
                 f"There is no file {FILE}. If `snapshot save` failed or hung, compare its endpoint and "
-                "certificates with those in the manifest: etcd has an authority of its own."
+                "certificates with those in the manifest: etcd has its own CA."
             )
         try:
             pairs = _pairs(file)

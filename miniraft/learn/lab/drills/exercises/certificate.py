@@ -63,4 +63,4 @@ class Certificate(Drill):
         if problem := server_certificate_problem(self.site, self.cp1, file, MIN_DAYS):
             raise Unsolved(f"The server certificate {self.site.short(file)} {problem}.")
         self.judge.expect_keys(self.cp1)
-        return "Clients that trust the original authority can connect again."
+        return "Clients that trust the original CA can connect again."

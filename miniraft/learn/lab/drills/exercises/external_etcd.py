@@ -72,7 +72,7 @@ class ExternalEtcd(Drill):
             "snapshot. And look into the hosts' var/lib, and at who has signed their certificates.",
             "Restore the same snapshot on each host, with the --name, --initial-cluster and "
             "--initial-advertise-peer-urls of its manifest. Only then start the members.",
-            "--etcd-servers takes all three URLs. If the hosts have an authority of their own, the API "
+            "--etcd-servers takes all three URLs. If the hosts have their own CA, the API "
             "server needs their etcd/ca.crt and apiserver-etcd-client.crt and .key, in one of its volumes.",
         ]
 
@@ -99,7 +99,7 @@ class ExternalEtcd(Drill):
             ]
         if self.site.cause == "own-authority":
             lines += [
-                'echo "The hosts have an authority of their own."',
+                'echo "The hosts have their own CA."',
                 "cp etcd1/etc/kubernetes/pki/etcd/ca.crt cp1/etc/kubernetes/pki/etcd/",
                 *(
                     f"cp etcd1/etc/kubernetes/pki/apiserver-etcd-client.{extension} cp1/etc/kubernetes/pki/"

@@ -111,7 +111,7 @@ class JoinNodes(Drill):
 
     def hints(self) -> list[str]:
         return [
-            "All control plane nodes share three authorities and the key for service accounts. Copy only "
+            "All control plane nodes share three CAs and the key for service accounts. Copy only "
             f"these from cp1's pki folder: {', '.join(SHARED_FILES)}.",
             "A failed attempt can leave files on a node, which `kubeadm reset` would delete, and a member in "
             "etcd, which `etcdctl member list` shows.",

@@ -84,5 +84,5 @@ class Quota(Drill):
                 f"{sizes[large[0]] / 2**20:.1f} of {QUOTA_BYTES >> 20} MiB. Defragment each member."
             )
         if self.judge.client(self.cp1).maintenance.alarms():
-            raise Unsolved("There is room now, but writes are refused until the alarm is disarmed.")
-        return "All three members have room again, and no alarm is raised."
+            raise Unsolved("There is free space now, but writes are refused until the alarm is disarmed.")
+        return "All three members have free space again, and no alarm is raised."

@@ -82,8 +82,8 @@ class ReplaceMember(Drill):
         self.judge.expect_serving([cp4])
         if self.judge.client(cp4).maintenance.status().member_id != members[cp4.peer_url].ID:
             raise Unsolved(
-                "cp4 has founded a cluster of its own. Stop it, delete its data directory, and start it with "
-                "the settings that `member add` printed."
+                "cp4 has bootstrapped a cluster of its own. Stop it, delete its data directory, and start it "
+                "with the settings that `member add` printed."
             )
         if members[cp4.peer_url].isLearner:
             raise Unsolved("cp4 is a learner, so only two members vote and neither may fail. Promote it.")
