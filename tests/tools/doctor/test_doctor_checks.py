@@ -421,6 +421,7 @@ def test_what_is_no_metric_is_passed_over():
 def test_checks_do_no_input_or_output():
     folder = Path(miniraft.tools.doctor.__file__).parent
     for path in set(folder.rglob("*.py")) - {
+        folder / "command.py",
         folder / "gathering.py",
         folder / "__init__.py",
         folder / "logs/files.py",
