@@ -1,4 +1,4 @@
-# One image for every member: the server, the page, etcdctl-py and the certificate maker.
+# One image for every member: the server, the web UI, etcdctl-py and the certificate maker.
 FROM python:3.13-slim
 WORKDIR /var/lib/miniraft
 ENV PYTHONUNBUFFERED=1 PYTHONPATH=/source PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore

@@ -1,6 +1,6 @@
 # Three members with TLS for clients and peers.
 #
-# Start them and write a key; the page is at http://127.0.0.1:2378
+# Start them and write a key; the web UI is at http://127.0.0.1:2378
 #
 #   docker compose up -d --wait
 #   docker compose exec n1 etcdctl-py put a b
@@ -22,7 +22,7 @@
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
 # On the host, n1 listens on https://127.0.0.1:23791, n2 on 23792 and so on; PORT_N1, PORT_N2, ... change the ports,
-# and PORT_VIEW that of the page. A second clone, in a folder with a different name, runs a separate cluster and needs
+# and PORT_VIEW that of the web UI. A second clone, in a folder with a different name, runs a separate cluster and needs
 # different ports.
 
 x-member: &member
@@ -57,7 +57,7 @@ x-environment: &environment
   ETCD_PEER_TRUSTED_CA_FILE: /certs/peer-ca.crt
   ETCD_PEER_CLIENT_CERT_AUTH: "true"
   ETCD_LOG_FORMAT: console
-  ETCD_ALLOW_PARTITIONS: "true"  # lets the page split the network; remove it if the cluster has real work
+  ETCD_ALLOW_PARTITIONS: "true"  # lets the web UI split the network; remove it if the cluster has real work
   # In ms. Longer than the default, because containers on one busy machine may delay a leader's heartbeats. A killed
   # leader is still replaced at once, because its connections close.
   ETCD_ELECTION_TIMEOUT: "3000"
@@ -85,7 +85,7 @@ services:
       - certs:/certs
       - cluster:/cluster
 
-  # The page. Whoever reaches it acts with the client's certificate, so publish it on 127.0.0.1 only.
+  # The web UI. Whoever reaches it acts with the client's certificate, so publish it on 127.0.0.1 only.
   view:
     <<: *member
     # Its lines would repeat those of the members; its errors still reach the log.

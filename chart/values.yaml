@@ -83,7 +83,7 @@ serviceMonitor:
   enabled: false
   labels: {}
 
-# The page that shows the cluster. It acts as root, and only `kubectl port-forward` reaches it.
+# The web UI that shows the cluster. It acts as root, and only `kubectl port-forward` reaches it.
 view:
   enabled: false
 
@@ -99,7 +99,7 @@ affinity: {}  # empty: members prefer different nodes
 # How long a member whose pod is deleted may wait while the majority needs it: a week. At least 60.
 terminationGracePeriodSeconds: 604800
 
-# Of the jobs for backups, the restore and the password, and of the page
+# Of the jobs for backups, the restore and the password, and of the web UI
 jobs:
   resources: {}  # empty: small requests, and the members' limits, but at least 256Mi
   podLabels: {}
