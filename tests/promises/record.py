@@ -91,13 +91,14 @@ def _record_killed(processes, python):
     _begin(_start(member, python, [member], "new"))
     member.process.terminate()
     member.process.wait()
-    # After the snapshot, which makes the member commit, nothing reaches the keyspace file.
     never = ("--backend-batch-interval=1h", "--snapshot-count=100000")
     url = _start(member, python, [member], "new", *never)
     ask = Caller(url, "root")
     etcdctl = (python, "-P", "-m", "etcdctl_py", f"--endpoints={url}", f"--user=root:{PASSWORDS['root']}")
     subprocess.run([*etcdctl, "snapshot", "save", processes.folder / "snapshot.db"], check=True)
     _describe(url, processes.folder / "snapshot.json")
+    keyspace_file = member.data / "member" / "snap" / "db"
+    at_snapshot = keyspace_file.read_bytes()
     _change_keys(ask, b"second/", 200)
     _add_user(ask, "bob", "others", b"bob/")
     alice = Caller(url, "alice")
@@ -114,6 +115,7 @@ def _record_killed(processes, python):
     ask("cluster/member/remove", ID=learner["member"]["ID"])
     _describe(url, processes.folder / "killed.json")
     member.kill()
+    keyspace_file.write_bytes(at_snapshot)  # as if no later commit had reached the disk
 
 
 def _record_joined(processes, python):

@@ -17,7 +17,7 @@ FILES = {
 @pytest.mark.parametrize("outdated", FILES)
 def test_the_tag_and_all_files_must_name_one_version(tmp_path, outdated):
     for name, text in FILES.items():
-        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert steps.version_of("v1.2.3", tmp_path) == "1.2.3"
     with pytest.raises(steps.ReleaseError, match=r"the tag 1\.2\.4"):

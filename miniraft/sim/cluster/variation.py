@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
-from miniraft.storage.thresholds import Thresholds
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS, Thresholds
 
 if TYPE_CHECKING:
     from random import Random
@@ -52,9 +52,9 @@ def _limits(limits: Limits, options: Options, random: Random) -> Limits:
 
 def _thresholds(random: Random) -> Thresholds:
     if random.random() < _DEFAULT_THRESHOLDS_SHARE:
-        return Thresholds()
-    defaults = asdict(Thresholds())
-    drawn = {name: random.choice((1, 2, 3, default)) for name, default in defaults.items()}
+        return DEFAULT_THRESHOLDS
+    defaults = asdict(DEFAULT_THRESHOLDS)
+    drawn = {name: min(random.choice((1, 2, 3, most)), most) for name, most in defaults.items()}
     if random.random() < _PREPARING_SHARE:
         del drawn["shapes"], drawn["shape_bytes"]
-    return Thresholds(**drawn)
+    return replace(DEFAULT_THRESHOLDS, **drawn)
