@@ -33,6 +33,21 @@ export function logsAgree(moment) {
   return same && `all logs end with entry ${end.index} of term ${end.term}`;
 }
 
+/**
+ * The conflict need not be at the old leader's first uncommitted entry, which may have reached the majority.
+ * @type {(moment: Moment, c: Known) => string | false}
+ */
+function logsConflict(moment, c) {
+  if (!moment.leader || !majorityLeads(moment, c)) return false;
+  for (const { index, term } of of(moment, c.leader).log?.entries ?? []) {
+    const other = entryAt(moment.leader, index);
+    if (other && other.term !== term) {
+      return `entry ${index} is of term ${term} on one side, of term ${other.term} on the other`;
+    }
+  }
+  return false;
+}
+
 /** @type {(total: number) => (moment: Moment) => string | false} */
 const grownTo = (total) => (moment) =>
   moment.total === total &&
@@ -70,12 +85,7 @@ export const majorities = [
         run: () => [],
         expect: "The majority has a new leader, and another entry at the same index.",
         why: "A new leader begins its term with an empty entry.",
-        seen: (moment, c) => {
-          const index = (of(moment, c.leader).log?.commit ?? 0) + 1;
-          const [old, present] = [of(moment, c.leader), moment.leader].map((one) => one && entryAt(one, index));
-          const differ = old && present && majorityLeads(moment, c) && old.term !== present.term;
-          return differ && `entry ${index} is of term ${old.term} on one side, of term ${present.term} on the other`;
-        },
+        seen: logsConflict,
       },
       {
         say: (c) => `Write through ${minorityAndMajority(c)[1][0]}, in the majority.`,

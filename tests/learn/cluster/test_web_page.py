@@ -493,6 +493,7 @@ MOMENTS = """async () => {
 
 def test_the_state_at_a_time_is_built_from_the_newest_records(page):
     check_that_nothing_stale_is_shown_as_the_present(page)
+    check_that_a_conflict_is_found_behind_shared_entries(page)
     found = page.evaluate(MOMENTS)
     assert found["words"] == [
         "running  0, running  0, running  0; 0; -2; ",
@@ -544,3 +545,22 @@ def check_that_nothing_stale_is_shown_as_the_present(page):
     assert recent == ["a won with its own vote and that of b: 2 needed.", True]
     rule = "Every write goes through a, and is committed once 2 of the 3 voters have it."
     assert after_a_removal == later == [rule, False]
+
+
+CONFLICT = """async (logs) => {
+    const { majorities } = await import("/majorities.js");
+    const members = logs.map((terms, number) => ({
+        name: "ab"[number],
+        term: terms.at(-1),
+        log: { commit: 1, entries: terms.map((term, position) => ({ term, index: position + 1 })) },
+    }));
+    const { steps } = majorities.find(({ title }) => title === "A leader is cut off");
+    return steps[2].seen({ members, leader: members[1] }, { leader: "a", all: [..."abc"] });
+}"""
+
+
+def check_that_a_conflict_is_found_behind_shared_entries(page):
+    """Entry 2 has reached the majority, but the old leader was cut off before it learned that."""
+    conflict = page.evaluate(CONFLICT, [[2, 2, 2], [2, 2, 3]])
+    assert conflict == "entry 3 is of term 2 on one side, of term 3 on the other"
+    assert not page.evaluate(CONFLICT, [[2, 2, 2], [2, 2]])
