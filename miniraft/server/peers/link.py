@@ -54,6 +54,7 @@ from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, des
 from miniraft.server.peers.outbox import OpenStream, Outbox
 from miniraft.server.peers.questions import ask
 from miniraft.server.reporting import log
+from miniraft.server.tls.handshake import describe_tls_error
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -403,7 +404,8 @@ class PeerLink:
                 self._bulk.stream = self._control.stream
                 self.flush()
                 await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
-                reason = f"{str(error) or 'timed out'}; large writes can delay heartbeats"
+                cause = describe_tls_error(error) if str(error) else "timed out"
+                reason = f"{cause}; large writes can delay heartbeats"
                 self._log("warn", "cannot open a second connection to peer", route.url, error=reason)
             else:
                 self._bulk.stream = None
