@@ -105,6 +105,7 @@ def leader_disconnected(raft: Raft) -> None:
 
 def _campaign_soon(raft: Raft) -> None:
     raft.election_timeout = raft.election_elapsed + 1 + raft.random.randrange(EARLY_ELECTION_TICKS)
+    raft.timer_reason = "disconnected"
 
 
 # Campaigning -------------------------------------------------------------------------------
@@ -151,7 +152,8 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
         set_leader(raft, NO_MEMBER)
         raft.election_elapsed = max(raft.election_elapsed, raft.election_timeout)  # retry on every tick
         return
-    raft.campaign_is_transfer, raft.campaign_is_first = transfer, first
+    raft.campaign_is_transfer = transfer
+    raft.campaign_reason = "transfer" if transfer else "first" if first else raft.timer_reason
     # A member that recovers learns from the pre-votes which terms it may have led already.
     if raft.recovery is not None or (raft.settings.pre_vote and not transfer):
         _start(raft, Role.PRE_CANDIDATE, raft.term + 1)
@@ -176,10 +178,8 @@ def _become_candidate(raft: Raft) -> None:
 
 def _start(raft: Raft, role: str, term: int) -> None:
     pre_vote = role == Role.PRE_CANDIDATE
-    reason = "transfer" if raft.campaign_is_transfer else "disconnected" if raft.leader_gone else "timeout"
-    if raft.campaign_is_first:
-        reason = "first"
-    raft.observations.append(ElectionStarted(term, pre_vote, raft.ticks - raft.leader_heard_at, reason))
+    silent_ticks = raft.ticks - raft.leader_heard_at
+    raft.observations.append(ElectionStarted(term, pre_vote, silent_ticks, raft.campaign_reason))
     raft.role = role
     raft.campaign_term = term
     raft.votes = {}

@@ -154,13 +154,14 @@ class Raft:
         self.ticks = 0  # since this member started
         self.election_elapsed = 0  # since the leader's last message; on a leader, since its last quorum check
         self.election_timeout = 0
+        self.timer_reason = "timeout"  # only reported; "disconnected" if that has shortened the timer
         self.leader_heard_at = 0  # the tick of the last message from a leader
         self.leader_gone = False  # the leader's connection has closed since then
 
         # Candidacy
         self.campaign_term = 0  # the term for which votes are requested
         self.campaign_is_transfer = False
-        self.campaign_is_first = False  # of a new cluster, and not after a timeout
+        self.campaign_reason = ""  # only reported: see `ElectionStarted`
         self.votes: dict[int, bool] = {}  # the first reply of each voter: granted or not
         self.recovering_voters: set[int] = set()  # those of them whose vote counts only if all agree
 
@@ -360,6 +361,7 @@ class Raft:
         self.election_elapsed = 0
         ticks = self.settings.election_ticks
         self.election_timeout = self.random.randrange(ticks, 2 * ticks)
+        self.timer_reason = "timeout"
 
     def shorten_first_timeout(self) -> None:
         """Skips most of the election timeout if no leader is known: a cluster that just started has none."""

@@ -199,17 +199,29 @@ def test_a_split_vote_after_the_leader_disconnected_is_retried_quickly_only_once
     raft = member(term=1)
     step(raft, Heartbeat, 2, term=1)
     raft.report_disconnected(2)
-    waited = []
+    waited, reasons = [], []
     for _ in range(3):
         term, before = raft.term, raft.ticks
         while raft.term == term and raft.ticks < 100:
             raft.tick()
+            reasons += [started.reason for started in of_type(ElectionStarted, raft.observations)]
             drain(raft)
         waited.append(raft.ticks - before)
         refusal = {"campaign_term": raft.term, "reason": RejectReason.ALREADY_VOTED}
         step(raft, RequestVoteReply, 3, term=raft.term, **refusal)
     assert max(waited[:2]) <= 3
     assert waited[2] >= raft.settings.election_ticks
+    assert reasons == ["disconnected", "disconnected", "timeout"]
+
+
+def test_an_election_after_a_full_timeout_is_not_attributed_to_the_closed_connection():
+    raft = member(term=1, pre_vote=True)
+    step(raft, Heartbeat, 2, term=1)
+    raft.report_disconnected(2)
+    for _ in range(3 * raft.settings.election_ticks):
+        raft.tick()
+    reasons = [started.reason for started in of_type(ElectionStarted, raft.observations)]
+    assert reasons[:2] == ["disconnected", "timeout"]
 
 
 def test_becoming_leader_clears_the_disconnect_of_the_previous_leader():

@@ -16,6 +16,7 @@ _UNREAD = {
     *("_ends", "_slice", "_slice_first", "_slice_last", "size_bytes", "idle"),  # follow from the rest
     *("sequence", "_writes"),  # follow from `Member.unsynced`
     *("leader_heard_at", "snapshot_sent_at"),  # times
+    *("timer_reason", "campaign_reason"),  # only reported
 }
 
 

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.support.patience import PATIENCE_SECONDS
@@ -88,7 +89,8 @@ def hello_of(url):
         async with aiohttp.ClientSession() as session, session.ws_connect(url + "stream") as stream:
             return await stream.receive_json()
 
-    return asyncio.run(receive())
+    with ThreadPoolExecutor() as pool:  # Playwright runs an event loop in the test's thread
+        return pool.submit(asyncio.run, receive()).result()
 
 
 def status(folder):

@@ -9,7 +9,7 @@ import pytest
 from miniraft.client import Client, prefix
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.free_ports import free_ports
-from tests.support.local_cluster import miniraft, running, status
+from tests.support.local_cluster import hello_of, miniraft, running, status
 from tests.support.scenarios import prepare_scenario, press_step, run_step, titles
 
 pytestmark = pytest.mark.programs
@@ -310,9 +310,13 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
             page.locator("#introduction").get_by_role("button", name=label).click()
         name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
         miniraft(cluster.folder, "kill", name)
-        wait_for_text(page, "#introduction .result", "won the election")
-        assert "sees its connection close" in page.locator("#told").inner_text(), "no timer ran out"
-        wait_for_text(page, "#introduction .result", "did not even wait for its timer")
+        result = wait_for_text(page, "#introduction .result", "won the election")
+        # After two split votes, the winner does wait for its timer. The page must say what happened.
+        leaders = [one for one in hello_of(cluster.url)["records"] if one.get("role") == "leader"]
+        why = max(leaders, key=lambda record: (record["term"], record["time"]))["why"]
+        told = {"disconnected": "sees its connection close", "timeout": "timer runs out"}[why]
+        assert told in page.locator("#told").inner_text()
+        assert ("did not even wait for its timer" in result) == (why == "disconnected")
 
         page.locator("#introduction").get_by_role("button", name="Next").click()
         living = [other for other in urls if other != name]

@@ -1,6 +1,7 @@
 """Entries have a connection of their own, so that they cannot hold up anything else."""
 
 import asyncio
+import errno
 
 import pytest
 
@@ -73,12 +74,13 @@ def test_a_broken_bulk_connection_is_replaced_without_touching_the_control_conne
 
 def test_entries_use_the_control_connection_until_a_second_one_can_be_opened(tmp_path, monkeypatch):
     async def fail(*_):
-        raise OSError("too many open files")
+        raise OSError(errno.EMFILE, "Too many open files")
 
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.transport.send([APPEND])
-            await eventually(lambda: two.messages == [APPEND] and one.logged("too many open files"))
+            await eventually(lambda: two.messages == [APPEND] and one.logged("many open files"))
+            assert not one.logged("[Errno")
             monkeypatch.undo()
             await eventually(lambda: (BULK, 1) in two.server._calls)
 
