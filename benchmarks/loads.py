@@ -7,7 +7,7 @@ import json
 import re
 import sys
 from abc import ABC, abstractmethod
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -313,6 +313,23 @@ def _other_shapes() -> list[Load]:
     ]
 
 
+def _on_shared_connections(loads: Sequence[Load]) -> list[Load]:
+    """Returns the loads of 64 clients on four connections, as a few API servers would send them."""
+    return [
+        replace(load, name=load.name.replace("64 clients", "4×16"), connections=4, streams=16)
+        for load in loads
+        if "64 clients" in load.name
+    ]
+
+
+def _transactions_with_tls(loads: Sequence[Load]) -> list[Load]:
+    return [
+        replace(load, name=f"TLS {load.name}", tls=True)
+        for load in loads
+        if isinstance(load, H2load) and load.path == TXN and load.connections == 16
+    ]
+
+
 def _locks() -> list[Load]:
     """Returns the loads of benchmarks/locks.py."""
     sizes = {"1 contender": 1, "20 contenders": 20, "500 contenders": 500}
@@ -339,7 +356,7 @@ def all_loads() -> list[Load]:
     put = PutRequest(key=KEY, value=VALUE)
     linearizable, serializable = RangeRequest(key=KEY), RangeRequest(key=KEY, serializable=True)
     key, value = base64.b64encode(KEY).decode(), base64.b64encode(VALUE).decode()
-    return [
+    loads = [
         *_calls("put", PUT, put),
         H2load(
             name="put, 100×10 through a follower",
@@ -385,3 +402,4 @@ def all_loads() -> list[Load]:
         *_calls("TLS linearizable range", RANGE, linearizable, tls=True),
         *_calls("TLS serializable range", RANGE, serializable, tls=True),
     ]
+    return [*loads, *_transactions_with_tls(loads), *_on_shared_connections(loads)]

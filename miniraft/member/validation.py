@@ -19,14 +19,12 @@ from miniraft.errors import (
     ValueProvided,
 )
 from miniraft.storage.keyspace.key_ranges import RangeSet
-from miniraft.storage.keyspace.plans import DELETE
 from miniraft.storage.keyspace.ranges import has_valid_order
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest
-    from miniraft.storage.keyspace.plans import Plan
 
     Returning: TypeAlias = RangeRequest | PutRequest | DeleteRangeRequest  # a response may contain pairs
     # What one branch writes: the keys of its puts, its deletes, and both branches of its nested transactions
@@ -84,32 +82,6 @@ def check_txn(request: TxnRequest, max_operations: int, returning: list[Returnin
         if puts or deletes or nested:
             may_write = True
     return may_write
-
-
-def check_planned(plan: Plan, request: TxnRequest, max_operations: int) -> list[Returning] | None:
-    """Checks what the shape leaves open. Returns the operations that ask for pairs.
-
-    Returns None if the request may be invalid: then `check_txn` decides, and finds the right error.
-    """
-    if plan.longest_list > max_operations:
-        return None
-    for position, _ in plan.conditions:
-        if not request.compare[position].key:
-            return None
-    returning = []
-    for branch, unions in (plan.success, request.success), (plan.failure, request.failure):
-        written = []
-        for position, kind, message_of, returns_pairs in branch.actions:
-            message = message_of(unions[position])
-            if not (key := message.key):
-                return None
-            if returns_pairs:
-                returning.append(message)
-            if kind <= DELETE and branch.write_count > 1:
-                if key in written or (kind == DELETE and message.range_end):
-                    return None
-                written.append(key)
-    return returning
 
 
 def is_serializable(request: TxnRequest) -> bool:

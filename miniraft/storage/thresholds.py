@@ -21,8 +21,7 @@ class Thresholds:
     step_events: int = 2000  # that one step of a watch's replay reads or sends
     steps_at_once: int = 64  # if a write's events need more steps, its watchers replay it instead
     kept_changes: int = 2000  # if a write has more, all watchers replay it
-    shapes: int = 256  # of transactions, whose plans are kept
-    shape_bytes: int = 256  # only smaller shapes get a plan: up to about 60 operations
+    short_operations: int = 64  # a transaction with fewer may run in one step: see `short_transaction.py`
     batch_puts: int = 4  # from so many operations on, a transaction is searched for a batch of plain puts
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from miniraft.sim.options import Options
 
 _DEFAULT_THRESHOLDS_SHARE = 0.25
-_PREPARING_SHARE = 0.5  # of the others: they keep prepared transactions on
+_SHORT_TRANSACTIONS_SHARE = 0.5  # of the others: they keep the fast path for all short transactions
 
 
 def vary(config: MemberConfig, options: Options, random: Random) -> MemberConfig:
@@ -55,6 +55,6 @@ def _thresholds(random: Random) -> Thresholds:
         return DEFAULT_THRESHOLDS
     defaults = asdict(DEFAULT_THRESHOLDS)
     drawn = {name: min(random.choice((1, 2, 3, most)), most) for name, most in defaults.items()}
-    if random.random() < _PREPARING_SHARE:
-        del drawn["shapes"], drawn["shape_bytes"]
+    if random.random() < _SHORT_TRANSACTIONS_SHARE:
+        del drawn["short_operations"]
     return replace(DEFAULT_THRESHOLDS, **drawn)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import operator
-from functools import lru_cache
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,8 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from miniraft.storage.keyspace.key_index import Column, Entry
-
-    Condition = Callable[[Compare, Entry | None], bool | None]
 
 # Constants, because accessing an attribute of a message class takes longer than the comparison.
 _MOD, _CREATE, _VERSION = Compare.MOD, Compare.CREATE, Compare.VERSION
@@ -36,32 +33,25 @@ _FIELDS: Final[dict[int, str]] = {
     Compare.LEASE: "lease",
 }
 _COLUMNS: Final[dict[int, Column]] = {_MOD: MOD, _CREATE: CREATE, _VERSION: VERSION}
-_POSITIONS: Final[dict[int, int]] = {_MOD: 0, _CREATE: 1, _VERSION: 2}  # in the result of `numbers_of`
 _MISSING: Final = (0, 0, 0)  # the numbers of a key that does not exist
 
 
-def prepare_condition(compare: Compare) -> Condition:
-    """Returns the function that evaluates all conditions with this target and this comparison.
+def holds_for_entry(compare: Compare, entry: Entry | None) -> bool | None:
+    """Returns whether the condition holds for a key with this index entry; `entry` None: the key is missing.
 
-    It takes the condition and the key's index entry, None for a missing key. It returns whether the condition
-    holds, or None if that depends on something that only the pair has.
+    Returns None if that depends on something that only the pair has.
     """
-    return _condition(compare.target, compare.result)
-
-
-@lru_cache(maxsize=64)
-def _condition(target: int, result: int) -> Condition:
-    if target not in _POSITIONS:
-        return lambda compare, entry: holds_for_missing(compare) if entry is None else None
-    position = _POSITIONS[target]
-    comparison = _COMPARISONS.get(result, _unknown)
-    operand_of = operator.attrgetter(_FIELDS[target])
-
-    def holds(compare: Compare, entry: Entry | None) -> bool | None:
-        numbers = _MISSING if entry is None else numbers_of(entry)
-        return None if numbers is None else comparison(numbers[position], operand_of(compare))
-
-    return holds
+    numbers = _MISSING if entry is None else numbers_of(entry)
+    if numbers is None:
+        return None
+    target, comparison = compare.target, _COMPARISONS.get(compare.result, _unknown)
+    if target == _MOD:
+        return comparison(numbers[0], compare.mod_revision)
+    if target == _CREATE:
+        return comparison(numbers[1], compare.create_revision)
+    if target == _VERSION:
+        return comparison(numbers[2], compare.version)
+    return holds_for_missing(compare) if entry is None else None
 
 
 def is_in_index(compare: Compare) -> bool:

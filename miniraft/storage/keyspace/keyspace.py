@@ -24,10 +24,9 @@ from miniraft.storage.keyspace.dropped import DroppedPlaces
 from miniraft.storage.keyspace.encoding import is_tombstone, key_of, main_of, revision_key
 from miniraft.storage.keyspace.hashes import HashWork
 from miniraft.storage.keyspace.pairs import Pairs
-from miniraft.storage.keyspace.planned import run_plan
-from miniraft.storage.keyspace.plans import Plan, Plans
 from miniraft.storage.keyspace.ranges import with_pairs
 from miniraft.storage.keyspace.results import Change, CompactionResult, PutResult, RangeResult
+from miniraft.storage.keyspace.short_transaction import run_if_short
 from miniraft.storage.keyspace.sizes import Sizes
 from miniraft.storage.keyspace.transaction import Transaction
 from miniraft.storage.leases import Lessor
@@ -83,7 +82,6 @@ class Keyspace:
         """
         self._store = store
         self.thresholds = thresholds
-        self.plans = Plans(thresholds)
         self.leases = Lessor(store)
         self.compaction_hashes: dict[int, RevisionHash] = {}  # of the last compactions, by revision
         self.on_changes: ChangeListener | None = None  # called after every write
@@ -311,16 +309,19 @@ class Keyspace:
         """
         return self._in_one_revision(Transaction.run, request, is_awaited)
 
-    def txn_by_plan(
-        self, plan: Plan, request: TxnRequest, request_bytes: int, is_awaited: bool = True
+    def txn_if_short(
+        self, request: TxnRequest, request_bytes: int, is_awaited: bool = True, is_read: bool = False
     ) -> TxnResult | None:
-        """Runs a prepared transaction. Returns None, with nothing changed, if it fails or needs steps."""
+        """Runs a transaction at once. Returns None, with nothing changed, if it may fail or need steps.
+
+        `is_read`: it has only ranges, and is not from the log.
+        """
         if self._writing is not None:
             return None
         listener = self.on_changes
         changes: list[Change] | None = None if listener is None else []
         max_bytes = self.max_response_bytes if is_awaited else 0
-        result = run_plan(self._pairs, plan, request, request_bytes, self.revision, max_bytes, changes)
+        result = run_if_short(self._pairs, request, request_bytes, self.revision, max_bytes, changes, is_read)
         if result is not None:
             self.revision = result.revision
             if changes and listener is not None:

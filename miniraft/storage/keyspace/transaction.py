@@ -12,11 +12,11 @@ from miniraft.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFoun
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.conditions import (
     holds_for_entries,
+    holds_for_entry,
     holds_for_missing,
     holds_for_pair,
     holds_for_pairs,
     is_in_index,
-    prepare_condition,
 )
 from miniraft.storage.keyspace.key_index import KeyCursor, only_places
 from miniraft.storage.keyspace.key_ranges import upper_bound
@@ -125,7 +125,7 @@ class Transaction:
                 holds: bool | None = yield from self._holds_for_all(compare)
             else:
                 entry = pairs.index.find(compare.key, self.revision - 1)
-                holds = prepare_condition(compare)(compare, entry)
+                holds = holds_for_entry(compare, entry)
                 if holds is None and entry is not None:
                     pair = pairs.read(entry)
                     holds, read_bytes = holds_for_pair(compare, pair), len(pair)

@@ -1,4 +1,4 @@
-"""A transaction has the same outcome with a plan and without one."""
+"""A transaction has the same outcome on the fast path for short ones and on the general path."""
 
 from collections import Counter
 from random import Random
@@ -14,7 +14,6 @@ from miniraft.member.service import Service
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.keyspace import keyspace as keyspace_module
-from miniraft.storage.keyspace.plans import Plans
 from miniraft.storage.thresholds import Thresholds
 from tests.member.harness import MemoryCluster
 from tests.support.memory_service import VirtualHost
@@ -128,37 +127,21 @@ class Side:
 
 
 @pytest.mark.parametrize("has_users", [False, True])
-def test_plans_change_no_response_error_event_hash_or_metric(monkeypatch, has_users):
-    run_plan, runs = keyspace_module.run_plan, Counter()
+def test_the_fast_path_changes_no_response_error_event_hash_or_metric(monkeypatch, has_users):
+    run_if_short, runs = keyspace_module.run_if_short, Counter()
 
     def counted(*arguments):
-        result = run_plan(*arguments)
+        result = run_if_short(*arguments)
         runs[result is not None] += 1
         return result
 
-    monkeypatch.setattr(keyspace_module, "run_plan", counted)
-    planned, general = Side(Thresholds(), has_users), Side(Thresholds(shape_bytes=1), has_users)
+    monkeypatch.setattr(keyspace_module, "run_if_short", counted)
+    fast, general = Side(Thresholds(), has_users), Side(Thresholds(short_operations=0), has_users)
     data = Random(has_users)
     for number in range(1000):
-        request = transaction(Random(f"{has_users} {data.randrange(10) + number // 10}"), data)
+        request = transaction(Random(f"{has_users} {number}"), data)
         token = data.choice((b"root.1", b"ann.1"))
-        assert planned.ask(request, token) == general.ask(request, token), rpc.TxnRequest.FromString(request)
-    assert planned.state() == general.state()
+        assert fast.ask(request, token) == general.ask(request, token), rpc.TxnRequest.FromString(request)
+    assert fast.state() == general.state()
     assert runs[True] > 300
     assert runs[False] > 10
-
-
-def gets(count, limit):
-    get = {"request_range": {"key": b"a", "limit": limit}}
-    return rpc.TxnRequest(success=[get] * count).SerializeToString()
-
-
-def test_the_cache_is_bounded_and_recovers_from_shapes_that_never_repeat():
-    plans = Plans(Thresholds(shapes=4))
-    assert not any(plans.find(gets(100, 1)) for _ in range(3))
-    assert len(plans) == 0
-    for limit in range(200):
-        assert plans.find(gets(1, limit)) is None
-        assert len(plans) <= 4
-    found = [plans.find(gets(2, 1)) for _ in range(50)]
-    assert all(found[-10:])
