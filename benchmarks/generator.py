@@ -135,15 +135,16 @@ class Ranges(Generator):
         blocks = DeadlineBlocks(self.port, self.path)
         self._blocks: dict[Connection, Iterator[bytes]] = {one: iter(blocks) for one in self.connections}
         self._range = framed(RangeRequest(key=KEY, serializable=True).SerializeToString())
-        for connection in self.connections:
-            for _ in range(self.streams):
-                self._call(connection)
+        self._clients: dict[Stream, int] = {}  # each has one call in flight
+        for client, connection in enumerate(self.connections * self.streams):
+            self._call(connection, client)
 
-    def _request(self, connection: Connection) -> bytes:  # noqa: ARG002 - transactions differ by connection
+    def _request(self, client: int) -> bytes:  # noqa: ARG002 - transactions differ by client
         return self._range
 
-    def _call(self, connection: Connection) -> None:
-        connection.call(next(self._blocks[connection]), self._request(connection), now())
+    def _call(self, connection: Connection, client: int) -> None:
+        stream = connection.call(next(self._blocks[connection]), self._request(client), now())
+        self._clients[stream] = client
 
     def on_end(self, connection: Connection, stream: Stream, status: int) -> None:
         """See Generator."""
@@ -151,13 +152,13 @@ class Ranges(Generator):
             self.succeed(stream.began)
         else:
             self.errors += 1
-        self._call(connection)
+        self._call(connection, self._clients.pop(stream))
 
 
 class Transactions(Ranges):
     """Updates like kube-apiserver's: put if the object is unchanged since the last read, else get it.
 
-    Each connection uses its own object. Its first comparison may fail, which returns the current revision.
+    Each client uses its own object. Its first comparison may fail, which returns the current revision.
     All others must succeed; a failure counts as an error.
     """
 
@@ -166,28 +167,28 @@ class Transactions(Ranges):
 
     def start(self) -> None:
         """See Generator."""
-        self._keys = {one: b"%b/node-%d" % (self.folder, n) for n, one in enumerate(self.connections)}
-        self._revisions = dict.fromkeys(self.connections, 0)
+        self._revisions = [0] * len(self.connections) * self.streams
         super().start()
 
-    def _request(self, connection: Connection) -> bytes:
-        key = self._keys[connection]
-        seen = Compare(target=Compare.MOD, key=key, mod_revision=self._revisions[connection])
+    def _request(self, client: int) -> bytes:
+        key = b"%b/node-%d" % (self.folder, client)
+        seen = Compare(target=Compare.MOD, key=key, mod_revision=self._revisions[client])
         get = RequestOp(request_range=RangeRequest(key=key))
-        change = self._change(key, self._revisions[connection])
+        change = self._change(key, self._revisions[client])
         return framed(TxnRequest(compare=[seen], success=[change], failure=[get]).SerializeToString())
 
     def _change(self, key: bytes, revision: int) -> RequestOp:  # noqa: ARG002 - for deletes
         return RequestOp(request_put=PutRequest(key=key, value=self.value, lease=self.lease))
 
-    def on_message(self, connection: Connection, stream: Stream, message: bytes) -> None:
+    def on_message(self, connection: Connection, stream: Stream, message: bytes) -> None:  # noqa: ARG002
         """See Generator."""
+        client = self._clients[stream]
         answer = TxnResponse.FromString(message)
         if answer.succeeded:
             is_deleted = answer.responses[0].HasField("response_delete_range")
-            self._revisions[connection] = 0 if is_deleted else answer.header.revision
+            self._revisions[client] = 0 if is_deleted else answer.header.revision
         else:
-            self._revisions[connection] = answer.responses[0].response_range.kvs[0].mod_revision
+            self._revisions[client] = answer.responses[0].response_range.kvs[0].mod_revision
             stream.tag = FAILED_PRECONDITION
 
     def on_end(self, connection: Connection, stream: Stream, status: int) -> None:

@@ -316,7 +316,9 @@ def _other_shapes() -> list[Load]:
 def _on_shared_connections(loads: Sequence[Load]) -> list[Load]:
     """Returns the loads of 64 clients on four connections, as a few API servers would send them."""
     return [
-        replace(load, name=load.name.replace("64 clients", "4×16"), connections=4, streams=16)
+        replace(
+            load, name="4×16, " + load.name.replace("64 clients", "").strip(", "), connections=4, streams=16
+        )
         for load in loads
         if "64 clients" in load.name
     ]

@@ -128,7 +128,7 @@ def _head(scale: Scale, other: str) -> Iterator[str]:
     yield f'<text class="quiet" x="{MARGIN + 28}" y="51">requests per second, and their range</text>'
     yield f'<path class="range" d="M{MARGIN} 47h22"/>'
     yield '<circle class="efficiency" cx="290" cy="47" r="3.5"/>'
-    yield '<text class="quiet" x="300" y="51">requests per second of processor time</text>'
+    yield '<text class="quiet" x="300" y="51">requests per second of CPU time</text>'
     middle = f'x="{scale(1)}" y="{TOP - 6}"'
     yield f'<text {middle} text-anchor="middle">← slower &#160; {escape(other)} = 1 &#160; faster →</text>'
 

@@ -14,6 +14,7 @@ from miniraft.member.service import Service
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.storage.keyspace import keyspace as keyspace_module
+from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.thresholds import Thresholds
 from tests.member.harness import MemoryCluster
 from tests.support.memory_service import VirtualHost
@@ -145,3 +146,23 @@ def test_the_fast_path_changes_no_response_error_event_hash_or_metric(monkeypatc
     assert fast.state() == general.state()
     assert runs[True] > 300
     assert runs[False] > 10
+
+
+@pytest.mark.parametrize("key", [b"a", b"a" * 128], ids=["short", "long"])
+@pytest.mark.parametrize("option", ["keys_only", "count_only", "max_mod_revision", "max_create_revision"])
+def test_a_get_with_a_single_option_is_not_taken_for_a_plain_one(key, option):
+    keyspace = keyspace_module.Keyspace(MemoryStore())
+    keyspace.put(rpc.PutRequest(key=key, value=b"1"))
+    get = rpc.RangeRequest(key=key, **{option: option.endswith("only") or 1})
+    request = rpc.TxnRequest(success=[{"request_range": get}])
+    assert keyspace.txn_if_short(request, request.ByteSize(), is_read=True).responses == [keyspace.range(get)]
+
+
+def test_a_response_that_its_own_puts_make_too_large_is_declined_before_any_change():
+    keyspace = keyspace_module.Keyspace(MemoryStore())
+    keyspace.max_response_bytes = 100
+    put = {"request_put": {"key": b"b", "value": bytes(200)}}
+    request = rpc.TxnRequest(success=[put, {"request_range": {"key": b"a", "range_end": b"z"}}])
+    assert keyspace.txn_if_short(request, request.ByteSize()) is None
+    assert keyspace.key_count == 0
+    assert keyspace.txn_if_short(request, request.ByteSize(), is_awaited=False).revision == 2
