@@ -326,7 +326,7 @@ def _on_shared_connections(loads: Sequence[Load]) -> list[Load]:
 
 def _transactions_with_tls(loads: Sequence[Load]) -> list[Load]:
     return [
-        replace(load, name=f"TLS {load.name}", tls=True)
+        replace(load, name=load.name.replace("16 clients", "TLS 16×1"), tls=True)
         for load in loads
         if isinstance(load, H2load) and load.path == TXN and load.connections == 16
     ]
