@@ -131,9 +131,9 @@ class Side:
 def test_the_fast_path_changes_no_response_error_event_hash_or_metric(monkeypatch, has_users):
     run_if_short, runs = keyspace_module.run_if_short, Counter()
 
-    def counted(*arguments):
-        result = run_if_short(*arguments)
-        runs[result is not None] += 1
+    def counted(pairs, *arguments):
+        result = run_if_short(pairs, *arguments)
+        runs[result is not None] += pairs.thresholds.short_operations > 0  # the other side declines all
         return result
 
     monkeypatch.setattr(keyspace_module, "run_if_short", counted)

@@ -79,7 +79,7 @@ def test_entries_use_the_control_connection_until_a_second_one_can_be_opened(tmp
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.transport.send([APPEND])
-            await eventually(lambda: two.messages == [APPEND] and one.logged("many open files"))
+            await eventually(lambda: two.messages == [APPEND] and one.logged("Too many open files"))
             assert not one.logged("[Errno")
             monkeypatch.undo()
             await eventually(lambda: (BULK, 1) in two.server._calls)
