@@ -11,7 +11,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Final
 
 from miniraft.http.exchange import Exchange, ServerConnection
-from miniraft.http.http1_request import CHUNKED, BadRequest, ChunkedBody, parse_head
+from miniraft.http.http1_request import CHUNKED, BadRequest, ChunkedBody, find_end_of_head, parse_head
 from miniraft.http.http1_response import CLIENT_CLOSED_REQUEST, Http1Exchange, response_head
 
 if TYPE_CHECKING:
@@ -216,16 +216,19 @@ class Http1Connection(ServerConnection):
             return False
         data = self._input = self._input.lstrip(b"\r\n")  # RFC 9112, 2.2: empty lines before a request
         end = data.find(b"\r\n\r\n") + 4
-        head = self._cached_heads.get(data[:end]) or self._read_new_head(end)
+        head = self._cached_heads.get(data[:end])
         if head is None:
-            return False
+            end = find_end_of_head(data)
+            head = self._read_new_head(end)
+            if head is None:
+                return False
         self._input = data[end:]
         self._start_exchange(head)
         return True
 
     def _read_new_head(self, end: int) -> Http1Head | None:
-        """Parses and caches the head that ends at `end`; returns None if it is incomplete."""
-        is_whole = end > 3
+        """Parses and caches the head that ends at `end`; returns None if it is incomplete (0)."""
+        is_whole = end > 0
         raw = self._input[:end] if is_whole else self._input
         if len(raw) > MAX_HEAD_BYTES:
             text = f"the headers are larger than {MAX_HEAD_BYTES} bytes"

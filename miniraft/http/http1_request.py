@@ -27,6 +27,7 @@ _TARGET = re.compile(  # RFC 9112, 3.2: an absolute URL or a path, with valid % 
     rb"(?:https?://(?P<authority>[^/?]+))?(?P<path>(?:[/?*][^#%]*(?:%[0-9a-f]{2}[^#%]*)*)?)",
     re.IGNORECASE,
 )
+_EMPTY_LINE = re.compile(rb"\n\r?\n")
 
 
 class BadRequest(Exception):
@@ -42,7 +43,7 @@ class Http1Head(NamedTuple):
     """The head of a request, and the properties that the connection needs."""
 
     request: RequestHead
-    raw: bytes  # as received
+    raw: bytes  # as received, but with CR LF at the end of each line
     target: bytes
     timeout: bytes | None  # grpc-timeout
     body_bytes: int  # or CHUNKED
@@ -52,8 +53,32 @@ class Http1Head(NamedTuple):
     is_websocket: bool
 
 
-def parse_head(raw: bytes, scheme: bytes) -> Http1Head:
+def find_end_of_head(data: bytes) -> int:
+    """Returns the size of the head at the start of `data`, or 0 if it is incomplete.
+
+    A first line that is no request line ends the head, so that `echo exit | nc` is rejected at once.
+    """
+    if empty_line := _EMPTY_LINE.search(data):
+        return empty_line.end()
+    end = data.find(b"\n") + 1
+    return 0 if data[:end].rstrip(b"\r\n").endswith((b" HTTP/1.0", b" HTTP/1.1")) else end
+
+
+def _with_crlf(head: bytes) -> bytes:
+    """Accepts the bare line feeds of `printf` and `echo` (RFC 9112, 2.2), where they can hide nothing.
+
+    They may end the head, or all of its lines. Between lines that end with CR LF they are left for the parser
+    to reject: a proxy may have read "X: a<LF>Content-Length: 5" as one header.
+    """
+    lines = head.removesuffix(b"\n").removesuffix(b"\r").removesuffix(b"\n").removesuffix(b"\r")
+    if b"\r" not in lines:
+        lines = lines.replace(b"\n", b"\r\n")
+    return lines + b"\r\n\r\n"
+
+
+def parse_head(received: bytes, scheme: bytes) -> Http1Head:
     """Parses a head, from the request line to the empty line. Raises BadRequest."""
+    raw = _with_crlf(received)
     lines = _HeadParser(raw)
     headers = lines.headers
     is_http10 = raw.endswith(b" HTTP/1.0", 0, raw.index(b"\r\n"))
@@ -85,7 +110,8 @@ def parse_head(raw: bytes, scheme: bytes) -> Http1Head:
         timeout=next((value for name, value in headers if name == b"grpc-timeout"), None),
         body_bytes=body_bytes,
         is_http10=is_http10,
-        keeps_alive=lines.keeps_alive,
+        # A proxy may not have ended the head at a bare line feed, so what follows is never a request.
+        keeps_alive=lines.keeps_alive and raw == received,
         awaits_continue=expectation is not None and body_bytes != 0,
         # RFC 9110, 7.8: an upgrade to anything else is ignored.
         is_websocket=lines.upgrades

@@ -156,3 +156,27 @@ def test_the_error_for_a_pipelined_request_follows_the_first_response():
     assert client.receive() == b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
     assert client.receive().startswith(b"HTTP/1.1 501 ")
     assert not client.last.is_gone
+
+
+@pytest.mark.parametrize(
+    ("request_bytes", "body"),
+    [
+        (b"GET /a HTTP/1.0\n\n", b""),
+        (b"GET /a HTTP/1.1\nHost: x\n\n", b""),
+        (b"GET /a HTTP/1.1\r\nHost: x\r\n\n", b""),
+        (b"GET /a HTTP/1.1\r\nHost: x\n\r\n", b""),
+        (b"POST /a HTTP/1.1\nHost: x\nContent-Length: 2\n\n{}", b"{}"),
+    ],
+)
+def test_a_request_with_bare_line_feeds_is_answered_and_is_the_last(request_bytes, body):
+    data = request_bytes + SMUGGLED
+    for pieces in ([data], [bytes([byte]) for byte in data]):
+        client = connect(lambda request: request.exchange.respond(200, ()))
+        assert client.send(*pieces) == b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+        assert [(request.head.path, request.body) for request in client.requests] == [("/a", body)]
+        assert client.connection.is_over
+
+
+@pytest.mark.parametrize(("line", "status"), [(b"exit\n", 501), (b"exit\r\n", 501), (b"GET /health\n", 400)])
+def test_a_first_line_that_is_no_request_is_rejected_at_once(line, status):
+    assert rejection(line)[0] == status

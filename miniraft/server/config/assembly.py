@@ -131,11 +131,7 @@ def listener_options(config: ServerConfig, flag: str) -> ListenerOptions:
         ),
         # With the work around them, the handshakes of one turn take about a tenth of the election timeout.
         handshake_turn_seconds=config.election_timeout_ms / 25 / 1000,
-        sockets=SocketOptions(
-            reuse_port=config.socket_reuse_port,
-            keepalive_idle_seconds=int(interval_seconds),
-            keepalive_timeout_seconds=int(config.grpc_keepalive_timeout_seconds),
-        ),
+        sockets=SocketOptions(reuse_port=config.socket_reuse_port),
         flag=flag,
     )
 

@@ -16,8 +16,15 @@ if TYPE_CHECKING:
 
     from miniraft.common.urls import Url
 
-_BACKLOG = 1024
-_MAX_KEEPALIVE_SECONDS = 32767  # Linux refuses more
+_BACKLOG = 65535  # as in etcd, the kernel's limit decides (net.core.somaxconn)
+# As in etcd, whatever --grpc-keepalive-interval says. The probes keep a quiet watch in the tables of NAT
+# gateways and load balancers, and find a client that has vanished after 30 + 9 * 15 seconds.
+_KEEPALIVE_OPTIONS = {
+    "TCP_KEEPIDLE": 30,
+    "TCP_KEEPALIVE": 30,  # its name on macOS
+    "TCP_KEEPINTVL": 15,
+    "TCP_KEEPCNT": 9,
+}
 _ANY_IPV4, _ANY_IPV6 = "0.0.0.0", "::"  # noqa: S104 (only where a URL asks for it)
 
 
@@ -27,11 +34,9 @@ class ListenError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class SocketOptions:
-    """Socket options. TCP keepalive detects clients that disappeared without closing the connection."""
+    """The socket options that flags can change."""
 
     reuse_port: bool = False
-    keepalive_idle_seconds: int = 7200  # --grpc-keepalive-interval; 0: no keepalive
-    keepalive_timeout_seconds: int = 20  # --grpc-keepalive-timeout
 
 
 def listen(address: Url, options: SocketOptions, flag: str, beside: Iterable[Url] = ()) -> socket.socket:
@@ -84,7 +89,7 @@ def _listen_tcp(address: Url, options: SocketOptions, flag: str) -> socket.socke
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         # Connections inherit these from their listener.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _set_keepalive(listener, options)
+        _set_keepalive(listener)
         listener.bind(target)
         listener.listen(_BACKLOG)
         listener.setblocking(False)
@@ -110,16 +115,11 @@ def _resolve(address: Url, flag: str) -> tuple[socket.AddressFamily, tuple[objec
     return family, target
 
 
-def _set_keepalive(listener: socket.socket, options: SocketOptions) -> None:
-    if options.keepalive_idle_seconds <= 0:
-        return
+def _set_keepalive(listener: socket.socket) -> None:
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    if hasattr(socket, "TCP_KEEPIDLE"):  # Linux; other systems use their default intervals
-        idle_seconds = min(options.keepalive_idle_seconds, _MAX_KEEPALIVE_SECONDS)
-        probe_seconds = min(max(1, options.keepalive_timeout_seconds // 4), _MAX_KEEPALIVE_SECONDS)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_seconds)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, probe_seconds)
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, 4)
+    for name, value in _KEEPALIVE_OPTIONS.items():
+        if hasattr(socket, name):
+            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def _listen_unix(address: Url, flag: str) -> socket.socket:

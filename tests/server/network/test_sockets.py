@@ -14,7 +14,7 @@ from tests.support.client_api import served
 from tests.support.free_ports import free_port
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.requirements import require
+from tests.support.requirements import needs_linux, require
 
 
 @pytest.fixture
@@ -66,10 +66,14 @@ def test_an_ipv4_address_in_ipv6_notation():
         connect("127.0.0.1", listener)
 
 
-@pytest.mark.parametrize("seconds", [10 * 3600, 2**33])
-def test_keepalive_times_beyond_the_limit_of_the_system(seconds):
-    with listening("http://127.0.0.1:0", SocketOptions(False, seconds, 4 * seconds)) as listener:
-        assert listener.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+@needs_linux("the names of the socket options")
+def test_an_accepted_connection_gets_the_keepalive_probes_of_etcd():
+    with listening("http://127.0.0.1:0") as listener, socket.create_connection(listener.getsockname()):
+        listener.settimeout(PATIENCE_SECONDS)
+        with listener.accept()[0] as accepted:
+            assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            options = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
+            assert [accepted.getsockopt(socket.IPPROTO_TCP, option) for option in options] == [30, 15, 9]
 
 
 def test_http_and_https_on_one_port(tmp_path):
