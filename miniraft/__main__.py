@@ -114,9 +114,9 @@ def _run_member(words: list[str]) -> int:
 
 
 def _one_line(message: str, fix: str) -> str:
-    from miniraft.server.reporting.log import LogEvent
+    from miniraft.server.reporting.log import one_line
 
-    return f"{LogEvent('fatal', f'{message} ({fix})' if fix else message, {})}\n"
+    return one_line(f"{message} ({fix})" if fix else message) + "\n"
 
 
 def _report(message: str, fix: str) -> None:
@@ -127,7 +127,7 @@ def _report(message: str, fix: str) -> None:
     from miniraft.server.reporting import log
 
     fields = {"fix": fix} if fix else {}
-    log.event("fatal", "failed to verify flags", error=message, **fields)
+    log.event("fatal", "failed to verify flags", cause="invalid-setting", error=message, **fields)
 
 
 def _start(loaded: Loaded, words: list[str]) -> int:

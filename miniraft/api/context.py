@@ -243,7 +243,7 @@ class Context:
         if now_ms >= self._quiet_until_ms:
             self._quiet_until_ms = now_ms + _SLOW_CALL_QUIET_MS
             fields = request_fields(call, (now_ms - began_ms) / 1000, code, response_bytes)
-            host.log("warn", "slow request", **fields, since_start=self._slow_calls)
+            host.log("warn", "slow request", cause="slow-request", **fields, since_start=self._slow_calls)
 
     def stop(self) -> None:
         """Ends long-running calls, such as streams, with ServerStopped, and refuses new ones."""

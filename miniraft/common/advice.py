@@ -4,6 +4,12 @@
 
 The layer that finds a fault does not know whether its user has flags, a chart's values or the arguments of a
 constructor. The program knows, and has `Words` for them.
+
+A message that may end up in a member's log also marks its cause, and where its remedy begins:
+
+    Advice(Cause("port-in-use"), "the port is in use", Fix("; "), "stop that process")
+
+It reads as one sentence. The log has three fields for it, so that `doctor` quotes only the evidence.
 """
 
 from __future__ import annotations
@@ -12,7 +18,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
 
 class Setting(NamedTuple):
@@ -20,6 +26,18 @@ class Setting(NamedTuple):
 
     flag: str
     clause: str = "{}"  # {} is the user's name for the setting
+
+
+class Cause(NamedTuple):
+    """The stable identifier of what a message reports. It adds no text."""
+
+    id: str
+
+
+class Fix(NamedTuple):
+    """Marks the rest of a message as its remedy."""
+
+    joint: str = ": "  # between the evidence and the remedy, where they are one text
 
 
 class Task(Enum):
@@ -38,6 +56,9 @@ class Steps(NamedTuple):
     by_hand: str
 
 
+Part = str | Setting | Steps | Cause | Fix
+
+
 class Words(NamedTuple):
     """How the user of a program names the settings and does the tasks. By default: with flags, by hand."""
 
@@ -48,8 +69,12 @@ class Words(NamedTuple):
         """Returns an `Advice` in these words, and any other text as it is."""
         return "".join(map(self.say_part, text.parts)) if isinstance(text, Advice) else text
 
-    def say_part(self, part: str | Setting | Steps) -> str:
+    def say_part(self, part: Part) -> str:
         """Returns one part of an `Advice` in these words."""
+        if isinstance(part, Cause):
+            return ""
+        if isinstance(part, Fix):
+            return part.joint
         if isinstance(part, Steps):
             return self.tasks.get(part.task, part.by_hand)
         if isinstance(part, Setting):
@@ -61,9 +86,9 @@ class Words(NamedTuple):
 class Advice(str):
     """A message in the default words, which keeps its parts. So do `+` and `str(error)`, but no f-string."""
 
-    parts: tuple[str | Setting | Steps, ...]
+    parts: tuple[Part, ...]
 
-    def __new__(cls, *parts: str | Setting | Steps) -> Advice:
+    def __new__(cls, *parts: Part) -> Advice:
         """Joins the parts."""
         advice = super().__new__(cls, "".join(map(Words().say_part, parts)))
         advice.parts = parts
@@ -77,3 +102,29 @@ class Advice(str):
 
     def __str__(self) -> str:
         return self
+
+
+class Split(NamedTuple):
+    """A message, taken apart. What it does not mark is empty."""
+
+    cause: str
+    evidence: str
+    fix: str
+
+
+def split(text: str) -> Split:
+    """Takes a message apart at its first `Fix`. Of several causes, the outermost counts."""
+    if not isinstance(text, Advice):
+        return Split("", text, "")
+    parts = list(_flattened(text))
+    cause = next((part.id for part in parts if isinstance(part, Cause)), "")
+    end = next((index for index, part in enumerate(parts) if isinstance(part, Fix)), len(parts))
+    return Split(cause, Advice(*parts[:end]), Advice(*parts[end + 1 :]))
+
+
+def _flattened(advice: Advice) -> Iterator[Part]:
+    for part in advice.parts:
+        if isinstance(part, Advice):
+            yield from _flattened(part)
+        else:
+            yield part

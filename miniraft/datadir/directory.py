@@ -36,7 +36,7 @@ from random import SystemRandom
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Cause, Fix, Setting
 from miniraft.datadir import layout
 from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
 from miniraft.datadir.identity import read_identity, write_identity
@@ -204,8 +204,16 @@ class DataDirectory:
             return read_identity(self.root)
         except (FileNotFoundError, ValueError) as error:
             raise DataDirectoryError(
-                f"{layout.identity_file(self.root)} is missing or damaged ({error}), as after an incomplete "
-                "copy. Copy the whole directory again; or " + REPLACE_THIS + _GO_ON_ALONE
+                Advice(
+                    Cause("directory-incomplete"),
+                    f"{layout.identity_file(self.root)} is missing or damaged ({error}), as after "
+                    "an incomplete "
+                    "copy",
+                    Fix(". "),
+                    "Copy the whole directory again; or ",
+                    REPLACE_THIS,
+                    _GO_ON_ALONE,
+                )
             ) from error
 
     def set_identity(self, identity: DirectoryIdentity) -> None:
@@ -221,7 +229,7 @@ class DataDirectory:
         """Reads the log, repairs what a crash left, and opens it for writing. Also raises WalError."""
         wal, recovered = open_log(self._log_disk())
         for repair in recovered.repairs:
-            self._log("warn", "repaired the end of the log", repair=repair)
+            self._log("warn", "repaired the end of the log", cause="wal-repaired", repair=repair)
         return wal, recovered
 
     def create_log(
@@ -346,7 +354,7 @@ class DataDirectory:
         except NoRoomError as error:
             if store.failure is not None:
                 raise
-            self._log("warn", "not defragmented at start", error=str(error))
+            self._log("warn", "not defragmented at start", cause="defrag-failed", error=str(error))
             return
         self._log("info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes())
 
@@ -387,13 +395,24 @@ class DataDirectory:
             found = self._format_file.read_text(errors="replace")
             if not found:
                 raise DataDirectoryError(
-                    f"{self.root} is incomplete: member/format is empty, as after an interrupted copy. Copy "
-                    "it again" + _OR_ANOTHER
+                    Advice(
+                        Cause("directory-incomplete"),
+                        f"{self.root} is incomplete: member/format is empty, as after an interrupted copy",
+                        Fix(". "),
+                        "Copy it again",
+                        _OR_ANOTHER,
+                    )
                 )
             if found != FORMAT:
                 raise DataDirectoryError(
-                    f"{self.root} has the layout {found.strip()[:40]!r}, but this version uses "
-                    f"{FORMAT.strip()!r}: start the version that wrote it" + _OR_ANOTHER
+                    Advice(
+                        Cause("downgrade"),
+                        f"{self.root} has the layout {found.strip()[:40]!r}, but this version uses "
+                        f"{FORMAT.strip()!r}",
+                        Fix(),
+                        "start the version that wrote it",
+                        _OR_ANOTHER,
+                    )
                 )
             return
         if layout.is_etcds_directory(self.root):
@@ -404,10 +423,13 @@ class DataDirectory:
         log = segments_in([path.name for path in self.wal.iterdir()]) if self.wal.is_dir() else []
         if self.store_file.exists() or log:
             raise DataDirectoryError(
-                f"{self.root} holds files that this program did not write (member/format is missing): "
-                "nothing was changed; "
-                + Advice(
-                    Setting("--data-dir", "start with an empty {}, or "), "restore the whole data directory"
+                Advice(
+                    Cause("directory-incomplete"),
+                    f"{self.root} holds files that this program did not write (member/format is missing): "
+                    "nothing was changed",
+                    Fix("; "),
+                    Setting("--data-dir", "start with an empty {}, or "),
+                    "restore the whole data directory",
                 )
             )
 

@@ -170,7 +170,7 @@ def _log_is_elsewhere(wal: Path) -> ValueError:
 
 def _copy_log(recovered: RecoveredLog, folder: Path, log: Callable[..., None]) -> None:
     for repair in recovered.repairs:
-        log("warn", "repaired the end of the log", repair=repair)
+        log("warn", "repaired the end of the log", cause="wal-repaired", repair=repair)
     with closing(create_log(RealDisk(folder), recovered.metadata, recovered.snapshot)) as new:
         for first in range(0, len(recovered.entries), _ENTRIES_AT_ONCE):
             new.append(None, recovered.entries[first : first + _ENTRIES_AT_ONCE])

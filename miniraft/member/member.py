@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.advice import Advice, Cause
 from miniraft.member.apply import ApplyError, StateMachine
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.committed import CommittedEntries
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.keyspace import Keyspace
     from miniraft.storage.store import Store
 
-REMOVED = "the member has been permanently removed from the cluster"
+REMOVED = Advice(Cause("removed"), "the member has been permanently removed from the cluster")
 _COMPACTION_SLICE_AT_DRAIN = 50
 _NO_LEADER_STATUS = "etcdserver: no leader"
 _RECOVERING_STATUS = "catching up from a stale copy, without a vote"

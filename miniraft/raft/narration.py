@@ -107,12 +107,14 @@ class Narrator:
             self._leaderless_since_ms = now_ms - silence_ms
         if seen.reason == "transfer":
             return Line("info", "the leader asked it to take over: starting an election", {"term": seen.term})
-        fields = {"term": seen.term, "silence_ms": silence_ms}
+        fields: dict[str, Any] = {"term": seen.term, "silence_ms": silence_ms}
         if not seen.pre_vote:
             return Line("info", f"standing for election in term {seen.term}", fields)
         # Without a majority, a member requests pre-votes every second or two, possibly for hours. The
         # interval between these messages at level info doubles each time.
         self._pre_vote_level = "info" if silence_ms >= 2 * self._logged_silence_ms else "debug"
+        if not is_first:
+            fields["cause"] = "no-quorum"
         if self._pre_vote_level == "info":
             self._logged_silence_ms = silence_ms
         if seen.reason == "disconnected" and is_first:
@@ -176,7 +178,9 @@ class Narrator:
             previous = fields.get("previous_leader", "a leader")
             led = seen.previous_leader == self._own_id
             lost = "no longer leads" if led else f"lost its leader {previous}"
-            return Line("warn", f"{lost}, and term {seen.term} has no leader yet", fields)
+            return Line(
+                "warn", f"{lost}, and term {seen.term} has no leader yet", fields | {"cause": "leader-lost"}
+            )
         leader = self._name_of(seen.leader)
         fields["leader"] = leader
         leaderless_ms = self._leaderless_ms(now_ms)
@@ -187,9 +191,10 @@ class Narrator:
         return Line("info", message, fields)
 
     def _stepped_down(self, seen: SteppedDown, _now_ms: int) -> Line:
-        level = "warn" if seen.role == "leader" else "info"
         message = f"steps down as {seen.role} in term {seen.term}: {seen.reason}"
-        return Line(level, message, seen._asdict())
+        if seen.role == "leader":
+            return Line("warn", message, seen._asdict() | {"cause": "stepped-down"})
+        return Line("info", message, seen._asdict())
 
     def _log_truncated(self, seen: LogTruncated, _now_ms: int) -> Line:
         entries = f"entries {seen.first_index} to {seen.last_index}"
@@ -208,12 +213,14 @@ class Narrator:
             return Line("info", f"transfers leadership to {target}", fields)
         fields["stalled_ms"] = stalled_ms = seen.stalled_ticks * self._tick_ms
         message = f"transfers leadership to {target}: its own disk has completed no write for {stalled_ms} ms"
-        return Line("warn", message, fields)
+        return Line("warn", message, fields | {"cause": "disk-stalled"})
 
     def _transfer_aborted(self, seen: TransferAborted, _now_ms: int) -> Line:
         target = self._name_of(seen.target)
         fields = {"term": seen.term, "target": target}
-        return Line("warn", f"aborted the leadership transfer to {target}", fields)
+        return Line(
+            "warn", f"aborted the leadership transfer to {target}", fields | {"cause": "transfer-failed"}
+        )
 
     def _recovery_started(self, seen: RecoveryStarted, _now_ms: int) -> Line:
         fields: dict[str, Any] = {"last_index": seen.last_index}
@@ -221,13 +228,14 @@ class Narrator:
             fields["reported_by"] = self._name_of(seen.witness)
         message = "its data directory is a stale copy: catching up without a vote, which needs "
         if seen.is_sole_voter:
-            message += (
-                "another member that leads. If this is still the only voter, put back its current directory; "
+            message += "another member that leads"
+            fields["fix"] = (
+                "if this is still the only voter, put back its current directory; "
                 "or, to go on without the newer writes, start it once with --force-new-cluster"
             )
         else:
             message += "a majority of the other members, or all voters"
-        return Line("warn", message, fields)
+        return Line("warn", message, fields | {"cause": "stale-directory"})
 
     def _recovery_finished(self, seen: RecoveryFinished, _now_ms: int) -> Line:
         return Line("info", "has caught up, and votes again", seen._asdict())
@@ -239,7 +247,9 @@ class Narrator:
             f"continues from the newest log, which ends at entry {seen.last_index}: writes that were "
             "acknowledged after that entry may be lost, and their revisions may be used again"
         )
-        return Line("warn", message, {"last_index": seen.last_index, "old_copies": names})
+        return Line(
+            "warn", message, {"cause": "majority-stale", "last_index": seen.last_index, "old_copies": names}
+        )
 
     def _leaderless_ms(self, now_ms: int) -> int:
         """Returns how long this member had no leader, and resets the state of the election."""

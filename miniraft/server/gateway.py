@@ -71,11 +71,17 @@ class Gateway:
                 opened = await asyncio.open_connection(sock=await names.open_socket(addresses, target.port))
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
-                log.event("error", "cannot connect to an endpoint", error=error.strerror)
+                log.event(
+                    "error",
+                    "cannot connect to an endpoint",
+                    cause="endpoint-unreachable",
+                    error=error.strerror,
+                )
                 return None  # this process is out of file descriptors; the endpoint may be fine
             log.event(
                 "warn",
                 "deactivated endpoint",
+                cause="endpoint-unreachable",
                 address=target.address,
                 interval=f"{self._retry_seconds:g}s",
                 error=str(error) or f"no answer within {_CONNECT_SECONDS:g} s",
@@ -170,7 +176,13 @@ async def discover(discovery: Discovery) -> list[Target]:
     problems = await asyncio.gather(*(_problem(target, context, discovery.domain) for target in targets))
     for target, problem in zip(targets, problems, strict=True):
         if problem:
-            log.event("warn", "failed to validate discovered endpoint", endpoint=target.url, error=problem)
+            log.event(
+                "warn",
+                "failed to validate discovered endpoint",
+                cause="endpoint-unreachable",
+                endpoint=target.url,
+                error=problem,
+            )
     return [target for target, problem in zip(targets, problems, strict=True) if not problem]
 
 

@@ -18,6 +18,7 @@ from enum import Enum, auto
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.advice import Advice, Cause
 from miniraft.common.tasks import Future
 from miniraft.common.version import SERVER_VERSION, lowest_version
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
@@ -181,7 +182,13 @@ class Node(Host, PeerEvents):
         if self._failed:
             return
         self._failed, self.stop_cause = True, cause
-        log.event("error", "the member stops", reason=reason, member_id=f"{self.member.member_id:x}")
+        log.event(
+            "error",
+            "the member stops",
+            cause="member-failed",
+            reason=reason,
+            member_id=f"{self.member.member_id:x}",
+        )
         self._committer.freeze()
         if self._ticker is not None:
             self._ticker.stop()
@@ -314,7 +321,14 @@ class Node(Host, PeerEvents):
             recognition = self.member.recognition  # it gives no verdict on the word of an earlier release
             is_removed = recognition.is_removed or not recognition.is_turned_away
             cause = StopCause.DISOWNED if is_removed else StopCause.FAILURE
-            self.fail(f"member {self.service.name_of(member_id)} reports: {text}", cause)
+            self.fail(
+                Advice(
+                    Cause("removed") if is_removed else "",
+                    f"member {self.service.name_of(member_id)} reports: ",
+                    text,
+                ),
+                cause,
+            )
 
     def on_turned_away(self, text: str) -> None:
         self.fail(text)
@@ -412,7 +426,7 @@ class Node(Host, PeerEvents):
         try:
             self.member.own_proposals.common_version = lowest_version(versions)
         except ValueError as error:
-            log.event("warn", "a member reports an invalid version", error=str(error))
+            log.event("warn", "a member reports an invalid version", cause="version-skew", error=str(error))
 
     def _on_durable(self, sequence: int) -> None:
         if self._failed:
@@ -446,4 +460,4 @@ def _reply(replies: Sequence[Reply]) -> None:
         try:
             reply.deliver()
         except Exception as bug:  # noqa: BLE001 (logged)
-            log.event("error", "answering a request failed", error=repr(bug))
+            log.event("error", "answering a request failed", cause="unexpected-error", error=repr(bug))

@@ -18,13 +18,14 @@ from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.figures import Metrics
+from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.system import use_one_malloc_arena
 from miniraft.common.version import RELEASE, SERVER_VERSION
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.layout import peers_file
 from miniraft.errors import EtcdError
 from miniraft.member.identity.ids import first_request_id
-from miniraft.member.identity.remedies import add_member
+from miniraft.member.identity.remedies import IF_DATA_IS_SAFE, add_member
 from miniraft.member.maintenance.corruption_checks import (
     CompactionCheck,
     CorruptDataError,
@@ -51,6 +52,7 @@ from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.process import notify_systemd, process_metrics
 from miniraft.server.reporting import log
+from miniraft.server.reporting.causes import with_system_cause
 from miniraft.server.signals import StopSignals
 from miniraft.server.start import early_warnings
 from miniraft.server.start.bootstrap import bootstrap, store_identity
@@ -136,7 +138,8 @@ class RunningServer:
                 await self._start(damage=None)
         except _START_ERRORS as error:
             await self._resources.aclose()
-            raise StartError(with_remedy(error, self._flags.data_directory, self._flags.wal_dir)) from error
+            message = with_remedy(error, self._flags.data_directory, self._flags.wal_dir)
+            raise StartError(with_system_cause(message, error)) from error
         except BaseException:
             await self._resources.aclose()
             raise
@@ -157,7 +160,8 @@ class RunningServer:
             try:
                 await run(check_before_serving(node.service))
             except (CorruptDataError, EtcdError) as error:
-                node.fail(str(error))
+                cause = "data-differs" if isinstance(error, CorruptDataError) else "start-failed"
+                node.fail(Advice(Cause(cause), str(error)))
                 return False
         self._has_served = True
         node.member.recognition.note_serving()
@@ -329,7 +333,7 @@ class RunningServer:
         error = handed_over.exception() if done else "no new leader in time"
         handed_over.cancel()
         if error is not None:
-            log.event("warn", "leadership was not transferred", error=str(error))
+            log.event("warn", "leadership was not transferred", cause="transfer-failed", error=str(error))
 
 
 async def start_server(config: ServerConfig) -> RunningServer:
@@ -383,7 +387,7 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
         try:
             prepared.result()
         except StartError as error:
-            log.event("fatal", "cannot start", error=str(error))
+            log.event("fatal", "cannot start", cause="start-failed", error=str(error))
             return 1
         try:
             if (code := await _serve_until_stopped(server, stop_requested)) is not None:
@@ -419,7 +423,7 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
                 tune_collection()
                 notify_systemd("READY=1")
         except (ListenError, OSError) as error:
-            log.event("fatal", "cannot serve clients", error=str(error))
+            log.event("fatal", "cannot serve clients", cause="start-failed", error=str(error))
             await server.stop()
             return 1
         await _done_before(failed, stop_requested)
@@ -437,9 +441,9 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
     await server.stop(hand_over=not reason)
     cause = server.node.stop_cause
     if cause is StopCause.REMOVED:
-        reason += f": to use it again, run {server.how_to_add()}"
+        reason += Advice(Fix(), f"to use it again, {IF_DATA_IS_SAFE}, run {server.how_to_add()}")
     if reason:
-        log.event("fatal", "stopped", error=reason)
+        log.event("fatal", "stopped", cause="member-failed", error=reason)
         # As in etcd, a removal is no failure: another start could not mend it.
         return 1 if cause is StopCause.FAILURE else 0
     log.event("info", "stopped")

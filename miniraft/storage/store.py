@@ -17,6 +17,8 @@ import errno
 from enum import IntEnum
 from typing import TYPE_CHECKING, Protocol
 
+from miniraft.common.advice import Advice, Cause, Fix
+
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
@@ -58,12 +60,20 @@ class StoreDamaged(OSError):
     def __init__(self, name: str, reason: str) -> None:
         super().__init__(
             errno.EIO,
-            f"the keyspace is damaged: {name}: {reason}. The member copies the keyspace of another member "
-            "automatically, as soon as it reaches one with an intact copy. If there is none, restore the "
-            "cluster from a snapshot: `etcdutl-py snapshot restore` "
-            "(docs/operating/recovery.md). `miniraft rescue` makes one from what is left",
+            Advice(
+                Cause("database-damaged"),
+                f"the keyspace is damaged: {name}: {reason}",
+                Fix(". "),
+                "The member copies the keyspace of another member "
+                "automatically, as soon as it reaches one with an intact copy. If there is none, restore the "
+                "cluster from a snapshot: `etcdutl-py snapshot restore` "
+                "(docs/operating/recovery.md). `miniraft rescue` makes one from what is left",
+            ),
         )
         self.reason = reason
+
+    def __str__(self) -> str:
+        return Advice(f"[Errno {self.errno}] ", self.args[1])
 
 
 class Commit(Protocol):

@@ -339,6 +339,7 @@ class ResponseMemory:
             self._host.log(
                 "warn",
                 "ended a response that its client did not read, because other requests wait for its memory",
+                cause="unread-response",
                 request=call.route.endpoint.operation.path,
                 client=f"{call.client.host}:{call.client.port}",
                 unsent_bytes=claim.size_bytes,

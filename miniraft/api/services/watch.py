@@ -152,7 +152,9 @@ class _Sender:
         if notice.cancel_reason and not notice.created:  # etcd's Go client does not pass the reason on
             call = self._call
             client = f"{call.client.host}:{call.client.port}"
-            call.service.host.log("warn", "ended a watch", reason=notice.cancel_reason, client=client)
+            call.service.host.log(
+                "warn", "ended a watch", cause="watch-ended", reason=notice.cancel_reason, client=client
+            )
         if not self.watches.has_many_notices:
             self.has_sent.set()
 

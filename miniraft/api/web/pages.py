@@ -162,7 +162,12 @@ class Monitoring:
         else:
             excluded = set(query.get("exclude", ()))
             for unknown in excluded - checks.keys():
-                _log.warning("/%s?exclude=%s: there is no such check", kind, unknown[:100])
+                _log.warning(
+                    "/%s?exclude=%s: there is no such check",
+                    kind,
+                    unknown[:100],
+                    extra={"cause": "unknown-health-check"},
+                )
             checks = {key: check for key, check in checks.items() if key not in excluded}
         lines = []
         failed = False

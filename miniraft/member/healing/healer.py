@@ -214,6 +214,7 @@ class Healer:
                 "warn",
                 f"self-heal: --initial-cluster lacks {', '.join(missing)}. If this member loses its data "
                 "while they are down, it may found a second cluster",
+                cause="doubtful-setting",
                 fix="restart it with --initial-cluster-state=existing, or list all members",
             )
 
@@ -331,7 +332,12 @@ class Healer:
                 around.log("info", "self-heal: the StatefulSet has shrunk; this member stays until removed")
             if around.now_ms() >= began_ms + (MAX_LEAVE_MS if is_surplus else _SIZE_WAIT_MS):
                 fix = "if the others lack a majority now, scale up again, and keep this member's volume"
-                around.log("warn", "self-heal: this member stops without having been removed", fix=fix)
+                around.log(
+                    "warn",
+                    "self-heal: this member stops without having been removed",
+                    cause="self-heal-not-removed",
+                    fix=fix,
+                )
                 return
             await around.sleep(_IDLE_MS // 2)
 
@@ -344,7 +350,9 @@ class Healer:
                 self._around.log("info", f"self-heal waits: {reason}")
         elif reason and now_ms >= warn_at_ms:
             self._waiting = (reason, now_ms + _REPEAT_MS)
-            self._around.log("warn", f"self-heal waits: {reason}", **({"fix": fix} if fix else {}))
+            self._around.log(
+                "warn", f"self-heal waits: {reason}", cause="self-heal-waits", **({"fix": fix} if fix else {})
+            )
 
 
 def _would_found(place: Place, held: Holding | None) -> bool:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.advice import Advice, Fix
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import DirectoryIdentity, format_id
 from miniraft.member.identity.log_summary import LogSummary
@@ -91,35 +92,53 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
     if one.cluster_id != other.cluster_id:
         return Verdict(
             Difference.CLUSTER,
-            f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, {other} to cluster "
-            f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
-            "with another --initial-cluster or --initial-cluster-token: correct its flags, or stop it and "
-            "remove its data directory if it is the one that should join. If the others were restored from a "
-            f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
+            Advice(
+                f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, "
+                f"{other} to cluster "
+                f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
+                "with another --initial-cluster or --initial-cluster-token",
+                Fix(),
+                "correct its flags. If it is the one that should join, and you do not need its data, "
+                "stop it and "
+                "remove its data directory. If the others were restored from a "
+                f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
+            ),
         )
     if one.directory.lineage != other.directory.lineage:
         return Verdict(
             Difference.LINEAGE,
-            f"{one} and {other} do not continue the same data: only one of them was restored or started "
-            f"with --force-new-cluster, or they were restored from different snapshots. To finish a restore, "
-            f"{remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory",
+            Advice(
+                f"{one} and {other} do not continue the same data: only one of them was restored or started "
+                f"with --force-new-cluster, or they were restored from different snapshots",
+                Fix(". "),
+                f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous "
+                "data directory",
+            ),
         )
     for subject, witness in ((one, other), (other, one)):
         if is_replaced(subject, witness.record_of(subject.member_id)):
             return Verdict(
                 Difference.DIRECTORY,
-                f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
-                "restored again or exchanged. Put back its own directory, or remove it and add it again. If "
-                "you are restoring the whole cluster, go on with the other members",
+                Advice(
+                    f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
+                    "restored again or exchanged",
+                    Fix(". "),
+                    "Put back its own directory. If that is lost, remove it and add it again. If "
+                    "you are restoring the whole cluster, go on with the other members",
+                ),
             )
     for record in one.records:
         theirs = other.record_of(record.member_id)
         if theirs and record.directory_id and theirs.directory_id not in (0, record.directory_id):
             return Verdict(
                 Difference.DIRECTORY,
-                f"{one} and {other} know member {format_id(record.member_id)} with different data "
-                "directories: the cluster was formed twice with the same flags. Stop the members of the one "
-                "that you do not want, and add them to the other with empty data directories",
+                Advice(
+                    f"{one} and {other} know member {format_id(record.member_id)} with different data "
+                    "directories: the cluster was formed twice with the same flags",
+                    Fix(". "),
+                    "Stop the members of the one that you do not want, and add them to the other with empty "
+                    "data directories",
+                ),
             )
     return _compare_logs(one, other)
 
@@ -129,17 +148,27 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
     if any(has_forked(subject, witness) for subject, witness in pairs):
         return Verdict(
             Difference.ENTRIES,
-            f"{one} and {other} have committed different entries: the cluster was continued from stale "
-            "data directories, without the members that had newer data. Stop the members whose data you do "
-            "not want, remove them, and add them again with empty data directories",
+            Advice(
+                f"{one} and {other} have committed different entries: the cluster was continued from stale "
+                "data directories, without the members that had newer data",
+                Fix(". "),
+                "Stop the members whose data you do not want, remove them, and add them again "
+                "with empty data "
+                "directories",
+            ),
         )
     for subject, witness in pairs:
         if is_old_copy(subject, witness) and not subject.directory.is_catching_up:
             return Verdict(
                 Difference.OLD_COPY,
-                f"{subject} has less data than {witness} knows it to have: its data directory is a stale "
-                "copy. If it does not catch up by itself, put back the current one, or remove the member and "
-                "add it again",
+                Advice(
+                    f"{subject} has less data than {witness} knows it to have: its data directory is a stale "
+                    "copy",
+                    Fix(". "),
+                    "If it does not catch up by itself, put back the current one. If that is "
+                    "lost, remove the "
+                    "member and add it again",
+                ),
             )
     return None
 

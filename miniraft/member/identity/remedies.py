@@ -24,6 +24,7 @@ REPLACE_THIS = Advice(
         "an empty data directory",
     )
 )
+IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
 RESTORE_ALIKE = (
     "restore the same snapshot file with the same flags for every member that has not run since the restore "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -13,31 +14,40 @@ if TYPE_CHECKING:
 
     from miniraft.member.identity.introduction import Introduction
 
+_TO_JOIN = "To join them, if you do not need the writes that only this member has, "
 _KEEP_OWN_DATA = ". To keep this member's data instead, as " + remedies.LOST_MAJORITY
-CANNOT_RECORD = (
-    "its data directory is a stale copy, and it cannot record that in member/identity: free some space or "
-    "check the disk, then start the member again"
+CANNOT_RECORD = Advice(
+    Cause("disk-error"),
+    "its data directory is a stale copy, and it cannot record that in member/identity",
+    Fix(),
+    "free some space or check the disk, then start the member again",
 )
 
 
 def removed(own: Introduction, _peer: Introduction, urls: Sequence[str]) -> str:
     """For a member that is no longer in the member list."""
-    return (
-        f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused: add it "
-        f"again with {remedies.add_member(own.name, urls)}"
+    return Advice(
+        Cause("removed"),
+        f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused",
+        Fix(),
+        f"{remedies.IF_DATA_IS_SAFE}, add it again with {remedies.add_member(own.name, urls)}",
     )
 
 
 def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     """For a new directory of a member that has run with another."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=peer.has_leader)
-    return (
+    return Advice(
+        Cause("already-bootstrapped"),
         f"{own} has already been bootstrapped: it took part in cluster {format_id(own.cluster_id)} with "
         f"another data directory (reported by {peer.name}). This one was made or restored since, and "
-        "starting on it could lose acknowledged writes."
-        + remedies.IF_ELSEWHERE
-        + " To start or restore the whole cluster anew, stop all its members and do so for each. Otherwise, "
-        + replace
+        "starting on it could lose acknowledged writes",
+        Fix("."),
+        remedies.IF_ELSEWHERE,
+        " To start or restore the whole cluster anew, stop all its members and do so for each. "
+        "Otherwise, if its "
+        "data is lost, ",
+        replace,
     )
 
 
@@ -52,10 +62,14 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
             "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
             "too ('etcdutl-py snapshot restore')"
         )
-    return (
+    return Advice(
+        Cause("cluster-id-mismatch"),
         f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
         f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
-        f"{peer.name}). If you want a new one, stop the members of that one first. To join it, " + join
+        f"{peer.name})",
+        Fix(". "),
+        "If you want a new one, stop the members of that one first. To join it, ",
+        join,
     )
 
 
@@ -66,28 +80,42 @@ def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> s
         join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
     else:
         join = remedies.replace_member(record.member_id, own.name, urls, has_leader=True)
-    return (
+    return Advice(
+        Cause("log-lost"),
         f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
         f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "
-        "changed here. To join them, " + join + _KEEP_OWN_DATA
+        "changed here",
+        Fix(". "),
+        _TO_JOIN,
+        join,
+        _KEEP_OWN_DATA,
     )
 
 
 def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     """For an old copy of a sole voter that has committed entries of its own."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
-    return (
+    return Advice(
+        Cause("log-lost"),
         f"{own} was started on a stale copy of its data directory, from when it was the only voter, and has "
         f"gone on alone. Its cluster has other entries, and a leader (reported by {peer.name}). Writes that "
         "this member has accepted since are only in this data directory, and another start may overwrite "
-        "them: move it away. Then put back the current one, or " + replace
+        "them",
+        Fix(),
+        "move it away. Then put back the current one, or, if that is lost, ",
+        replace,
     )
 
 
 def contradicted(own: Introduction, cause: str, urls: Sequence[str]) -> str:
     """For a member whose leader has other entries than those that it knows to be committed."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
-    return (
+    return Advice(
+        Cause("log-lost"),
         f"{own} has data that its cluster no longer continues ({cause}): the leader was elected by members "
-        "that run on stale data directories. To join them, " + replace + _KEEP_OWN_DATA
+        "that run on stale data directories",
+        Fix(". "),
+        _TO_JOIN,
+        replace,
+        _KEEP_OWN_DATA,
     )

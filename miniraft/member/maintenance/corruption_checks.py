@@ -143,7 +143,12 @@ async def check_periodically(
             try:
                 await check()
             except EtcdError as error:
-                service.host.log("warn", "could not compare the members' data", error=error.message)
+                service.host.log(
+                    "warn",
+                    "could not compare the members' data",
+                    cause="hash-check-failed",
+                    error=error.message,
+                )
 
 
 async def check_once(service: Service) -> frozenset[int]:
@@ -181,7 +186,13 @@ async def _ask_others(service: Service, revision: int, level: str) -> dict[int, 
             hashes[member_id] = answer
         elif isinstance(answer, EtcdError | PeerUnreachableError):
             name = service.name_of(member_id)
-            service.host.log(level, "could not get the hash of a member", member=name, error=str(answer))
+            service.host.log(
+                level,
+                "could not get the hash of a member",
+                cause="hash-check-failed",
+                member=name,
+                error=str(answer),
+            )
         else:
             raise answer
     return hashes
@@ -216,6 +227,7 @@ async def _raise_alarms(
         service.host.log(
             "error",
             "the members' data differ",
+            cause="data-differs",
             revision=revision,
             hashes={service.name_of(member_id): f"{value:08x}" for member_id, value in hashes.items()},
             suspects=[service.name_of(member_id) for member_id in sorted(corrupt) if member_id],

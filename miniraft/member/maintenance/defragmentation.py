@@ -108,7 +108,7 @@ class Defragmenter:
                 reason = str(error)
             last_reason, checks = reason, checks + 1 if reason == last_reason else 1
             if reason and checks == _QUIET_CHECKS:
-                host.log("warn", "--auto-defragment waits", reason=reason)
+                host.log("warn", "--auto-defragment waits", cause="defrag-waits", reason=reason)
 
     async def _check(self) -> str:
         """Does what is due. Returns what keeps NOSPACE raised, if that may need an operator."""

@@ -150,6 +150,7 @@ class MembershipChanges:
             self._host.log(
                 "warn",
                 f"refused to {action} a member, to protect the quorum (--strict-reconfig-check)",
+                cause="reconfiguration-refused",
                 error=error.message,
                 voters=len(voters),
                 quorum=majority(len(voters)),
@@ -169,7 +170,12 @@ class MembershipChanges:
             except NotLeader:
                 pass
             except PeerUnreachableError as error:
-                self._host.log("warn", "could not ask the leader if a learner is in sync", error=str(error))
+                self._host.log(
+                    "warn",
+                    "could not ask the leader if a learner is in sync",
+                    cause="promotion-refused",
+                    error=str(error),
+                )
             else:
                 return
             if self._host.now_ms() >= until_ms:
@@ -194,7 +200,11 @@ class MembershipChanges:
             check_learner_ready(self._member.raft, member_id)
         except (LearnerNotReady, MemberNotFound) as error:
             self._host.log(
-                "warn", "refused to promote a member", member_id=format_id(member_id), error=error.message
+                "warn",
+                "refused to promote a member",
+                cause="promotion-refused",
+                member_id=format_id(member_id),
+                error=error.message,
             )
             raise
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.errors import EtcdError
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id, format_id
@@ -67,7 +68,12 @@ def new_cluster(initial_cluster: Mapping[str, Sequence[str]], name: str, cluster
     Raises BootstrapError if `name` is not in `initial_cluster`.
     """
     if name not in initial_cluster:
-        raise BootstrapError(f'couldn\'t find local name "{name}" in the initial cluster configuration')
+        raise BootstrapError(
+            Advice(
+                Cause("initial-cluster"),
+                f'couldn\'t find local name "{name}" in the initial cluster configuration',
+            )
+        )
     members = tuple(
         sorted(
             MemberInfo(bootstrap_member_id(urls, cluster_token), member_name, tuple(urls), (), False)
@@ -143,8 +149,13 @@ def find_own_member(
             continue
         if member.has_run:
             raise BootstrapError(
-                f"member {format_id(member.id)} ({member.name}) with these peer URLs has run before, but its"
-                " data is missing."
+                Advice(
+                    Cause("already-bootstrapped"),
+                    f"member {format_id(member.id)} ({member.name}) with these peer URLs has run "
+                    "before, but its"
+                    " data is missing",
+                    Fix("."),
+                )
                 + remedies.IF_ELSEWHERE
                 + " If it is lost, "
                 + remedies.replace_member(member.id, name, sorted(wanted), has_leader=has_leader)
@@ -152,9 +163,14 @@ def find_own_member(
         return member
     known = "; ".join(f"{format_id(m.id)} {','.join(m.peer_urls)}" for m in listed) or "no members"
     raise BootstrapError(
-        f"the running cluster has no member with peer URLs {','.join(sorted(wanted))} (it has {known});"
-        f" add it first with `etcdctl member add {name} --peer-urls={remedies.quote_urls(sorted(wanted))}`,"
-        " or correct --initial-advertise-peer-urls"
+        Advice(
+            Cause("member-list-mismatch"),
+            f"the running cluster has no member with peer URLs {','.join(sorted(wanted))} (it has {known})",
+            Fix("; "),
+            f"add it first with `etcdctl member add {name} "
+            f"--peer-urls={remedies.quote_urls(sorted(wanted))}`,"
+            " or correct --initial-advertise-peer-urls",
+        )
     )
 
 
@@ -184,17 +200,27 @@ def plan_new_cluster(recovered: RecoveredLog, store: Store, max_learners: int) -
     member_id = recovered.metadata.member_id
     if not position.index:
         raise BootstrapError(
-            f"--force-new-cluster: member {format_id(member_id)} never received any data of its cluster: "
-            "use the data directory of a member that has some, or start a new cluster in an empty one"
+            Advice(
+                Cause("force-refused"),
+                f"--force-new-cluster: member {format_id(member_id)} never received any data of its cluster",
+                Fix(),
+                "use the data directory of a member that has some, or start a new cluster in an empty one",
+            )
         )
     entries = [entry for entry in recovered.entries if entry.term >= recovered.snapshot.term]
     cluster = _cluster_at_the_end(store, entries, position.index, max_learners)
     own = cluster.member(member_id)
     if own is None:
         raise BootstrapError(
-            f"--force-new-cluster: member {format_id(member_id)} has been removed from its cluster, and a "
-            "removed id cannot be used again. To start a new cluster with its data, run 'etcdutl-py snapshot "
-            "restore DATA-DIR --skip-hash-check --data-dir NEW-FOLDER' with the DATA-DIR of this member"
+            Advice(
+                Cause("force-refused"),
+                f"--force-new-cluster: member {format_id(member_id)} has been removed from its "
+                "cluster, and a "
+                "removed id cannot be used again",
+                Fix(". "),
+                "To start a new cluster with its data, run 'etcdutl-py snapshot "
+                "restore DATA-DIR --skip-hash-check --data-dir NEW-FOLDER' with the DATA-DIR of this member",
+            )
         )
     others = tuple(member for member in cluster.members() if member.id != member_id)
     last = entries[-1] if entries else None

@@ -215,6 +215,7 @@ def _check_certificate(
             "certificate has expired: connections to this member will fail"
             if certificate.not_valid_after_utc <= now
             else "certificate expires soon",
+            cause="certificate-expired" if certificate.not_valid_after_utc <= now else "certificate-expires",
             file=file,
             not_after=certificate.not_valid_after_utc.isoformat(),
             fix=remake,
@@ -222,6 +223,7 @@ def _check_certificate(
     if certificate.not_valid_before_utc > now:
         warnings.add(
             "certificate is not valid yet: check the system clock",
+            cause="certificate-expired",
             file=file,
             not_before=certificate.not_valid_before_utc.isoformat(),
         )

@@ -60,9 +60,9 @@ class InvalidValue(UsageError):
 class Warnings(list[LogEvent]):
     """Warnings about a configuration, collected until the log has been configured."""
 
-    def add(self, message: str, **fields: Any) -> None:
+    def add(self, message: str, *, cause: str = "doubtful-setting", **fields: Any) -> None:
         """Adds a warning."""
-        self.append(LogEvent("warn", message, fields))
+        self.append(LogEvent("warn", message, {"cause": cause, **fields}))
 
 
 def read_file(flag: str, path: str) -> bytes:

@@ -63,6 +63,7 @@ async def join_cluster(config: ServerConfig) -> str:
                 log.event(
                     "warn",
                     "retry connecting to discovery service",
+                    cause="discovery-unreachable",
                     reason=str(error),
                     backoff=f"{backoff_seconds:g}s",
                 )
@@ -137,7 +138,9 @@ def members_among(registered: Iterable[KeyValue], size: int) -> list[KeyValue]:
             members.append(pair)
         else:
             key = pair.key.decode(errors="replace")
-            log.event("warn", "invalid peer info returned from discovery service", memberKey=key)
+            log.event(
+                "warn", "invalid peer info returned from discovery service", cause="discovery", memberKey=key
+            )
     return members[:size]
 
 

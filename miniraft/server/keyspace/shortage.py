@@ -67,6 +67,7 @@ class ShortageWatch:
         log.event(
             "error",
             f"out of space: {effect}",
+            cause="disk-full",
             error=member.shortage,
             fix="free disk space; the member then recovers by itself. 'etcdctl snapshot save' still works",
         )

@@ -80,7 +80,12 @@ class SnapshotExchange:
         try:
             copied = await self._committer.copy_to(path, check=True, is_plain=is_plain)
         except (OSError, ValueError) as error:
-            log.event("error", "cannot copy the keyspace for another member", error=str(error))
+            log.event(
+                "error",
+                "cannot copy the keyspace for another member",
+                cause="snapshot-failed",
+                error=str(error),
+            )
             return None
         if copied.index < message.snapshot.index:
             await asyncio.to_thread(path.unlink, missing_ok=True)

@@ -125,6 +125,7 @@ class ClientSlots:
                 "too many client connections: new ones cannot watch, renew leases or wait for locks; "
                 "close some, or raise the limit on open files "
                 "(systemd: LimitNOFILE, Docker: --ulimit nofile, at once: prlimit --nofile)",
+                cause="open-files",
                 max_connections=shares.regular,
                 open_files_limit=limit,
             )

@@ -25,6 +25,7 @@ from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.network.connections import SocketConnection
 from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
 from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
+from miniraft.server.reporting.causes import tls_cause
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 from miniraft.server.tls.pacing import MAX_PER_TURN, HandshakePace
@@ -177,7 +178,8 @@ class Listener:
         await self.drain(grace_seconds)
         if self._connections:
             kind = self.options.kind
-            _log.warning("%s connections are still busy after %g s: closing them", kind, grace_seconds)
+            text = "%s connections are still busy after %g s: closing them"
+            _log.warning(text, kind, grace_seconds, extra={"cause": "busy-at-shutdown"})
             for connection in list(self._connections):
                 connection.transport.abort()
         await asyncio.gather(*self._tasks, *self._arrivals, return_exceptions=True)
@@ -231,7 +233,7 @@ class Listener:
         except (BlockingIOError, ConnectionError):
             return False  # none is waiting, or the client has disconnected already
         except OSError as error:
-            _log.error("cannot accept a connection: %s", error)
+            _log.error("cannot accept a connection: %s", error, extra={"cause": "accept-failed"})
             self._pause(address, listener, _PAUSE_WITHOUT_DESCRIPTORS_SECONDS)
             return False
         accepted.setblocking(False)
@@ -309,7 +311,8 @@ class Listener:
             self._warnings_left -= 1
             level = logging.WARNING
         kind, reason = self.options.kind, describe_tls_error(error)
-        _log.log(level, "rejected connection on %s endpoint: %s (from %s)", kind, reason, caller)
+        text = "rejected connection on %s endpoint: %s (from %s)"
+        _log.log(level, text, kind, reason, caller, extra={"cause": tls_cause(error)})
 
     def admits(self, remote: Caller) -> bool:
         """Whether a client may send requests: with neither a certificate nor a login, anybody could write."""

@@ -204,7 +204,9 @@ async def await_match(urls: Collection[str], candidates: Sequence[Collection[str
 def _log_wait(match: Match, deadline: float) -> None:
     for host, error in match.unresolved.items():
         left = f"{deadline - time.monotonic():.0f}s"
-        log.event("warn", "failed to resolve URL Host", host=host, error=error, retrying_for=left)
+        log.event(
+            "warn", "failed to resolve URL Host", cause="dns", host=host, error=error, retrying_for=left
+        )
 
 
 def describe_unresolved(match: Match) -> str:

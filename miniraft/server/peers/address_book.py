@@ -88,7 +88,13 @@ class AddressBook:
             except FileNotFoundError:
                 pass
             except (OSError, ValueError, LookupError, TypeError) as error:
-                log.event("warn", "ignoring the saved addresses of peers", file=str(path), error=repr(error))
+                log.event(
+                    "warn",
+                    "ignoring the saved addresses of peers",
+                    cause="address-book",
+                    file=str(path),
+                    error=repr(error),
+                )
 
     def public_key(self, own_urls: Iterable[str]) -> bytes:
         """Returns this member's public key; a member that cannot move needs none."""
@@ -148,4 +154,10 @@ class AddressBook:
             try:
                 await asyncio.to_thread(replace_file, path, json.dumps({**keys, "peers": peers}) + "\n")
             except OSError as error:
-                log.event("warn", "cannot save the addresses of peers", file=str(path), error=error.strerror)
+                log.event(
+                    "warn",
+                    "cannot save the addresses of peers",
+                    cause="address-book",
+                    file=str(path),
+                    error=error.strerror,
+                )

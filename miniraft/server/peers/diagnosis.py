@@ -14,9 +14,10 @@ from dataclasses import replace
 
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import weakness
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Cause, Fix, Setting
 from miniraft.common.urls import parse_url
 from miniraft.errors import Code, EtcdError
+from miniraft.server.reporting.causes import tls_cause
 from miniraft.server.tls.context import TlsOptions, client_context
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 
@@ -34,15 +35,20 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
     except ValueError as error:
         return f"{url} cannot be reached: {error}"
     if isinstance(failure, EtcdError) and failure.code is Code.UNIMPLEMENTED:
-        return (
-            f"{url} is not the peer URL of a miniraft member: correct it if it is a client URL. A member of "
+        return Advice(
+            Cause("not-a-peer-url"),
+            f"{url} is not the peer URL of a miniraft member",
+            Fix(),
+            "correct it if it is a client URL. A member of "
             "etcd cannot talk to miniraft: stop it, and start miniraft on its data directory "
-            f"({failure.message})"
+            f"({failure.message})",
         )
     if isinstance(failure, EtcdError):
         return f"{url} answered with an error: {failure.message or failure.code.name}"
     if isinstance(failure, HandshakeRefused):
-        return f"the certificate of {url} is not allowed for a member: {failure}"
+        return Advice(
+            Cause("certificate-name"), f"the certificate of {url} is not allowed for a member: {failure}"
+        )
     if isinstance(failure, ConnectionRefusedError | FileNotFoundError | socket.gaierror):
         return _explain_absence(url, host, failure, has_worked=has_worked)
     is_silent = isinstance(failure, TimeoutError) or getattr(failure, "errno", None) in _NO_ROUTE
@@ -51,9 +57,10 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
         if explained:
             return explained
     elif isinstance(failure, ConnectionError) and not has_worked:
-        return (
+        return Advice(
+            Cause("peer-closes-connection"),
             f"{url} closed the connection immediately: it may expect TLS (then the peer URL must be "
-            f"https://{host}:{port}), or it is not a miniraft member ({describe_tls_error(failure)})"
+            f"https://{host}:{port}), or it is not a miniraft member ({describe_tls_error(failure)})",
         )
     return f"{url} cannot be reached: {describe_tls_error(failure)}"
 
@@ -62,7 +69,10 @@ def _explain_absence(url: str, host: str, failure: OSError, *, has_worked: bool)
     if isinstance(failure, socket.gaierror):
         if has_worked:
             return f"{host} no longer resolves: it is down, or the network or DNS is"
-        return f"{host} does not resolve ({failure.strerror}): it is down, or its URL or DNS record is wrong"
+        return Advice(
+            Cause("dns"),
+            f"{host} does not resolve ({failure.strerror}): it is down, or its URL or DNS record is wrong",
+        )
     if has_worked:
         return f"nothing listens at {url} any more"
     if isinstance(failure, FileNotFoundError):
@@ -76,9 +86,11 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
         names, chain_error = _fetch_certificate(host, port, tls)
     except ssl.SSLError as error:
         if "WRONG_VERSION_NUMBER" in str(error) or "RECORD_LAYER_FAILURE" in str(error):
-            return (
-                f"{url} does not speak TLS: if that member has no --peer-cert-file, its peer URL must be "
-                f"http://{host}:{port}"
+            return Advice(
+                Cause("tls-scheme"),
+                f"{url} does not speak TLS",
+                Fix(),
+                f"if that member has no --peer-cert-file, its peer URL must be http://{host}:{port}",
             )
         return _no_agreement(url, error)
     except (BrokenPipeError, ConnectionResetError) as error:
@@ -88,26 +100,38 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
     except ValueError as error:
         return f"the certificate of {url} cannot be read: {error}"
     if not tls.verifies_servers:
-        return (
+        return Advice(
+            Cause("certificate-refused"),
             f"{url} ended the handshake: most likely it requires a certificate issued by a CA, and "
-            f"--peer-auto-tls uses self-signed ones; start all members with that flag, or none"
+            "--peer-auto-tls uses self-signed ones",
+            Fix("; "),
+            "start all members with that flag, or none",
         )
     if not names.covers(host):
-        return (
-            f"the certificate of {url} is for [{names}] and does not cover the host {host}: issue it with "
-            f"that name, or use one of its names in the peer URL"
+        return Advice(
+            Cause("certificate-name"),
+            f"the certificate of {url} is for [{names}] and does not cover the host {host}",
+            Fix(),
+            "issue it with that name, or use one of its names in the peer URL",
         )
     if chain_error and (weak := weakness(chain_error)):
-        return f"the certificate of {url} is refused, because {weak.cause}: {weak.remedy}"
+        return Advice(
+            Cause("tls-handshake"),
+            f"the certificate of {url} is refused, because {weak.cause}",
+            Fix(),
+            weak.remedy,
+        )
     if chain_error:
         trusted = tls.trusted_ca_file or "the system's certificate authorities"
         return Advice(
+            Cause(tls_cause(chain_error)),
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "
             f"{chain_error.verify_message}",
             Setting("--peer-trusted-ca-file", "; all members need the same CA in {}"),
         )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
     return Advice(
+        Cause("certificate-refused"),
         f"{url} has a valid certificate but ended the handshake: most likely it does not accept this "
         f"member's certificate ({presented}), which must allow client authentication",
         Setting("--peer-trusted-ca-file", "; its {} must contain the CA that issued it"),
@@ -117,7 +141,10 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
 
 def _no_agreement(url: str, error: Exception) -> str:
     return Advice(
-        f"TLS handshake with {url} failed: {describe_tls_error(error)}; see the log of that member",
+        Cause(tls_cause(error)),
+        f"TLS handshake with {url} failed: {describe_tls_error(error)}",
+        Fix("; "),
+        "see the log of that member",
         Setting(
             "--cipher-suites",
             ". Check that --tls-min-version, --tls-max-version and {} of the two members overlap",

@@ -15,6 +15,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from miniraft.certs.hosts import CertificateNames, dns_name_matches
+from miniraft.common.advice import Advice, Fix, split
 from miniraft.common.version import SERVER_VERSION
 from miniraft.errors import Code
 from miniraft.member.identity.ids import DirectoryIdentity
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
 
 REFUSAL_KEY = b"miniraft-refusal"  # trailing metadata that carries the RefusalKind
+_EVIDENCE_KEY = b"miniraft-evidence-length"  # characters of the message before its remedy
 _KEY_BYTES = 16
 
 
@@ -67,7 +69,8 @@ class Refused(CallError):
     """One of the two members refused the call."""
 
     def __init__(self, kind: RefusalKind, text: str, metadata: Headers = ()) -> None:
-        super().__init__(Code.FAILED_PRECONDITION, text, ((REFUSAL_KEY, kind.value.encode()), *metadata))
+        own = ((REFUSAL_KEY, kind.value.encode()), (_EVIDENCE_KEY, b"%d" % len(split(text).evidence)))
+        super().__init__(Code.FAILED_PRECONDITION, text, (*own, *metadata))
         self.kind = kind
 
     @classmethod
@@ -87,7 +90,15 @@ class Refused(CallError):
             kind = RefusalKind(dict(error.metadata).get(REFUSAL_KEY, b"").decode("latin-1"))
         except ValueError:
             return error  # no refusal, or a kind that only newer versions know
-        return cls(kind, error.message, error.metadata)
+        return cls(kind, _with_fix_marked(error), error.metadata)
+
+
+def _with_fix_marked(error: CallError) -> str:
+    """Returns a peer's message with its remedy marked as such. Releases up to 0.9 do not say where it is."""
+    text, length = error.message, dict(error.metadata).get(_EVIDENCE_KEY, b"")[:9]
+    end = int(length) if length.isdigit() else len(text)
+    fix = text[end:].lstrip(".:; ")
+    return Advice(text[:end], Fix(text[end : -len(fix)]), fix) if fix else text
 
 
 def _never_removed(_member_id: int) -> bool:
@@ -179,8 +190,12 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     if not hello.cluster_id:  # the first release frames its Hello differently, so that it arrives empty
         raise Refused(
             RefusalKind.WRONG_CLUSTER,
-            "the caller named no cluster. If it is a member that still runs the first release of miniraft, "
-            "which cannot talk to later ones: keep its data, and upgrade it too",
+            Advice(
+                "the caller named no cluster",
+                Fix(". "),
+                "If it is a member that still runs the first release of miniraft, "
+                "which cannot talk to later ones: keep its data, and upgrade it too",
+            ),
         )
     caller = describe_member(hello.member_id, hello.member_name)
     us = describe_member(local.member_id, local.name)
@@ -193,22 +208,34 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     if hello.member_id == local.member_id:
         raise Refused(
             RefusalKind.SAME_MEMBER,
-            f"{us} was called by a member with the same id: a peer URL in the member list leads back to "
-            f"it, or a copy of its data directory is in use; each member needs its own data directory",
+            Advice(
+                f"{us} was called by a member with the same id: a peer URL in the member list leads back to "
+                "it, or a copy of its data directory is in use",
+                Fix("; "),
+                "each member needs its own data directory",
+            ),
         )
     if hello.receiver_id != local.member_id:
         raise Refused(
             RefusalKind.WRONG_RECEIVER,
-            f"{caller} called member {hello.receiver_id:x} but reached {us}: the peer URLs in the "
-            f"member list lead to the wrong member; correct them with 'etcdctl member update "
-            f"{hello.receiver_id:x} --peer-urls=...'",
+            Advice(
+                f"{caller} called member {hello.receiver_id:x} but reached {us}: the peer URLs in the "
+                "member list lead to the wrong member",
+                Fix("; "),
+                f"correct them with 'etcdctl member update {hello.receiver_id:x} --peer-urls=...'",
+            ),
         )
     if local.is_removed(hello.member_id):
         raise Refused(
             RefusalKind.REMOVED_MEMBER,
-            f"{caller} has been removed from cluster {local.cluster_id:x}, and ids are not reused: stop "
-            f"it, remove its data directory, add it again with 'etcdctl member add' and start it with "
-            f"--initial-cluster-state=existing",
+            Advice(
+                f"{caller} has been removed from cluster {local.cluster_id:x}, and ids are not reused",
+                Fix(),
+                "stop it. If it is to join again, and this cluster has the data that you need: add "
+                "it again with "
+                "'etcdctl member add', and start it with an empty data directory and "
+                "--initial-cluster-state=existing",
+            ),
         )
     if verdict is not None:
         raise Refused.of(verdict)
@@ -242,14 +269,22 @@ async def check_certificate(tls: TlsOptions, caller: Caller, hosts: Iterable[str
         if unknown := await _unresolved(names):
             raise Refused(
                 RefusalKind.CERTIFICATE,
-                f"peer IP {caller.host} is not covered by its certificate as long as {unknown} does not "
-                "resolve: wait for DNS, or issue it with that IP",
+                Advice(
+                    f"peer IP {caller.host} is not covered by its certificate as long as {unknown} does not "
+                    "resolve",
+                    Fix(),
+                    "wait for DNS, or issue it with that IP",
+                ),
             )
         raise Refused(
             RefusalKind.CERTIFICATE,
-            f"peer IP {caller.host} is not covered by its certificate, which names [{names}]: issue it with "
-            f"IP:{caller.host}, or with a DNS name that resolves to it, or start the called member with "
-            f"--peer-skip-client-san-verification",
+            Advice(
+                f"peer IP {caller.host} is not covered by its certificate, which names [{names}]",
+                Fix(),
+                f"issue it with IP:{caller.host}, or with a DNS name that resolves to it, or "
+                "start the called "
+                "member with --peer-skip-client-san-verification",
+            ),
         )
 
 

@@ -406,7 +406,13 @@ class PeerLink:
                 await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
                 cause = describe_tls_error(error) if str(error) else "timed out"
                 reason = f"{cause}; large writes can delay heartbeats"
-                self._log("warn", "cannot open a second connection to peer", route.url, error=reason)
+                self._log(
+                    "warn",
+                    "cannot open a second connection to peer",
+                    route.url,
+                    cause="peer-second-connection",
+                    error=reason,
+                )
             else:
                 self._bulk.stream = None
                 self._report_unreachable()
@@ -451,7 +457,7 @@ class PeerLink:
             f"it answers, but has not called this member back at {', '.join(self._local.peer_urls)}. "
             "Members must reach each other in both directions: check the firewall, DNS and the peer URL"
         )
-        self._log("warn", "peer cannot verify this member", url, error=reason)
+        self._log("warn", "peer cannot verify this member", url, cause="peer-one-way", error=reason)
 
     async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
         if self._local.recognition is not None:
@@ -463,19 +469,30 @@ class PeerLink:
             if earlier is not RefusalKind.CUT:
                 brief = f"{self._short_name} has cut the link on request"
                 log.event(
-                    "warn", "peer has cut the link on request", brief=brief, logger="peer", peer=self.name
+                    "warn",
+                    "peer has cut the link on request",
+                    cause="link-cut",
+                    brief=brief,
+                    logger="peer",
+                    peer=self.name,
                 )
         elif isinstance(failure, Refused):
             # An old copy is refused only once: then it knows. So is a Hello that was slow to arrive.
             if failure.kind is not RefusalKind.OLD_COPY or earlier is RefusalKind.OLD_COPY:
                 level = "debug" if failure.kind in TRANSIENT else "error"
-                self._log(level, "peer refused the connection", url, error=failure.message)
+                self._log(
+                    level,
+                    "peer refused the connection",
+                    url,
+                    cause=f"refused-by-peer-{failure.kind}",
+                    error=failure.message,
+                )
             if peer := introductions.in_metadata(failure.metadata):
                 self._meet(peer, url)
             elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_earlier_release(url):
                 self._events.on_removed(self.peer.id, failure.message)
         elif was_connected:
-            self._log("warn", "lost connection to peer", url, error=str(failure))
+            self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
         elif time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS:
             is_first = not self._working_url and self._diagnosed_at == -math.inf
             if is_first and isinstance(failure, ConnectionRefusedError):
@@ -484,7 +501,9 @@ class PeerLink:
                 return
             has_worked = url == self._working_url
             explanation = await explain_failure(url, failure, self._tls, has_worked=has_worked)
-            self._log("warn", "cannot connect to peer, retrying", url, error=explanation)
+            self._log(
+                "warn", "cannot connect to peer, retrying", url, cause="peer-unreachable", error=explanation
+            )
 
     def _believes_earlier_release(self, url: str) -> bool:
         """Whether a peer without an introduction has this member's history: it knows no lineages."""

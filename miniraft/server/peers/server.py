@@ -157,7 +157,7 @@ class PeerServer(Application):
         except Refused as refusal:
             if member_id in transport.local.peers:
                 transport.statistics_of(member_id).received_failures += 1
-            self._log_refusal(refusal, call.connection.caller.host)
+            self._log_refusal(refusal, hello, call.connection.caller.host)
             raise
         call.connection.session = member_id
         return transport, opening
@@ -173,7 +173,7 @@ class PeerServer(Application):
         hosts = () if self.transport is None else self.transport.hosts_at(caller.host)
         await check_certificate(self._tls, caller, hosts)
 
-    def _log_refusal(self, refusal: Refused, host: str) -> None:
+    def _log_refusal(self, refusal: Refused, hello: peer_pb2.Hello, host: str) -> None:
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
         level, now = "debug", time.monotonic()
         # An old copy says so itself, and a Hello that was slow to arrive only looks like one.
@@ -181,7 +181,15 @@ class PeerServer(Application):
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return
             level, self._logged_at = "warn", now
-        log.event(level, "refused a peer's call", logger="peer", remote_addr=host, error=refusal.message)
+        log.event(
+            level,
+            "refused a peer's call",
+            cause=f"refused-peer-{refusal.kind}",
+            logger="peer",
+            peer=f"{hello.member_id:x}",
+            remote_addr=host,
+            error=refusal.message,
+        )
 
     @contextmanager
     def _replacing_earlier(self, method: str, member_id: int, call: ServedCall) -> Iterator[None]:
@@ -257,7 +265,12 @@ class PeerServer(Application):
         except EtcdError as error:
             transport.missed_snapshot_bytes = opening.total_bytes
             log.event(
-                "error", "cannot receive a snapshot", logger="peer", peer=f"{sender:x}", error=error.message
+                "error",
+                "cannot receive a snapshot",
+                cause="snapshot-failed",
+                logger="peer",
+                peer=f"{sender:x}",
+                error=error.message,
             )
             raise
         finally:
@@ -350,7 +363,14 @@ async def _receive_batches(
         except ValueError as error:
             statistics.received_failures += 1
             name = describe_member(sender, hello.member_name)
-            log.event("error", "a peer sent invalid messages", logger="peer", peer=name, error=str(error))
+            log.event(
+                "error",
+                "a peer sent invalid messages",
+                cause="peer-invalid-message",
+                logger="peer",
+                peer=name,
+                error=str(error),
+            )
             call.end(Code.INVALID_ARGUMENT, f"invalid batch of messages: {error}")
             return
         if messages:

@@ -342,7 +342,7 @@ class PeerTransport:
                     await send_snapshot_file(connection, hello, message, path)
             except (EtcdError, OSError, ValueError) as error:
                 reason = str(error) if connection else await explain_failure(url, error, self._tls)
-                log.event("warn", "sending snapshot failed", error=reason, **fields)
+                log.event("warn", "sending snapshot failed", cause="snapshot-failed", error=reason, **fields)
             else:
                 log.event("info", "peer has received the snapshot", **fields)
                 return True
@@ -356,4 +356,10 @@ def _remove(path: Path) -> None:
     try:
         path.unlink(missing_ok=True)
     except OSError as error:
-        log.event("warn", "cannot remove a snapshot that was sent", file=str(path), error=error.strerror)
+        log.event(
+            "warn",
+            "cannot remove a snapshot that was sent",
+            cause="snapshot-not-removed",
+            file=str(path),
+            error=error.strerror,
+        )

@@ -44,17 +44,27 @@ class Delays:
         else:
             reason = f"the member was busy for {computed_ms} ms"
         message = f"event loop stalled {late_ms} ms, heartbeats were late: {reason}"
-        log.event("warn", message, brief=message, late_ms=late_ms, computed_ms=computed_ms)
+        log.event(
+            "warn",
+            message,
+            cause="event-loop-stalled",
+            brief=message,
+            late_ms=late_ms,
+            computed_ms=computed_ms,
+        )
 
     def sync_took(self, seconds: float) -> None:
         """Called with the time a sync of the log has taken."""
         if seconds >= _SLOW_SYNC_SECONDS:
             self._warn(
-                "slow fdatasync: the disk is too slow or too busy, and delays writes", took_seconds=seconds
+                "slow-disk",
+                "slow fdatasync: the disk is too slow or too busy, and delays writes",
+                took_seconds=seconds,
             )
 
     def _apply_took(self, operation: str, seconds: float) -> None:
         self._warn(
+            "slow-apply",
             "apply request took too long",
             request=operation,
             took_seconds=seconds,
@@ -62,8 +72,8 @@ class Delays:
             since_start=self._applies.slow_count,
         )
 
-    def _warn(self, message: str, *, took_seconds: float, **fields: Any) -> None:
+    def _warn(self, cause: str, message: str, *, took_seconds: float, **fields: Any) -> None:
         now = time.monotonic()
         if now >= self._silent_until_seconds.get(message, 0.0):
             self._silent_until_seconds[message] = now + _SECONDS_BETWEEN_WARNINGS
-            log.event("warn", message, took_seconds=round(took_seconds, 3), **fields)
+            log.event("warn", message, cause=cause, took_seconds=round(took_seconds, 3), **fields)

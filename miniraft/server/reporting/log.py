@@ -23,7 +23,7 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.common.advice import Advice, Words
+from miniraft.common.advice import Advice, Words, split
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -59,10 +59,31 @@ class LogEvent(NamedTuple):
 def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
-        said = {name: _words.say(one) if isinstance(one, Advice) else one for name, one in fields.items()}
-        _logger.log(
-            LEVELS[level], LogEvent(level, _words.say(message), said, _words.say(brief)), stacklevel=2
-        )
+        _logger.log(LEVELS[level], _taken_apart(LogEvent(level, message, fields, brief)), stacklevel=2)
+
+
+def _taken_apart(given: LogEvent) -> LogEvent:
+    """Moves the cause and the remedy of each `Advice` to the fields `cause` and `fix`, in the user's words.
+
+    Such a cause replaces the caller's: the code that has found the fault knows more than the code that logs.
+    """
+    fields = dict(given.fields)
+    fixes = [_words.say(fields.pop("fix", ""))]
+
+    def evidence_of(text: str) -> str:
+        cause, evidence, fix = split(text)
+        if cause:
+            fields["cause"] = cause
+        fixes.append(_words.say(fix))
+        return _words.say(evidence)
+
+    message = evidence_of(given.message)
+    for name, value in list(fields.items()):
+        if isinstance(value, Advice):
+            fields[name] = evidence_of(value)
+    if any(fixes):
+        fields["fix"] = "; ".join(filter(None, fixes))  # the last field: doctor quotes a line up to it
+    return LogEvent(given.level, message, fields, _words.say(given.brief))
 
 
 def use_words(words: Words) -> None:
@@ -210,6 +231,8 @@ def _event_of(record: logging.LogRecord) -> LogEvent:
         return record.msg
     level = next((name for name, number in reversed(LEVELS.items()) if number <= record.levelno), "debug")
     fields: dict[str, Any] = {}
+    if record.levelno >= logging.WARNING:
+        fields["cause"] = getattr(record, "cause", "unexpected-error" if record.exc_info else "library")
     if record.exc_info and record.exc_info[1] is not None:
         fields["error"] = f"{type(record.exc_info[1]).__name__}: {record.exc_info[1]}"
         fields["stacktrace"] = logging.Formatter().formatException(record.exc_info)
@@ -229,7 +252,7 @@ def _text(event: LogEvent, message_colour: str, field_colour: str) -> str:
     fields = " ".join(
         f"{_key(name)}={_console_value(value)}" for name, value in event.fields.items() if name != "logger"
     )
-    message = _painted(_one_line(event.message), message_colour)
+    message = _painted(one_line(event.message), message_colour)
     return f"{message} {_painted(fields, field_colour)}" if fields else message
 
 
@@ -237,7 +260,7 @@ def _painted(text: str, colour: str) -> str:
     return f"{colour}{text}{_RESET}" if colour else text
 
 
-def _one_line(text: str) -> str:
+def one_line(text: str) -> str:
     """Escapes control characters, so that a line stays one line and cannot control the terminal."""
     if text.isprintable():
         return text

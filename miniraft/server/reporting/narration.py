@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Cause, Fix, Setting
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
@@ -18,6 +18,7 @@ from miniraft.raft.observation import ElectionStarted, LeaderChanged, SteppedDow
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigChangeKind, Role
 from miniraft.server.reporting import log
+from miniraft.server.reporting.causes import with_system_cause
 from miniraft.server.reporting.log import LogEvent
 
 if TYPE_CHECKING:
@@ -83,7 +84,12 @@ class Reporter:
         """Logs a change of the peers that are cut off."""
         before, self._cut_off = self._cut_off, member_ids
         if member_ids - before:
-            log.event("warn", f"cut off from {self._names(member_ids - before)} on request", logger="peer")
+            log.event(
+                "warn",
+                f"cut off from {self._names(member_ids - before)} on request",
+                cause="link-cut",
+                logger="peer",
+            )
         if before - member_ids:
             log.event("info", f"no longer cut off from {self._names(before - member_ids)}", logger="peer")
 
@@ -123,7 +129,10 @@ def disk_failure(what: str, error: Exception) -> str:
     """Returns why a member stops that cannot write its log or keyspace, and what to do."""
     is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
     remedy = "the disk is full: free some space" if is_full else "check the disk"
-    return f"the {what} cannot be written: {error}; {remedy}, then start the member again"
+    message = Advice(
+        f"the {what} cannot be written: {error}", Fix("; "), f"{remedy}, then start the member again"
+    )
+    return Advice(with_system_cause(message, error), Cause("disk-error"))
 
 
 # The cluster ----------------------------------------------------------------------------------
@@ -170,8 +179,10 @@ def _members_changed(note: MembersChanged) -> LogEvent:
     fields |= {"quorum_before": majority(len(before)), "quorum": majority(len(after)), "voters": len(after)}
     spare = len(after) - majority(len(after))
     spare_now = spare - sum(not voter.name for voter in after)
-    level = "warn" if spare_now < 0 or (spare_now == 0 and spare > 0) else "info"
-    return LogEvent(level, f"{done} {name}: {_quorum_effect(before, after)}", fields)
+    message = f"{done} {name}: {_quorum_effect(before, after)}"
+    if spare_now < 0 or (spare_now == 0 and spare > 0):
+        return LogEvent("warn", message, {"cause": "member-not-started", **fields})
+    return LogEvent("info", message, fields)
 
 
 def _quorum_effect(before: Sequence[MemberInfo], after: Sequence[MemberInfo]) -> str:
@@ -204,21 +215,27 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
         if is_uncompressed_full:
             quota, flag = "its quota on the uncompressed size", "--quota-uncompressed-bytes"
         message = Advice(
+            Cause("quota"),
             f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
-            f"new leases. To recover: 1. etcdctl compact {revision} (drops old revisions)  "
+            "new leases",
+            Fix(". "),
+            f"To recover: 1. etcdctl compact {revision} (drops old revisions)  "
             f"2. {_DEFRAG} (frees their space)  3. etcdctl alarm disarm. If that is not "
             "enough, delete keys first",
             Setting(flag, ", or restart the members with a larger {}"),
             Setting("--auto-defragment", ". Members with {} do steps 2 and 3 by themselves"),
         )
     elif note.alarm.type == CORRUPT:
-        message = (
+        message = Advice(
+            Cause("data-differs"),
             f"alarm CORRUPT: the data of {member} differs from the other members', so all writes are "
-            f"rejected. Take a snapshot of a healthy member (etcdctl snapshot save). Stop {member}, remove "
+            "rejected",
+            Fix(". "),
+            f"Take a snapshot of a healthy member (etcdctl snapshot save). Stop {member}, remove "
             f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
-            f"keyspace. Then run etcdctl alarm disarm"
+            f"keyspace. Then run etcdctl alarm disarm",
         )
-    return LogEvent("error", message, fields)
+    return LogEvent("error", message, {"cause": "alarm", **fields})
 
 
 # The quota ------------------------------------------------------------------------------------
@@ -253,10 +270,14 @@ class QuotaWatch(_Steps):
             return None
         return LogEvent(
             "warn",
-            f"the keyspace takes {share}% of its quota; at 100% writes are rejected. To free space: "
-            f"etcdctl compact {revision}, then {_DEFRAG}"
-            + Advice(Setting("--quota-backend-bytes", "; or raise {}")),
+            Advice(
+                f"the keyspace takes {share}% of its quota; at 100% writes are rejected",
+                Fix(". "),
+                f"To free space: etcdctl compact {revision}, then {_DEFRAG}",
+                Setting("--quota-backend-bytes", "; or raise {}"),
+            ),
             {
+                "cause": "quota-near",
                 "size_bytes": size_bytes,
                 "in_use_bytes": in_use_bytes,
                 "quota_bytes": self._quota_bytes,
@@ -274,10 +295,18 @@ class UncompressedWatch(_Steps):
             return None
         return LogEvent(
             "warn",
-            f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are "
-            f"rejected. To free space: etcdctl compact {revision}, after deleting keys if need be"
-            + Advice(Setting("--quota-uncompressed-bytes", "; or raise {}")),
-            {"uncompressed_bytes": size_bytes, "quota_bytes": self._quota_bytes, "percent": share},
+            Advice(
+                f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are rejected",
+                Fix(". "),
+                f"To free space: etcdctl compact {revision}, after deleting keys if need be",
+                Setting("--quota-uncompressed-bytes", "; or raise {}"),
+            ),
+            {
+                "cause": "quota-near",
+                "uncompressed_bytes": size_bytes,
+                "quota_bytes": self._quota_bytes,
+                "percent": share,
+            },
         )
 
     def is_nearly_full(self, size_bytes: int) -> bool:

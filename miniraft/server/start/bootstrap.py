@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Setting, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.identity.remedies import REPLACE_THIS
@@ -62,8 +62,10 @@ async def bootstrap(
     if config.force_new_cluster:
         raise BootstrapError(
             Advice(
+                Cause("force-refused"),
                 Setting("--force-new-cluster"),
-                f" creates a cluster from the data of one member, but there is no log in {folder.wal}: ",
+                f" creates a cluster from the data of one member, but there is no log in {folder.wal}",
+                Fix(),
                 Steps(
                     Task.RECOVER_MAJORITY,
                     "point --data-dir (and --wal-dir) at that member's data directory, or omit the flag",
@@ -174,7 +176,12 @@ def store_identity(folder: DataDirectory, identity: DirectoryIdentity) -> bool:
     try:
         folder.set_identity(identity)
     except OSError as error:
-        log.event("warn", "cannot update the identity of the data directory", error=str(error))
+        log.event(
+            "warn",
+            "cannot update the identity of the data directory",
+            cause="identity-not-saved",
+            error=str(error),
+        )
         return False
     return True
 
@@ -184,8 +191,15 @@ def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
     index = load_position(store).index
     if index > FIRST_INDEX:
         raise BootstrapError(
-            f"{folder.store_file} holds a keyspace up to log entry {index}, but there is no log in "
-            f"{folder.wal}: " + Advice(Setting("--wal-dir", "point {} at it, or "), REPLACE_THIS)
+            Advice(
+                Cause("wal-missing"),
+                f"{folder.store_file} holds a keyspace up to log entry {index}, but there is no log in "
+                f"{folder.wal}",
+                Fix(),
+                Setting("--wal-dir", "point {} at it, or "),
+                "if the log is lost, ",
+                REPLACE_THIS,
+            )
         )
 
 
@@ -208,11 +222,17 @@ async def _force(
         await asyncio.to_thread(folder.set_identity, started.identity)
     remedy = "remove the flag before adding members: the next start with it would remove them again"
     if not plan.is_needed:
-        log.event("warn", "--force-new-cluster: this is already the only member", fix=remedy)
+        log.event(
+            "warn",
+            "--force-new-cluster: this is already the only member",
+            cause="forced-new-cluster",
+            fix=remedy,
+        )
         return
     log.event(
         "warn",
         "forcing restart member",
+        cause="forced-new-cluster",
         cluster_id=format_id(cluster_id),
         local_member_id=format_id(plan.own.id),
         wal_commit_index=recovered.hard_state.commit,
@@ -234,11 +254,17 @@ async def _check_is_gone(member: MemberInfo, cluster_id: int, tls: TlsOptions) -
     description = await describe_running(member.peer_urls, tls)
     if description is not None and description.cluster_id == cluster_id:
         raise BootstrapError(
-            f"--force-new-cluster is only for a cluster whose other members are permanently lost, but "
-            f"{member.name} ({format_id(member.id)}) answers at {','.join(member.peer_urls)}. To only "
-            "restart this member: omit the flag. If most members are lost: stop those that still run, start "
-            "the one with the newest data with the flag, then remove the data of the others and add them "
-            "again"
+            Advice(
+                Cause("force-refused"),
+                f"--force-new-cluster is only for a cluster whose other members are permanently lost, but "
+                f"{member.name} ({format_id(member.id)}) answers at {','.join(member.peer_urls)}",
+                Fix(". "),
+                "To only "
+                "restart this member: omit the flag. If most members are lost: stop those that "
+                "still run, start "
+                "the one with the newest data with the flag, then remove the data of the others and add them "
+                "again",
+            )
         )
 
 

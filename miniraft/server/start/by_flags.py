@@ -20,6 +20,7 @@ from dataclasses import replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
+from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.ids import format_id, new_identity
 from miniraft.member.position import load_position
@@ -104,9 +105,15 @@ async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
     match = await await_match(urls, [member.peer_urls for member in members])
     if match.unresolved:
         raise BootstrapError(
-            f"cannot tell which member of the running cluster has the peer URLs {','.join(urls)}: "
-            f"{describe_unresolved(match)}. Add the name to DNS, or write the URLs in --initial-cluster as "
-            "'etcdctl member list' shows them; if this member is not listed, add it with 'etcdctl member add'"
+            Advice(
+                Cause("dns"),
+                f"cannot tell which member of the running cluster has the peer URLs {','.join(urls)}: "
+                f"{describe_unresolved(match)}",
+                Fix(". "),
+                "Add the name to DNS, or write the URLs in --initial-cluster as "
+                "'etcdctl member list' shows them; if this member is not listed, add it with "
+                "'etcdctl member add'",
+            )
         )
     if match.position is not None:
         urls = members[match.position].peer_urls
@@ -142,7 +149,7 @@ async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
             log.event("info", "discovery joined cluster successfully", cluster=members)
             return replace(config, initial_cluster=members, initial_cluster_token=token)
     except DiscoveryError as error:
-        raise BootstrapError(f"discovery failed: {error}") from error
+        raise BootstrapError(Advice(Cause("discovery"), f"discovery failed: {error}")) from error
     return config
 
 
@@ -180,8 +187,12 @@ async def _find_cluster(
     urls = other_urls(config)
     if not urls:
         raise BootstrapError(
-            "--initial-cluster-state=existing needs the other members in --initial-cluster: "
-            "'etcdctl member add' prints the value to use"
+            Advice(
+                Cause("member-list-mismatch"),
+                "--initial-cluster-state=existing needs the other members in --initial-cluster",
+                Fix(),
+                "'etcdctl member add' prints the value to use",
+            )
         )
     answers: dict[str, str] = {}
     known: peer_pb2.DescribeReply | None = None
@@ -202,13 +213,21 @@ async def _find_cluster(
             return known
         if timeout_ms == _DESCRIBE_TIMEOUT_MS:
             log.event(
-                "warn", "no member of the cluster answers yet, retrying", answers=list(answers.values())
+                "warn",
+                "no member of the cluster answers yet, retrying",
+                cause="cannot-join",
+                answers=list(answers.values()),
             )
         timeout_ms = min(2 * timeout_ms, _MAX_DESCRIBE_TIMEOUT_MS)
         await asyncio.sleep(_JOIN_PAUSE_SECONDS)
     raise BootstrapError(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given "
-        f"URLs ({'; '.join(answers.values())}); start the other members, or correct --initial-cluster"
+        Advice(
+            Cause("cannot-join"),
+            "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given "
+            f"URLs ({'; '.join(answers.values())})",
+            Fix("; "),
+            "start the other members, or correct --initial-cluster",
+        )
     )
 
 
@@ -221,9 +240,14 @@ async def fetch_members(config: ServerConfig, tls: TlsOptions, cluster_id: int) 
     description = await _find_cluster(config, tls, is_own_cluster)
     if description.cluster_id != cluster_id:
         raise BootstrapError(
-            f"cluster ID mismatch: the data directory belongs to cluster {format_id(cluster_id)}, "
-            f"{description.member_name} to cluster {format_id(description.cluster_id)}; correct "
-            f"--initial-cluster, or start with an empty data directory"
+            Advice(
+                Cause("cluster-id-mismatch"),
+                f"cluster ID mismatch: the data directory belongs to cluster {format_id(cluster_id)}, "
+                f"{description.member_name} to cluster {format_id(description.cluster_id)}",
+                Fix("; "),
+                "correct --initial-cluster, or, if you do not need this member's data, start with an empty "
+                "data directory",
+            )
         )
     return introductions.members_in(description)
 

@@ -57,7 +57,12 @@ class ClientListeners:
             listener = self._listener([f"unix://{path}"], HEALTH_VARIABLE)
             listener.bind()
         except ListenError as error:
-            log.event("warn", "the container's health check cannot reach this member", error=str(error))
+            log.event(
+                "warn",
+                "the container's health check cannot reach this member",
+                cause="doubtful-setting",
+                error=str(error),
+            )
             return
         self._monitors.append(listener)
         self._listeners.append(listener)

@@ -44,7 +44,11 @@ async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> Non
     if is_five:
         log.event("info", f"using {data}, which has the five-member cluster that was in {five}")
     for unused in filter(_last_write_ns, (three, five)):
-        log.event("warn", f"using {data}; {unused} has another cluster, which is kept: see {_MANUAL}")
+        log.event(
+            "warn",
+            f"using {data}; {unused} has another cluster, which is kept: see {_MANUAL}",
+            cause="unused-data",
+        )
 
 
 async def _wait_for(choice: Path) -> None:

@@ -77,6 +77,7 @@ class EarlyWarnings:
             log.event(
                 "warn",
                 "history grows and nothing compacts it: writes will fail once it fills the quota",
+                cause="no-compaction",
                 revisions=keyspace.revision - max(keyspace.compact_revision, 0),
                 used_bytes=keyspace.used_bytes,
                 quota_bytes=quota_bytes,
@@ -111,6 +112,7 @@ class EarlyWarnings:
                 log.event(
                     "warn",
                     "certificate has expired" if end <= unix_seconds else "certificate expires soon",
+                    cause="certificate-expired" if end <= unix_seconds else "certificate-expires",
                     file=file,
                     not_after=datetime.fromtimestamp(end, UTC).isoformat(),
                     fix="replace the file with a renewed certificate",
@@ -138,5 +140,6 @@ def warn_of_slow_checksums() -> None:
         log.event(
             "warn",
             "checksums run in pure Python: large writes take seconds, and may cause elections",
+            cause="slow-checksums",
             fix="install miniraft where google-crc32c has its C extension, such as Debian instead of Alpine",
         )

@@ -91,7 +91,13 @@ def find_own_move(member: Member, config: ServerConfig) -> Move | None:
 async def warn_of_move(member: Member, config: ServerConfig) -> None:
     """Logs how to correct the member list if this member has moved."""
     if fix := await _remedy_for_move(member, config):
-        log.event("warn", MOVED, advertised=",".join(config.initial_advertise_peer_urls), fix=fix)
+        log.event(
+            "warn",
+            MOVED,
+            cause="peer-url-changed",
+            advertised=",".join(config.initial_advertise_peer_urls),
+            fix=fix,
+        )
 
 
 async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
@@ -124,14 +130,15 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     ]
     reached = len(connected) + (node.member.member_id in voters)
     advice: dict[str, str] = {}
-    is_fix_shown = True
+    cause, is_fix_shown = "start-incomplete", True
     if not voters:
         message = "waiting for the leader to send this new member its data"
     elif node.member.raft.recovery is not None:
         message = "catching up from a stale copy: it needs a majority of the other members, or all voters"
-        is_fix_shown = is_long
+        cause, is_fix_shown = "stale-directory", is_long
         advice = {"fix": "start the missing members, and upgrade earlier releases; " + remedies.LOST_MAJORITY}
     elif reached < quorum:
+        cause = "no-quorum"
         message = (
             f"waiting for a majority: it reaches {reached} of {len(voters)} members, {quorum} are needed"
         )
@@ -147,11 +154,14 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
     if missing and (fix := await _remedy_for_move(node.member, config)):
-        message, advice, is_fix_shown = MOVED, {"fix": fix}, True
+        cause, message, advice, is_fix_shown = "peer-url-changed", MOVED, {"fix": fix}, True
     leader = f"{node.member.raft.leader:x}"
     brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
     if advice and is_fix_shown:
         brief += f"; {advice['fix']}"
     return log.LogEvent(
-        "warn", message, {"connected": connected, "missing": missing, "leader": leader, **advice}, brief
+        "warn",
+        message,
+        {"cause": cause, "connected": connected, "missing": missing, "leader": leader, **advice},
+        brief,
     )

@@ -73,7 +73,12 @@ async def replace_keyspace(
         others = [member for member in members if member.id != member_id]
         if not others:
             raise damage
-        log.event("warn", "the keyspace is damaged: replacing it with another member's", error=str(damage))
+        log.event(
+            "warn",
+            "the keyspace is damaged: replacing it with another member's",
+            cause="keyspace-replaced",
+            error=str(damage),
+        )
         known = Cluster(MemoryStore())
         known.assume(members)
         recognition = Recognition(
@@ -146,6 +151,7 @@ class _CopyRequest(PeerEvents):
                 log.event(
                     "warn",
                     "the keyspace is damaged, and no other member has sent a copy yet",
+                    cause="database-damaged",
                     answers=answers,
                     fix="start the other members; if none has an intact keyspace, restore the cluster "
                     "from a snapshot: 'etcdutl-py snapshot restore'",

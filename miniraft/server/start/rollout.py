@@ -102,6 +102,7 @@ class RolloutGuard:
                     "warn",
                     "rollout: this member keeps running, because the others lack a majority without it; "
                     f"it waits for {', '.join(missing)}",
+                    cause="rollout-waits",
                     fix="see their logs and `kubectl describe pod`; once they are ready, this one stops. "
                     f"To stop it despite the outage: `kubectl delete pod {self._name} --grace-period=1`",
                 )
@@ -153,7 +154,13 @@ class RolloutGuard:
                 if pod.uid not in self._undeletable:
                     self._undeletable.add(pod.uid)
                     message = f"rollout: cannot delete the outdated pod {name}"
-                    log.event("warn", message, error=str(error), fix=f"kubectl delete pod {name}")
+                    log.event(
+                        "warn",
+                        message,
+                        cause="rollout-failed",
+                        error=str(error),
+                        fix=f"kubectl delete pod {name}",
+                    )
 
 
 def _has_lost_majority(service: Service) -> bool:

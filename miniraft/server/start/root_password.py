@@ -83,4 +83,9 @@ class RootPassword:
     def _report(self, level: str, problem: str) -> None:
         if problem != self._problem:
             self._problem = problem
-            log.event(level, "root's password is not set yet, and is tried again", error=problem)
+            log.event(
+                level,
+                "root's password is not set yet, and is tried again",
+                cause="root-password-not-set",
+                error=problem,
+            )

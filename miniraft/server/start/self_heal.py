@@ -139,6 +139,7 @@ class SelfHeal(Placement, Surroundings):
         log.event(
             "warn",
             "self-heal: the cluster has gone on without this data directory; the member joins anew",
+            cause="self-heal-rejoins",
             cluster_id=format_id(place.cluster.cluster_id),
             former_member_id=format_id(held.member_id),
         )
@@ -201,7 +202,12 @@ class SelfHeal(Placement, Surroundings):
     async def _make_room(self, needed_bytes: int) -> None:
         """Only while the cluster is known to have a leader, and so to need no former data."""
         for copy in await asyncio.to_thread(self._former.make_room, needed_bytes):
-            log.event("warn", "self-heal: former data is deleted, to free disk space", folder=str(copy))
+            log.event(
+                "warn",
+                "self-heal: former data is deleted, to free disk space",
+                cause="self-heal-deletes",
+                folder=str(copy),
+            )
 
     # Surroundings -----------------------------------------------------------------------------
     def now_ms(self) -> int:
@@ -229,7 +235,12 @@ class SelfHeal(Placement, Surroundings):
             return await asyncio.to_thread(read_kept_claims, self._api, self._config.statefulset)
         except KubernetesError as error:
             if self._is_time_to_warn("claims", 0):
-                log.event("warn", "self-heal: cannot look for volume claims", error=str(error))
+                log.event(
+                    "warn",
+                    "self-heal: cannot look for volume claims",
+                    cause="kubernetes-api",
+                    error=str(error),
+                )
             return None
 
     async def _read_wanted(self) -> Wanted | None:
@@ -241,7 +252,7 @@ class SelfHeal(Placement, Surroundings):
         except KubernetesError as error:
             if self._is_time_to_warn("size", 0):
                 message = f"self-heal: cannot read the size of StatefulSet {config.statefulset}"
-                log.event("warn", message, error=str(error))
+                log.event("warn", message, cause="kubernetes-api", error=str(error))
             return None
         return self._pods(*size)
 
@@ -279,7 +290,7 @@ class SelfHeal(Placement, Surroundings):
         if self._is_time_to_warn(f"{name} {trouble}", _PATIENCE_SECONDS):
             if trouble:
                 problem = f"its pod does not run ({trouble}): see kubectl describe pod {name}"
-            log.event("warn", f"self-heal: no answer from {name}", error=problem)
+            log.event("warn", f"self-heal: no answer from {name}", cause="self-heal-no-answer", error=problem)
         return None
 
     async def _why_down(self, name: str) -> str:

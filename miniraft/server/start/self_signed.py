@@ -70,7 +70,7 @@ def with_self_signed(config: ServerConfig, data_directory: Path) -> ServerConfig
 
 def _for_peers(config: ServerConfig, folder: Path) -> ServerConfig:
     if not config.makes_peer_certificate:
-        log.event("warn", "ignoring peer auto TLS since certs given")
+        log.event("warn", "ignoring peer auto TLS since certs given", cause="doubtful-setting")
         return replace(config, peer_auto_tls=False)
     _warn_of_settings("--peer-auto-tls", config, _PEER_SETTINGS)
     cert_file, key_file = _pair(folder, config.listen_peer_urls, config.self_signed_cert_validity_years)
@@ -79,7 +79,7 @@ def _for_peers(config: ServerConfig, folder: Path) -> ServerConfig:
 
 def _for_clients(config: ServerConfig, folder: Path) -> ServerConfig:
     if not config.makes_client_certificate:
-        log.event("warn", "ignoring client auto TLS since certs given")
+        log.event("warn", "ignoring client auto TLS since certs given", cause="doubtful-setting")
         return replace(config, auto_tls=False)
     _warn_of_settings("--auto-tls", config, _CLIENT_SETTINGS)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls)
@@ -94,6 +94,7 @@ def _warn_of_settings(flag: str, config: ServerConfig, settings: dict[str, Any])
         log.event(
             "warn",
             f"flags without effect because of {flag}: client certificates are not requested or checked",
+            cause="doubtful-setting",
             flags=[f"--{name.replace('_', '-')}" for name in named],
             fix=f"to check client certificates, use certificates issued by a CA instead of {flag}",
         )
@@ -128,6 +129,7 @@ def _check_pair(cert_file: Path, key_file: Path) -> None:
         log.event(
             "warn",
             "the self-signed certificate has expired, or will soon",
+            cause="certificate-expires",
             file=str(cert_file),
             not_after=not_after.isoformat(),
             fix=f"stop the member and {remedy}",
@@ -141,6 +143,7 @@ def _make_pair(folder: Path, urls: Iterable[str], validity_years: int) -> None:
     log.event(
         "warn",
         "automatically generate certificates",
+        cause="self-signed",
         certificate_validity_bound_not_after=certificate.not_valid_after_utc.isoformat(),
     )
     files = Folder(folder)

@@ -38,7 +38,9 @@ class ReloadingContext:
                 self.context = await asyncio.to_thread(server_context, self._options)
             except TlsError as error:
                 rejected = signature
-                _log.warning("changed certificate files are not used: %s", error)
+                _log.warning(
+                    "changed certificate files are not used: %s", error, extra={"cause": "tls-files"}
+                )
             else:
                 self._loaded = signature
                 _log.info("serving with the changed certificate files")

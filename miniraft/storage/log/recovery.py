@@ -42,7 +42,7 @@ from enum import Enum
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
 from miniraft.raft.entry import decode_entries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import (
@@ -93,7 +93,14 @@ class LogRefused(WalError):
 
     def __init__(self, case: Case, name: str, offset: int, reason: str, metadata: WalMetadata | None) -> None:
         self.finding = f"{case.value} in {name} at offset {offset}: {reason}"
-        super().__init__(f"log refused: {self.finding}. Nothing was changed. " + _advice(case, metadata))
+        super().__init__(
+            Advice(
+                Cause("wal-damaged"),
+                f"log refused: {self.finding}. Nothing was changed",
+                Fix(". "),
+                _advice(case, metadata),
+            )
+        )
         self.case = case
         self.name = name
         self.offset = offset

@@ -34,4 +34,4 @@ def test_a_slow_disk_is_logged_at_most_once_a_second(delays, caplog):
         delays.sync_took(seconds)
     (line,) = caplog.records
     assert line.msg.message == "slow fdatasync: the disk is too slow or too busy, and delays writes"
-    assert line.msg.fields == {"took_seconds": 1.2}
+    assert line.msg.fields == {"cause": "slow-disk", "took_seconds": 1.2}

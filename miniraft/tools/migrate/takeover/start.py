@@ -42,7 +42,12 @@ def take_over_at_start(config: ServerConfig) -> bool:
             quota_bytes=member.limits.effective_quota_bytes,
         )
     except (TakeoverError, ValueError) as error:
-        log.event("fatal", "cannot start", error=with_remedy(error, config.data_directory, config.wal_dir))
+        log.event(
+            "fatal",
+            "cannot start",
+            cause="start-failed",
+            error=with_remedy(error, config.data_directory, config.wal_dir),
+        )
         return False
     finally:
         signal.signal(signal.SIGTERM, previous)
@@ -63,11 +68,12 @@ def _logged(message: str) -> AtIntervals:
 def _report(taken: TakenOver, seconds: float) -> None:
     conversion, recovered = taken.conversion, taken.conversion.log
     for repair in recovered.repairs:
-        log.event("warn", "left out the end of etcd's log", repair=repair)
+        log.event("warn", "left out the end of etcd's log", cause="wal-repaired", repair=repair)
     if conversion.has_v2_keys:
         log.event(
             "warn",
             "keys that were written with etcd's v2 API were not taken over",
+            cause="v2-keys",
             fix="if they are needed, go back to etcd with the original and copy them to the v3 API",
         )
     log.event(
