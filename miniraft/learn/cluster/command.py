@@ -54,7 +54,7 @@ _data_dir = click.option("--data-dir", help=_HELP)
     "--web-port",
     type=int,
     help="Port on 127.0.0.1 of the web UI; 0: no web UI.  "
-    "[default: one below the first member's port, so 2378]",
+    "[default: one below the first member's port, so 2378; a free port if that is in use]",
 )
 @click.option("--no-web", is_flag=True, help="Do not serve the web UI.")
 @click.option("--no-keys", is_flag=True, help='Serve the web UI without "Keys", which lists keys and values.')

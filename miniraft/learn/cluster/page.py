@@ -17,21 +17,21 @@ if TYPE_CHECKING:
 
 @contextlib.asynccontextmanager
 async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) -> AsyncIterator[str]:
-    """Serves the page while the body runs. Yields an empty text, or the reason if it cannot be served.
+    """Serves the page while the body runs. Yields a notice if it is not on its usual port, or else "".
 
-    Raises ClusterError if the port was set by the user and cannot be used. If the default port cannot be
-    used, the cluster runs without the page.
+    Raises ClusterError if the port was set by the user and cannot be used.
     """
     if where.port is None:
         yield ""
         return
+    notice = ""
     try:
         listener = listen(where.port)
     except OSError as error:
         problem = f"port {where.port} for the web UI cannot be used: {error.strerror}"
         if where.chosen:
             raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
-        yield f"no web UI: {problem}; choose one with --web-port"
-        return
+        listener = listen(0)
+        notice = f"port {where.port} is in use: this cluster's web UI is on port {listener.getsockname()[1]}"
     async with serving(source, listener, has_keys=has_keys):
-        yield ""
+        yield notice

@@ -177,10 +177,10 @@ async def _run(
 
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, ask_to_stop)
-    async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as why_no_page:
+    async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as notice:
         try:
             view: Screen | PlainOutput = (
-                Screen(source, ask_to_stop, why_no_page) if interactive else PlainOutput(source, why_no_page)
+                Screen(source, ask_to_stop, notice) if interactive else PlainOutput(source)
             )
             await supervisor.start()
             source.observers.append(view.changed)

@@ -52,7 +52,10 @@ export class Guide {
     this.ofModules = ofModules;
     const fitting = [...ofModules, ...scenarios, ...majorities, ...ofSource].filter((scenario) => isPossible(scenario, cluster));
     chooser.closest("section").hidden = !fitting.length;
-    const { isPossible: hasIntroduction, isNew, isUnderWay, place } = this.introduction;
+    const { isPossible: hasIntroduction, isNew, isUnderWay, place, obstacle } = this.introduction;
+    this.obstacle = obstacle;
+    setText(byId("no-introduction"), obstacle);
+    byId("no-introduction").hidden = !obstacle;
     chooser.replaceChildren(...(hasIntroduction ? [html("option", { value: INTRODUCTION }, "Introduction from zero")] : []),
       ...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
     // A run that has gone back keeps its later actions only as long as the page makes no new one.
@@ -103,6 +106,7 @@ export class Guide {
 
   update(present, history, usable) {
     Object.assign(this, { present, history, usable });
+    if (this.obstacle !== this.introduction.obstacle) this.offer(); // the cluster has grown or shrunk
     if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
     if (!this.introduction.place.hidden) this.introduction.update(present, history, usable, this.#typed?.action);
     if (!this.scenario) return;

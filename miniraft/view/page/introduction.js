@@ -84,6 +84,14 @@ export class Introduction {
     return isPossible({ uses: USES }, this.cluster) && (members.size === 3 || can.includes("add"));
   }
 
+  /** Why it is not offered, if only the size of the cluster is in the way; otherwise "". */
+  get obstacle() {
+    if (this.isPossible || !isPossible({ uses: USES }, this.cluster)) return "";
+    const { members, source } = this.cluster;
+    const words = `The introduction needs three members, and this cluster has ${members.size}.`;
+    return source === "compose" ? `${words} "docker compose up -d --wait" leaves three, and keeps the keys.` : words;
+  }
+
   /** Whether this browser has neither finished nor declined it. */
   get isNew() {
     return !recall("introduction");

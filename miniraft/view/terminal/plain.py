@@ -8,7 +8,7 @@
     stopped
 
 `member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the page
-for the browser, or is `web off: REASON`. It is missing if no page was wanted. A `status` line is printed
+for the browser; it is missing if no page was wanted. A `status` line is printed
 whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. If all
 of them refuse the viewer, it is `ready leader=- term=0`. An event of the whole cluster has `-` as its member.
 """
@@ -54,11 +54,10 @@ def agrees(view: ClusterView) -> bool:
 
 
 class PlainOutput:
-    """Writes a line for each change. `no_page` is the reason if the page could not be served."""
+    """Writes a line for each change."""
 
-    def __init__(self, source: Source, no_page: str = "", stream: TextIO | None = None) -> None:
+    def __init__(self, source: Source, stream: TextIO | None = None) -> None:
         self._source = source
-        self._no_page = no_page
         self._stream = stream or sys.stdout
         self._status = ""
         self._ready = False
@@ -75,8 +74,6 @@ class PlainOutput:
             self.line(line)
         if self._source.page_url:
             self.line(f"web url={self._source.page_url}")
-        elif self._no_page:
-            self.line(f"web off: {self._no_page}")
 
     def changed(self, events: list[ViewEvent]) -> None:
         """Writes new events, and the status if it has changed."""

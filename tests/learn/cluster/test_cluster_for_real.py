@@ -183,7 +183,7 @@ def test_without_tls_and_its_environment(tmp_path):
         socket.create_server(("127.0.0.1", port)),
         running(tmp_path, "--data-dir", "d", "--fresh", "--yes", *words) as cluster,
     ):
-        cluster.wait_for(f"^web off: .*port {port} for the web UI cannot be used.*--web-port")
+        cluster.wait_for(rf"^web url=http://127.0.0.1:(?!{port}/)\d+/")
         cluster.wait_for("^ready ")
         assert not (tmp_path / "d" / "n1" / "keep").exists()
         assert cluster.stop() == 0

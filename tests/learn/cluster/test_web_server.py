@@ -230,25 +230,25 @@ async def test_a_page_that_missed_records_gets_the_full_history_again(folder, mo
 
 
 async def served_url(supervisor, place):
-    async with served_page(supervisor.source, place) as why_no_page:
-        return supervisor.source.page_url, why_no_page
+    async with served_page(supervisor.source, place) as notice:
+        return supervisor.source.page_url, notice
 
 
-def test_a_port_in_use_disables_the_page_unless_it_was_chosen_explicitly(folder):
+def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(folder):
     layout = prepare(Options(folder / "cluster", 1, free_ports(3)[0] + 1, False))
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
 
     def served(**options):
         return asyncio.run(served_url(supervisor, page_place(layout, Options(folder, **options))))
 
+    assert served(has_page=False) == ("", "")
     with socket.create_server(("127.0.0.1", layout.page_port)):
-        url, problem = served()
-        assert url == ""
-        assert f"port {layout.page_port} for the web UI cannot be used" in problem
-        assert "--web-port" in problem
+        url, notice = served()
+        port = int(url.removeprefix("http://127.0.0.1:").removesuffix("/"))
+        assert port not in (0, layout.page_port)
+        assert notice == f"port {layout.page_port} is in use: this cluster's web UI is on port {port}"
         with pytest.raises(ClusterError, match=r"cannot be used: .*; choose another --web-port, or --no-web"):
             served(web_port=layout.page_port)
-    assert served(has_page=False) == ("", "")
 
 
 def test_the_choice_of_the_web_port(folder):
