@@ -35,11 +35,29 @@ x-member: &member
   depends_on:
     certs:
       condition: service_completed_successfully
+  # `up --wait` fails at once for a container that is marked unhealthy, even if this `up` repairs it. So a member is
+  # "starting" until it first has a leader, however long that takes, and then "healthy" for as long as it answers.
+  healthcheck:
+    start_period: 8760h
+    test:
+      - CMD
+      - python
+      - -ISc
+      - |
+        import _socket, posix, sys
+        probe = b'/livez' if posix.access('/dev/shm/started', posix.F_OK) else b'/readyz'
+        member = _socket.socket(_socket.AF_UNIX)
+        member.connect('/dev/shm/miniraft-health')
+        member.sendall(b'GET %b HTTP/1.0\r\n\r\n' % probe)
+        if b' 200 OK' not in member.recv(4096):
+            sys.exit(1)
+        open('/dev/shm/started', 'w').close()
 
 x-client: &client
   ETCDCTL_CACERT: /certs/ca.crt
   ETCDCTL_CERT: /certs/client.crt
   ETCDCTL_KEY: /certs/client.key
+  MINIRAFT_FLAGS_OVERRIDE: "1"  # a flag such as --endpoints replaces its variable; etcdctl refuses to get both
 
 x-environment: &environment
   <<: *client
@@ -93,12 +111,28 @@ services:
     environment:
       <<: *client
       ETCDCTL_ENDPOINTS: https://n1:2379,https://n2:2379,https://n3:2379
+    # An `up` that changes the size recreates this container. It is "starting" until no member lists a retired one
+    # (whose file is empty), so that after `up --wait` any member may fail.
     healthcheck:
-      test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/2378"]
+      start_period: 8760h
+      test:
+        - CMD
+        - bash
+        - -ec
+        - |
+          exec 3<>/dev/tcp/127.0.0.1/2378
+          if [ -e /dev/shm/started ]; then exit; fi
+          retired=$$(find /cluster -name 'n?' -empty -printf '//%f:\n')
+          for member in $${retired:+n1 n2 n3}; do
+            list=$$(etcdctl-py --endpoints https://$$member:2379 member list --consistency s)
+            if grep -F "$$retired" <<<"$$list"; then exit 1; fi
+          done
+          touch /dev/shm/started
     ports:
       - "127.0.0.1:${PORT_VIEW:-2378}:2378"
     volumes:
       - certs:/certs:ro
+      - cluster:/cluster:ro
 
   n1:
     <<: *member

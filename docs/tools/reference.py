@@ -77,6 +77,8 @@ VARIABLES = {
     "MINIRAFT_ROOT_PASSWORD_FILE": "A file with root's password. A member sets it and turns authentication "
     "on before it serves clients, and sets it again when the file changes.",
     "MINIRAFT_COMPOSE_DIR": "Set by `docker-compose.yml`: a shared folder that says if n4 and n5 are wanted.",
+    "MINIRAFT_FLAGS_OVERRIDE": "Set by `docker-compose.yml`: a flag of etcdctl-py replaces its `ETCDCTL_*`"
+    " variable, instead of conflicting with it.",
     "MINIRAFT_HEALTH_SOCKET": "Set by the image: a Unix socket on which a member answers its health check.",
     "KUBERNETES_SERVICE_HOST": "Set in every pod: the API server that a member with `--statefulset` asks.",
     "KUBERNETES_SERVICE_PORT": "The port of that API server; 443 if it is not set.",

@@ -142,9 +142,11 @@ class Options:
 def gather(given: Mapping[str, Any], console: Console) -> Options:
     """Merges flags and variables. Raises CommandError if both set the same option.
 
-    On Windows the flag counts instead, because its shells cannot set a variable for one command.
+    The flag counts instead on Windows, whose shells cannot set a variable for one command, and with
+    MINIRAFT_FLAGS_OVERRIDE: docker-compose.yml sets it, because its variables are not the user's.
     """
     environment = console.environment
+    flags_override = IS_WINDOWS or bool(environment.get("MINIRAFT_FLAGS_OVERRIDE"))
     _check_api_version(environment)
     known = {variable(flag.long): flag for flag in GLOBAL_FLAGS}
     values: dict[str, Any] = {flag.long: flag.initial for flag in GLOBAL_FLAGS}
@@ -156,7 +158,7 @@ def gather(given: Mapping[str, Any], console: Console) -> Options:
                 console.error_line(
                     f"Warning: {name} is not a variable of etcdctl and is ignored.{_former(name)}"
                 )
-        elif environment[name] and not (IS_WINDOWS and flag.long in given):
+        elif environment[name] and not (flags_override and flag.long in given):
             _check_conflict(flag, given)
             try:
                 values[flag.long] = flag.kind.parse(environment[name])

@@ -84,8 +84,12 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
-        three, five = (one for one in blocks((clone / "README.md").read_text()) if "Docker" in one.title)
-        (clone / "quick-start.md").write_text(f"```sh\n{three.text}```{three.notes}\n")
+        *three, five = (
+            block for block in blocks((clone / "README.md").read_text()) if "Docker" in block.title
+        )
+        # On a busy machine, an election has other causes, and its times have other units.
+        transcript = re.sub(r"(elected leader of term \d+).*", r"\1…", "".join(block.text for block in three))
+        (clone / "quick-start.md").write_text(f"```console\n{transcript}```\n")
         assert five.text in (clone / "docs/operating/docker.md").read_text()
         type_in(clone, environment, clone / "quick-start.md")
         type_in(clone, environment, "docs/operating/docker.md")
@@ -129,6 +133,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
         page.set_default_timeout(2000 * PATIENCE_SECONDS)
         until(lambda: _opens(page, healthy.page_url), "the page")
         wait_for_text(page, "#quorum", "alive 5/5, quorum 3, can lose 2")
+        wait_for_text(page, "#no-introduction", "needs three members, and this cluster has 5")
         open_panels(page)
 
         old = healthy.wait_leader()

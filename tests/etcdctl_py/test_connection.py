@@ -175,6 +175,7 @@ def test_a_name_that_does_not_exist():
     stderr, _ = failure("--endpoints", "no-such-host.invalid:2379", "get", "k")
     assert "no-such-host.invalid" in stderr
     assert "has no address" in stderr
+    assert "The member may be down" in stderr
 
 
 def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):

@@ -155,8 +155,12 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
         return Cause(
             f"the name {endpoint.host!r} has no address ({error.strerror or error})",
             Advice(
-                "Check the spelling, /etc/hosts and the DNS server, or use an IP address in ", _ENDPOINTS, "."
+                "The member may be down: a stopped container or pod loses its name. Start it, or check the"
+                " name in ",
+                _ENDPOINTS,
+                ".",
             ),
+            advises_start=True,
         )
     if isinstance(error, ConnectionRefusedError):
         return Cause(
