@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from miniraft.client.rpcs import Rpc
 
 
+_LAST_ATTEMPT_SECONDS = 0.1  # the client gives up slightly before a deadline
+
 LEASE = Group("lease", "grant, renew, inspect and revoke leases")
 
 
@@ -121,7 +123,10 @@ def _show_leases_fields(output: Output, answer: pb.LeaseLeasesResponse) -> None:
 
 @LEASE.command("keep-alive [options] <leaseID>", switch("once", "renew it only once"))
 def keep_alive(call: Invocation) -> None:
-    """Renew a lease until the command is interrupted or the lease has ended."""
+    """Renew a lease until the command is interrupted or the lease has ended.
+
+    While no member answers, it retries for as long as the TTL lasts.
+    """
     lease_id = _only_lease(call, "lease keep-alive command needs lease ID as argument")
     request = pb.LeaseKeepAliveRequest(ID=lease_id)
     show = call.output.formatter(
@@ -130,19 +135,33 @@ def keep_alive(call: Invocation) -> None:
         json=lambda output, answer: _json(output, answer, ID=answer.ID, TTL=answer.TTL),
         protobuf=Output.header_as_protobuf,
     )
-    while True:
-        answer = _send(call, rpcs.LEASE_KEEP_ALIVE, request)
-        if answer.TTL <= 0:
-            break
+    answer: pb.LeaseKeepAliveResponse | None = _send(call, rpcs.LEASE_KEEP_ALIVE, request)
+    while answer is not None and answer.TTL > 0:
         show(answer)
         call.console.flush()
         if call.flags["once"]:
             return
         call.cluster.sleep(answer.TTL / 3)
+        answer = _renew(call, request, answer.TTL * 2 / 3)
     if call.flags["once"]:
         raise CommandError("etcdserver: requested lease not found", ExitCode.BAD_CONNECTION)
     if call.output.form == "simple":
         call.output.line(f"lease {request.ID:016x} expired or revoked.")
+
+
+def _renew(
+    call: Invocation, request: pb.LeaseKeepAliveRequest, left_seconds: float
+) -> pb.LeaseKeepAliveResponse | None:
+    """Returns None if no member has renewed the lease within its TTL: like etcdctl, take it for expired."""
+    deadline = call.cluster.now() + left_seconds
+    try:
+        return call.cluster.send_patiently(rpcs.LEASE_KEEP_ALIVE, request, call.console, left_seconds)
+    except CommandError as error:
+        if call.cluster.now() < deadline - _LAST_ATTEMPT_SECONDS:
+            error.code = ExitCode.BAD_CONNECTION
+            raise
+        call.console.error_line(f"The lease was not renewed within its TTL: {error.message}")
+        return None
 
 
 def _only_lease(call: Invocation, complaint: str) -> int:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from miniraft.client.leases.lock import Place
 
 _DEFAULT_TTL_SECONDS = 60
+_KILLED_COMMAND_CODE = 255  # as in etcdctl
 
 
 @command(
@@ -33,7 +34,7 @@ def lock(call: Invocation) -> None:
 
     Without a command, the key of the lock is shown, and the lock is held until an interrupt. With a
     command, the lock is held while it runs, with ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and
-    etcdctl-py exits with its exit code. Put a command with flags after '--':
+    etcdctl-py exits with its exit code. Its standard input is empty. Put a command with flags after '--':
       lock backup -- sh -c 'run-backup'
     """
     if not call.arguments:
@@ -77,11 +78,23 @@ def elect(call: Invocation) -> None:
             leadership.wait_lost()
             raise CommandError("elect: session expired", notes=_why_lost(leadership))
     else:
+        _interrupt_on_signals(call)
         with suppress(KeyboardInterrupt), call.cluster.explaining(), election.observe() as leaders:
             for leader in leaders:
-                answer = call.send(rpcs.RANGE, pb.RangeRequest(key=leader.key), limited=False)
+                answer = _read(call, leader.key)
                 show(pb.RangeResponse(header=answer.header, kvs=answer.kvs))
                 call.console.flush()
+
+
+def _interrupt_on_signals(call: Invocation) -> None:
+    """Also for SIGINT, which a command that a script has started with `&` would otherwise ignore."""
+    if call.console.uses_process_streams:
+        for name in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(name, signal.default_int_handler)
+
+
+def _read(call: Invocation, key: bytes) -> pb.RangeResponse:
+    return call.cluster.send_patiently(rpcs.RANGE, pb.RangeRequest(key=key), call.console)
 
 
 def _why_lost(place: Place[Sync]) -> tuple[str, ...]:
@@ -93,18 +106,25 @@ def _why_lost(place: Place[Sync]) -> tuple[str, ...]:
 
 
 @contextmanager
+def _reporting_loss() -> Iterator[None]:
+    try:
+        yield
+    except LeaseExpiredError as error:
+        raise CommandError("session expired", notes=(f"{error}.",)) from None
+
+
+@contextmanager
 def _held(call: Invocation, place: Place[Sync]) -> Iterator[pb.RangeResponse]:
     """Waits for a lock or leadership, yields the response with its key, and releases it at the end.
 
     An interrupt releases it without an error; an interrupt while still waiting raises CommandError.
     """
-    if call.console.uses_process_streams:
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+    _interrupt_on_signals(call)
     is_held = False
     try:
-        with call.cluster.explaining(), place:
+        with call.cluster.explaining(), _reporting_loss(), place:
             is_held = True
-            answer = call.send(rpcs.RANGE, pb.RangeRequest(key=place.key), limited=False)
+            answer = _read(call, place.key)
             if not answer.kvs:
                 raise CommandError("lock lost on init")
             yield answer
@@ -126,4 +146,4 @@ def _run_command(call: Invocation, answer: pb.RangeResponse, words: list[str]) -
         call.console.error_line(
             f"Error: exit status {code}" if code > 0 else f"Error: the command was ended by signal {-code}"
         )
-        raise SilentExit(code if code > 0 else 1)
+        raise SilentExit(code if code > 0 else _KILLED_COMMAND_CODE)

@@ -20,9 +20,13 @@ from miniraft.client import prefix, rpcs
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from google.protobuf.message import Message
+
     from miniraft.cli.cluster import Cluster
     from miniraft.cli.invocation import Invocation
     from miniraft.client import Event
+    from miniraft.client.connection import Answer
+    from miniraft.client.rpcs import Rpc
 
 _PAGE = 1000
 _REPORT_INTERVAL_SECONDS = 30.0
@@ -50,15 +54,21 @@ class Mirror:
         """Copies the current state; returns its revision."""
         request = pb.RangeRequest(key=self._keys.start, range_end=self._keys.end, limit=_PAGE)
         while True:
-            answer = self._call.send(rpcs.RANGE, request, limited=False)
+            answer = self._send(self._call.cluster, rpcs.RANGE, request)
             request.revision = request.revision or answer.header.revision
             for pair in answer.kvs:
                 put = pb.PutRequest(key=self.target_key(pair.key), value=pair.value)
-                self._target.send(rpcs.PUT, put, limited=False)
+                self._send(self._target, rpcs.PUT, put)
                 self.copied += 1
             if not answer.more:
                 return request.revision
             request.key = answer.kvs[-1].key + b"\0"
+
+    def _send(self, cluster: Cluster, rpc: Rpc[Answer], request: Message) -> Answer:
+        """Fails at once before the first key is copied, when the address is probably wrong."""
+        if self.copied:
+            return cluster.send_patiently(rpc, request, self._call.console)
+        return cluster.send(rpc, request, limited=False)
 
     def follow(self, revision: int) -> None:
         """Applies every change from a revision on. Changes of one revision are sent together.
@@ -74,7 +84,7 @@ class Mirror:
 
     def _apply(self, events: Sequence[Event]) -> None:
         request = pb.TxnRequest(success=map(self._operation, events))
-        self._target.send(rpcs.TXN, request, limited=False)
+        self._target.send_patiently(rpcs.TXN, request, self._call.console)
         self.copied += len(events)
 
     def _operation(self, event: Event) -> pb.RequestOp:

@@ -71,7 +71,7 @@ def _show_fields(output: Output, answer: pb.MemberListResponse) -> None:
 
 
 def _show_hexadecimal_json(output: Output, answer: pb.MemberListResponse) -> None:
-    """Writes the JSON for --hex, in which ids are text and empty fields are included."""
+    """Writes the JSON for --hex, with ids as text: etcdctl 3.5's fields, and then those that 3.7 adds."""
     header = answer.header
     ids = {"cluster_id": f"{header.cluster_id:x}", "member_id": f"{header.member_id:x}"}
     members = [
@@ -80,6 +80,8 @@ def _show_hexadecimal_json(output: Output, answer: pb.MemberListResponse) -> Non
             "name": member.name,
             "peerURLs": list(member.peerURLs) or None,
             "clientURLS": list(member.clientURLs) or None,
+            **({"clientURLs": list(member.clientURLs)} if member.clientURLs else {}),
+            **({"isLearner": True} if member.isLearner else {}),
         }
         for member in answer.members
     ]

@@ -52,7 +52,7 @@ def save(call: Invocation) -> None:
         )
     partial = target.with_name(target.name + ".part")
     with downloaded(call, call.cluster, partial):
-        system.replace_durably(partial, target)
+        system.rename_durably(partial, target)
     call.console.line(f"Snapshot saved at {target}")
 
 

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from miniraft.certs.hosts import is_address, names_cover
 from miniraft.certs.remedies import ADDRESS_MISMATCH, EXCLUDED_NAME, HOST_MISMATCH
+from miniraft.common.system import is_pipe, read_named_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -97,9 +98,9 @@ class EtcdContext(ssl.SSLContext):
         if not file:
             self.load_default_certs()
             return
-        with open(file, "rb") as opened:  # noqa: PTH123 - pathlib is slow to import
-            self._authorities = certificates_in(opened.read())
-        self.load_verify_locations(file)
+        self._authorities = certificates_in(read_named_file(file))
+        with seekable(file) as path:
+            self.load_verify_locations(path)
 
     def examine_chains(self) -> None:
         """Makes later handshakes accept the chains that only Go accepts. These import `cryptography`."""
@@ -194,6 +195,16 @@ def _trust_for_tls(context: ssl.SSLContext, certificate: bytes) -> None:
     pem = ssl.DER_cert_to_PEM_cert(certificate + _TRUSTED_FOR_TLS).replace(" CERT", " TRUSTED CERT").encode()
     with as_file(pem) as path:
         context.load_verify_locations(path)
+
+
+@contextmanager
+def seekable(file: File) -> Iterator[File]:
+    """Yields a path that OpenSSL can read: of the file itself, or of a copy of a pipe. Raises OSError."""
+    if is_pipe(file):
+        with as_file(read_named_file(file)) as copy:
+            yield copy
+    else:
+        yield file
 
 
 @contextmanager

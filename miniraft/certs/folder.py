@@ -7,8 +7,10 @@ written before its certificate, so an interrupted run leaves at most a key, whic
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import secrets
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography import x509
@@ -136,23 +138,27 @@ class Folder:
             handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, mode)
             try:
                 with os.fdopen(handle, "wb") as file:
-                    os.fchmod(handle, mode)  # regardless of the umask
+                    with suppress(OSError):  # it only adds what the umask took; some volumes refuse it
+                        os.fchmod(handle, mode)
                     file.write(content)
                     file.flush()
                     system.sync(handle)
                 if replace:
                     temporary.replace(final)
                 else:
-                    os.link(temporary, final)  # fails when the name is taken
+                    _give_new_name(temporary, final)
             finally:
                 temporary.unlink(missing_ok=True)
-            self._sync()
+            system.sync_name(final)
         except OSError as error:
             raise CertificateError(f"cannot write {final}: {error.strerror}") from None
 
-    def _sync(self) -> None:
-        handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            system.sync(handle)
-        finally:
-            os.close(handle)
+
+def _give_new_name(file: Path, name: Path) -> None:
+    """Raises FileExistsError if the name is taken, and OSError."""
+    try:
+        os.link(file, name)  # atomic, unlike the check below
+    except OSError:  # SMB shares and mounted buckets have no hard links
+        if os.path.lexists(name):
+            raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST)) from None
+        file.rename(name)

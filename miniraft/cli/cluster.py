@@ -80,6 +80,22 @@ class Cluster:
         with self.requesting(limited=limited) as client:
             return client.call(rpc, request)
 
+    def send_patiently(
+        self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
+    ) -> Answer:
+        """Like `send`, for a long-running command: it outlasts a restart, and says why it waits."""
+        deadline = self.now() + timeout_seconds
+        try:
+            with self.explaining():
+                return self.client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
+        except UnreachableError as error:
+            if self.now() >= deadline or all(cause.is_permanent for cause in error.causes.values()):
+                raise
+            console.error_line(f"{error.message}; retrying.")
+        with self.explaining():
+            left_seconds = max(deadline - self.now(), _SHORTEST_REQUEST_SECONDS)
+            return self.client.within(left_seconds).call(rpc, request)
+
     @contextmanager
     def requesting(self, *, limited: bool = True) -> Iterator[Client]:
         """Yields a client with the timeout and the errors of `send`."""

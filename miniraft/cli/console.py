@@ -123,9 +123,10 @@ class Console:
         return to_text(answer.removesuffix(b"\n").removesuffix(b"\r"))
 
     def run(self, words: list[str], variables: dict[str, bytes]) -> int:
-        """Runs another program on the same streams, with additional variables; returns its exit code.
+        """Runs another program with the same output and additional variables; returns its exit code.
 
-        Raises CommandError if it cannot be started.
+        As with etcdctl, it inherits our descriptors, such as that of `<(command)`, but not standard input:
+        in a `while read` loop it would swallow the other lines. Raises CommandError if it cannot be started.
         """
         import subprocess
 
@@ -135,6 +136,8 @@ class Console:
         try:
             done = subprocess.run(
                 [_for_system(to_bytes(word)) for word in words],
+                stdin=subprocess.DEVNULL,
+                close_fds=IS_WINDOWS,  # what Python opens itself is never inherited
                 env=environment,
                 check=False,
                 capture_output=captured,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -14,7 +15,7 @@ from miniraft.cli.failure import CommandError, ExitCode, SilentExit
 from miniraft.cli.options import GLOBAL_FLAGS, gather
 from miniraft.cli.output import Output
 from miniraft.common.program import report_output_error
-from miniraft.common.system import IS_WINDOWS
+from miniraft.common.system import IS_WINDOWS, die_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -159,16 +160,21 @@ def run_process(run: Callable[[list[str], Console], int], words: list[str] | Non
     if not IS_WINDOWS:  # which passes text
         arguments = [to_text(os.fsencode(argument)) for argument in arguments]
     console = Console(_stream(sys.stdin), _stream(sys.stdout), _stream(sys.stderr), dict(os.environ))
+    fatal_signal = ""
     try:
-        code = run(arguments, console)
-    except KeyboardInterrupt:
-        code = ExitCode.CTRL_C
-    except OSError as error:
-        code = report_output_error("Error", error)
-    try:
+        try:
+            code = run(arguments, console)
+        except KeyboardInterrupt:
+            code, fatal_signal = ExitCode.CTRL_C, "SIGINT"
         console.flush()
     except OSError as error:
         code = report_output_error("Error", error)
+        if isinstance(error, BrokenPipeError):
+            fatal_signal = fatal_signal or "SIGPIPE"
+        with suppress(OSError):
+            console.flush()
+    if fatal_signal:  # as etcdctl, but after locks have been released
+        die_of(fatal_signal)
     os._exit(int(code))  # a regular shutdown of the interpreter would take as long as the request
 
 

@@ -12,6 +12,7 @@ from miniraft.cli.failure import CommandError, ExitCode
 from miniraft.cli.flags import string, switch, unsigned
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
+from miniraft.common import system
 from miniraft.common.advice import Advice, Setting
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ _HASH_BYTES = 32
 
 @contextmanager
 def downloaded(call: Invocation, member: Cluster, partial: Path) -> Iterator[None]:
-    """Saves a member's snapshot in a file, which is removed unless the body renames it."""
+    """Saves a member's snapshot in a synced file, which is removed unless the body renames it."""
     try:
         file = _create(partial)
     except OSError as error:
@@ -54,6 +55,7 @@ def downloaded(call: Invocation, member: Cluster, partial: Path) -> Iterator[Non
     try:
         with file, call.console.progress("Saving") as progress:
             _save(_answers(call, member), file, progress)
+            system.sync(file.fileno())  # now, because a mounted bucket refuses a second open for writing
         yield
     except OSError as error:
         raise snapshot_error(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.contexts import certificates_in
@@ -12,6 +11,7 @@ from miniraft.certs.hosts import CertificateNames
 from miniraft.client.transport.certificates import Pem, make_context, secure
 from miniraft.client.transport.endpoints import connect, uses_tls
 from miniraft.common.fetch import Request
+from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
     import ssl
@@ -46,7 +46,7 @@ def _describe(encoded: bytes) -> Certificate:
 def certificates_of_file(file: File) -> list[Certificate]:
     """Returns the certificates that can be read in a PEM file. Raises OSError."""
     found = []
-    for encoded in certificates_in(file.data if isinstance(file, Pem) else Path(file).read_bytes()):
+    for encoded in certificates_in(file.data if isinstance(file, Pem) else read_named_file(file)):
         with suppress(ValueError):
             found.append(_describe(encoded))
     return found

@@ -29,6 +29,8 @@ REFUSAL_SECONDS = 3 if IS_WINDOWS else 0
 # On Windows, Python notices Ctrl-C only after a wait for a lock, queue, thread or socket has ended.
 # So such waits are made in slices of this length; None: in one piece.
 WAIT_SLICE_SECONDS = 0.2 if IS_WINDOWS else None
+_MAX_PIPED_BYTES = 16 * 1024 * 1024
+_piped_files: dict[tuple[str, int], bytes] = {}  # by name and inode: /dev/fd/63 may be another pipe later
 
 
 def exit_on_windows(program: str) -> None:
@@ -89,12 +91,44 @@ def sync_name(path: Path) -> None:
         os.close(descriptor)
 
 
-def replace_durably(written: Path, path: Path) -> None:
-    """Renames a closed file, so that a power loss leaves all of it or what `path` was. Raises OSError."""
-    with written.open("r+b") as file:  # Windows syncs only what is open for writing
+def write_synced(path: Path, content: bytes, mode: int = 0o600) -> None:
+    """Writes and syncs a draft, in place of one that a crash has left. Raises OSError.
+
+    It is created with its mode and opened once: some volumes refuse chmod, or a second open for writing.
+    """
+    path.unlink(missing_ok=True)
+    with open(path, "xb", opener=lambda name, flags: os.open(name, flags, mode)) as file:
+        file.write(content)
+        file.flush()
         sync(file.fileno())
-    written.replace(path)
+
+
+def rename_durably(synced: Path, path: Path) -> None:
+    """Renames a synced file: a power loss leaves all of it, or what `path` was. Raises OSError."""
+    synced.replace(path)
     sync_name(path)
+
+
+def is_pipe(path: str | os.PathLike[str]) -> bool:
+    """Whether a file can be read only once, as that of `<(command)`. Raises OSError."""
+    import stat
+
+    return stat.S_ISFIFO(os.stat(path).st_mode)  # noqa: PTH116 (pathlib is slow to import)
+
+
+def read_named_file(path: str | os.PathLike[str], max_bytes: int | None = None) -> bytes:
+    """Returns a small file that the user has named, such as a key, or its start. Raises OSError.
+
+    A pipe is read only at the first call; later ones return the same content.
+    """
+    if not is_pipe(path):
+        with open(path, "rb") as file:  # noqa: PTH123 (pathlib is slow to import)
+            return file.read(max_bytes)
+    pipe = os.fspath(path), os.stat(path).st_ino  # noqa: PTH116
+    if pipe not in _piped_files:
+        with open(path, "rb") as file:  # noqa: PTH123
+            _piped_files[pipe] = file.read(_MAX_PIPED_BYTES)
+    return _piped_files[pipe][:max_bytes]
 
 
 # Time --------------------------------------------------------------------------------------
@@ -163,6 +197,19 @@ def connect_unix(path: str, timeout: float) -> socket.socket:
 
 
 # Processes ---------------------------------------------------------------------------------
+def die_of(signal_name: str) -> None:
+    """Ends this process by a signal, as a program without handlers would. Returns on Windows, and as PID 1.
+
+    A shell ends its loop after Ctrl-C only if the command has died of it; the exit code 130 is not enough.
+    """
+    if not IS_WINDOWS:
+        import signal
+
+        number = signal.Signals[signal_name]
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+
+
 def max_resident_bytes() -> int:
     """Returns the most memory that this process has had."""
     import resource

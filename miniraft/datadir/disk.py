@@ -140,11 +140,7 @@ class RealDisk(Disk):
 def replace_file(path: Path, text: str) -> None:
     """Durably and atomically gives a small file these contents. Blocks. Raises OSError."""
     unfinished = path.with_suffix(".tmp")
-    with unfinished.open("w") as file:
-        unfinished.chmod(FILE_MODE)
-        file.write(text)
-        file.flush()
-        system.sync(file.fileno())
+    system.write_synced(unfinished, text.encode(), FILE_MODE)
     unfinished.replace(path)
     sync_folder(path.parent)
 

@@ -144,7 +144,10 @@ class Folder:
 
     def write_settings(self, settings: Settings) -> None:
         """Durable, because they also say whose data the folder has."""
-        system.replace_durably(self._draft(json.dumps(settings._asdict())), self.settings_file)
+        self._store_settings(json.dumps(settings._asdict()))
+
+    def _store_settings(self, text: str) -> None:
+        system.rename_durably(self._draft(text, is_synced=True), self.settings_file)
 
     def undo_trial(self) -> bool:
         """Brings the last good settings back; False if none are on trial. Needs entry.lock."""
@@ -152,7 +155,7 @@ class Folder:
         if found is None or found.last_good is None:
             return False
         if found.last_good:
-            system.replace_durably(self._draft(json.dumps(found.last_good)), self.settings_file)
+            self._store_settings(json.dumps(found.last_good))
         else:
             self.settings_file.unlink()
         return True
@@ -172,11 +175,14 @@ class Folder:
         """Replaces a file at once."""
         self._draft(text).replace(file)
 
-    def _draft(self, text: str) -> Path:
+    def _draft(self, text: str, *, is_synced: bool = False) -> Path:
         descriptor, name = tempfile.mkstemp(".tmp", dir=self.private)
         try:
             with os.fdopen(descriptor, "w") as file:
                 file.write(text)
+                if is_synced:
+                    file.flush()
+                    system.sync(descriptor)
         except OSError:
             Path(name).unlink()
             raise

@@ -97,6 +97,8 @@ def the_input(path: Path, scratch: Path) -> Path:
 @contextmanager
 def taken(path: Path) -> Iterator[Path]:
     """Like `the_input`, with a scratch folder of its own."""
+    if path.is_fifo():
+        raise SnapshotError(f"{path} is a pipe, and a snapshot is not read in order: save it to a file first")
     if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):
         yield path
         return

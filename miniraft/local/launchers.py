@@ -21,8 +21,8 @@ ETCDS_TOOLS = {
 def write_launcher(file: Path, command: Sequence[str]) -> None:
     """Writes a script that runs a command with its own arguments added. Raises OSError."""
     draft = file.with_name(f".{file.name}.{os.getpid()}")  # another terminal may be running the file
-    draft.write_bytes(os.fsencode(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n'))
-    draft.chmod(0o700)
+    with open(draft, "wb", opener=lambda name, flags: os.open(name, flags, 0o700)) as opened:
+        opened.write(os.fsencode(f'#!/bin/sh\nexec {shlex.join(command)} "$@"\n'))
     draft.replace(file)
 
 

@@ -250,8 +250,8 @@ def save(layout: ClusterLayout) -> None:
     }
     temporary = layout.folder / UNFINISHED_FILE
     try:
-        temporary.write_text(json.dumps(document, indent=2) + "\n")
-        system.replace_durably(temporary, layout.folder / LAYOUT_FILE)
+        system.write_synced(temporary, f"{json.dumps(document, indent=2)}\n".encode(), 0o666)
+        system.rename_durably(temporary, layout.folder / LAYOUT_FILE)
     except OSError as error:
         raise ClusterError(
             f"cannot write to {layout.folder}: {error.strerror}; free space, or choose another --data-dir"

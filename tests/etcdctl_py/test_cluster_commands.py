@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from miniraft.errors import NoOlderVersion
-from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real
+from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real, without_new_member_fields
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import running_server
 from tests.support.values import incompressible
@@ -61,7 +61,7 @@ def without_times(outcome):
 def test_equal_in_every_format(server, words, output):
     run_ours("--endpoints", server, "put", "a", "b")
     real, ours = both_when_stable(server, *words, "-w", output)
-    assert (ours.out, ours.code) == (real.out, real.code)
+    assert (without_new_member_fields(ours).out, ours.code) == (real.out, real.code)
     assert ours.code == 0
 
 
@@ -190,7 +190,7 @@ def test_a_learner_from_addition_to_removal(program, tmp_path):
                     for line in run_ours("--endpoints", address, "member", "list").out.decode().splitlines()
                     if "unstarted" in line
                 )
-                listed = run("--endpoints", address, "member", "list", "-w", output, "--hex")
+                listed = without_new_member_fields(run(*at, "member", "list", "--hex"))
                 promoted = run(*at, "member", "promote", member)
                 updated = run(
                     *at, "member", "update", member, "--peer-urls", f"{url},http://d.e:{number + 5}"

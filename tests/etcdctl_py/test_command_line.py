@@ -251,7 +251,7 @@ def test_bytes_pass_through_the_process(server):
     assert run_process("--endpoints", server, "get", key).out == key + b"\n\x00\xff\n\n"
 
 
-def test_an_interrupt_ends_quietly_with_130(tmp_path):
+def test_an_interrupt_kills_it_quietly(tmp_path):
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
@@ -267,7 +267,7 @@ def test_an_interrupt_ends_quietly_with_130(tmp_path):
         connection.recv(100)
         time.sleep(0.05)
         process.send_signal(signal.SIGINT)
-        assert process.wait(PATIENCE_SECONDS) == 130
+        assert process.wait(PATIENCE_SECONDS) == -signal.SIGINT
         assert process.stderr.read() == b""
         process.stderr.close()
         connection.close()

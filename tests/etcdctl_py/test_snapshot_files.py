@@ -330,3 +330,8 @@ def test_defrag_waits_for_the_directory_as_long_as_timeout_says(snapshot, tmp_pa
         assert "another process" in run_ours(*words, *flags, run=etcdutl.run).last_error
     monkeypatch.setattr(etcdutl.time, "sleep", lambda _: lock.release())
     assert "Defragmented" in run_ours(*words, "--timeout=0", run=etcdutl.run).error_text
+
+
+def test_a_pipe_is_refused_with_advice(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    assert "save it to a file first" in run_ours("snapshot", "status", str(tmp_path / "pipe")).error_text

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import signal
 import subprocess
 import time
 
@@ -44,7 +45,7 @@ def test_a_history_is_shown_alike(server, tmp_path, output, more):
                 else b"/zw+"
             )
         assert ours.out == real.out
-        assert ours.interrupt() == 130
+        assert ours.interrupt() == -signal.SIGINT
         assert ours.err == b""
 
 

@@ -144,6 +144,12 @@ _SINCE_3_6 = re.compile(
 )
 
 
+def without_new_member_fields(outcome):
+    """Removes the fields of etcdctl 3.7 that follow those of 3.5 in `member list -w json --hex`."""
+    fields = rb'("clientURLS":(?:null|\[.*?\]))(?:,"clientURLs":\[.*?\])?(?:,"isLearner":true)?'
+    return replace(outcome, out=re.sub(fields, rb"\1", outcome.out))
+
+
 def as_in_3_5(outcome):
     """Removes the output that 3.5 does not print."""
     return replace(outcome, out=_SINCE_3_6.sub(b"", outcome.out))
@@ -177,8 +183,8 @@ class ComparedServers:
                 (run_ours, self.miniraft),
             )
         )
-        assert_equal(real, on_etcd, words, errors)
-        assert_equal(real, as_in_3_5(on_miniraft), words, errors)
+        assert_equal(real, without_new_member_fields(on_etcd), words, errors)
+        assert_equal(real, without_new_member_fields(as_in_3_5(on_miniraft)), words, errors)
         return on_miniraft
 
 

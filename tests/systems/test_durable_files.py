@@ -1,13 +1,16 @@
 """A file that users rely on survives a power loss: its contents are synced, and then its name."""
 
 import errno
+import io
 import os
 import stat
 from contextlib import closing
 
 import pytest
 
+from miniraft.certs.folder import CertificateError, Folder
 from miniraft.common import system
+from miniraft.datadir.disk import replace_file
 from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.local import layout
@@ -53,3 +56,45 @@ def test_only_a_file_system_that_cannot_sync_folders_is_excused(tmp_path, monkey
     number = errno.EIO
     with pytest.raises(OSError, match="Input/output error"):
         system.sync_name(tmp_path / "file")
+
+
+@pytest.fixture
+def _restricted_volume(monkeypatch):
+    """Refuses chmod and hard links, as SMB shares do, and opening a file again to write, as buckets do."""
+
+    def refuse(*_, **__):
+        raise PermissionError(errno.EPERM, os.strerror(errno.EPERM))
+
+    def open_once(file, mode="r", *arguments, **named):
+        if ("+" in mode or "a" in mode) and not isinstance(file, int) and os.path.isfile(file):  # noqa: PTH113
+            refuse()
+        return open(file, mode, *arguments, **named)  # noqa: PTH123
+
+    for name in ("chmod", "fchmod", "link"):
+        monkeypatch.setattr(os, name, refuse)
+    monkeypatch.setattr(io, "open", open_once)
+
+
+@pytest.mark.usefixtures("_restricted_volume")
+def test_private_files_on_a_restricted_volume(tmp_path, tmp_path_factory):
+    with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address:
+        assert run_ours("--endpoints", address, "snapshot", "save", str(tmp_path / "a.db")).code == 0
+    (tmp_path / "format.tmp").write_text("left by a crash, readable for all")
+    replace_file(tmp_path / "format", "6")
+    Folder(tmp_path).write("a.key", b"first", 0o600)
+    with pytest.raises(CertificateError, match="exists"):
+        Folder(tmp_path).write("a.key", b"second", 0o600)
+    assert (tmp_path / "a.key").read_bytes() == b"first"
+    modes = {file.name: stat.S_IMODE(file.stat().st_mode) for file in tmp_path.iterdir()}
+    assert modes == {"a.db": 0o600, "format": 0o600, "a.key": 0o600}
+
+
+def test_a_pipe_is_read_once_and_a_file_each_time(tmp_path):
+    reading_end, writing_end = os.pipe()
+    with os.fdopen(writing_end, "wb") as pipe:
+        pipe.write(b"key")
+    with os.fdopen(reading_end):
+        assert [system.read_named_file(f"/dev/fd/{reading_end}", size) for size in (2, 9)] == [b"ke", b"key"]
+    for content in (b"old", b"new"):
+        (tmp_path / "key").write_bytes(content)
+        assert system.read_named_file(tmp_path / "key") == content

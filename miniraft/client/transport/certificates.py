@@ -51,13 +51,10 @@ def to_file(name: str, given: str | bytes | os.PathLike[str] | None) -> File | N
 @contextmanager
 def _path(file: File) -> Iterator[str | os.PathLike[str]]:
     """Python loads certificates with their keys from files only."""
-    from miniraft.certs.contexts import as_file
+    from miniraft.certs.contexts import as_file, seekable
 
-    if isinstance(file, Pem):
-        with as_file(file.data) as path:
-            yield path
-    else:
-        yield file
+    with as_file(file.data) if isinstance(file, Pem) else seekable(file) as path:
+        yield path
 
 
 class TlsFiles(Generic[Credentials]):

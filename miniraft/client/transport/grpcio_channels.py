@@ -31,6 +31,7 @@ from miniraft.client.transport.interfaces import (
     RpcFailure,
     closed_failure,
 )
+from miniraft.common.system import read_named_file
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -79,10 +80,7 @@ def _credentials(cacert: File | None, cert: File | None, key: File | None) -> gr
 def _read(file: File | None) -> bytes | None:
     if isinstance(file, Pem):
         return file.data
-    if not file:
-        return None
-    with open(file, "rb") as opened:  # noqa: PTH123
-        return opened.read()
+    return read_named_file(file) if file else None
 
 
 class Grpcio:

@@ -117,8 +117,8 @@ def save(settings: Settings) -> None:
             raise ClusterError(
                 f"{settings.folder} contains files that are not a control plane's; move it away"
             )
-        unfinished.write_text(json.dumps(saved, indent=2) + "\n")
-        system.replace_durably(unfinished, settings.folder / _FILE)
+        system.write_synced(unfinished, f"{json.dumps(saved, indent=2)}\n".encode(), 0o666)
+        system.rename_durably(unfinished, settings.folder / _FILE)
     except OSError as error:
         raise ClusterError(f"cannot write to {settings.folder}: {error.strerror}; free some space") from None
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.api.application import ApiOptions
 from miniraft.api.operations import COMMANDS
+from miniraft.common.system import read_named_file
 from miniraft.datadir.keyspace.store_committer import CommitPolicy
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.auth.credentials import CredentialSettings
@@ -92,7 +92,7 @@ def partition_key(config: ServerConfig) -> bytes:
     """Returns the secret in --partition-key-file; empty without that flag. Raises ValueError."""
     file = config.partition_key_file
     try:
-        key = Path(file).read_bytes().strip() if file else b""
+        key = read_named_file(file).strip() if file else b""
     except OSError as error:
         raise ValueError(f"open {file}: {error.strerror}: correct --partition-key-file") from None
     if file and not key:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from miniraft.common.system import read_named_file
 from miniraft.common.urls import Reach, Url, parse_url, reach_of
 from miniraft.server.config.remedies import remedy
 from miniraft.server.config.settings import FLAGS
@@ -68,8 +69,7 @@ class Warnings(list[LogEvent]):
 def read_file(flag: str, path: str) -> bytes:
     """Reads the file at `path`, which `flag` refers to. Raises ConfigError."""
     try:
-        with Path(path).open("rb") as file:
-            content = file.read(MAX_FILE_BYTES + 1)
+        content = read_named_file(path, MAX_FILE_BYTES + 1)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         fix = "run as a user who can read it" if isinstance(error, PermissionError) else f"correct --{flag}"

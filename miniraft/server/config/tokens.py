@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.gotext import parse_duration
+from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
     from miniraft.member.auth.jwt_tokens import JwtOptions
@@ -82,8 +82,7 @@ def _read_key(file: str) -> bytes:
     if not file:
         return b""
     try:
-        with Path(file).open("rb") as opened:
-            key = opened.read(_MAX_KEY_BYTES + 1)
+        key = read_named_file(file, _MAX_KEY_BYTES + 1)
     except OSError as error:
         raise ValueError(f"--auth-token: cannot read {file}: {error.strerror}") from None
     if len(key) > _MAX_KEY_BYTES:

@@ -7,7 +7,6 @@ import math
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 from warnings import catch_warnings
 
@@ -15,6 +14,7 @@ import google_crc32c
 
 from miniraft.api.metrics.families import gauge
 from miniraft.common.advice import Advice, Setting
+from miniraft.common.system import read_named_file
 from miniraft.server.config.values import FEATURE_GROUPS
 from miniraft.server.reporting import log
 
@@ -96,7 +96,7 @@ class EarlyWarnings:
 
             # A file may be half written; the warnings are of serial numbers.
             with suppress(OSError, ValueError, x509.InvalidVersion), catch_warnings(action="ignore"):
-                found = x509.load_pem_x509_certificates(Path(file).read_bytes())
+                found = x509.load_pem_x509_certificates(read_named_file(file))
                 ends = [one.not_valid_after_utc.timestamp() for one in found]
                 # An old authority may stay in its file beside the new one.
                 self._expiries[file] = ends[0] if file in own else max(ends)

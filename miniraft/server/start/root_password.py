@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+from miniraft.common.system import read_named_file
 from miniraft.errors import EtcdError
 from miniraft.member.auth.credentials import MAX_PASSWORD_BYTES
 from miniraft.member.auth.root_password import set_root_password
@@ -65,9 +66,8 @@ class RootPassword:
     def _read(self) -> str:
         """Raises ValueError."""
         try:
-            with self._file.open("rb") as file:
-                # A file often ends with a newline, which nobody could type.
-                password = file.read(2 * MAX_PASSWORD_BYTES).rstrip(b"\r\n")
+            # A file often ends with a newline, which nobody could type.
+            password = read_named_file(self._file, 2 * MAX_PASSWORD_BYTES).rstrip(b"\r\n")
             if 0 < len(password) <= MAX_PASSWORD_BYTES:
                 return password.decode()
             problem = "is too long" if password else "is empty"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import shlex
 import ssl
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import NamedTuple
 
-from miniraft.certs.contexts import EtcdContext
+from miniraft.certs.contexts import EtcdContext, seekable
 from miniraft.certs.remedies import weakness
+from miniraft.common.system import read_named_file
 from miniraft.server.tls.handshake import CertificateRules, ServerContext, enforce_rules, issue_no_tickets
 
 VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
@@ -166,7 +166,8 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
             f"set {prefix}key-file to a file with BEGIN PRIVATE KEY",
         )
     try:
-        context.load_cert_chain(cert_file, key_file)
+        with seekable(cert_file) as cert_path, seekable(key_file) as key_path:
+            context.load_cert_chain(cert_path, key_path)
     except ssl.SSLError as error:
         if weak := weakness(error):
             raise TlsError(f"{cert_file} cannot be used, because {weak.cause}", weak.remedy) from None
@@ -183,7 +184,7 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
 def _read(flag: str, file: str) -> bytes:
     """Reads a file. Its errors name the file, which OpenSSL's do not."""
     try:
-        return Path(file).read_bytes()
+        return read_named_file(file)
     except OSError as error:
         raise TlsError(f"open {file}: {str(error.strerror).lower()}", f"correct {flag}") from None
 

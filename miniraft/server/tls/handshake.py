@@ -11,13 +11,13 @@ from __future__ import annotations
 import ssl
 import time
 from dataclasses import dataclass
-from pathlib import Path
 from time import thread_time
 from typing import TYPE_CHECKING, Any
 
 from miniraft.certs.contexts import Connection, EtcdContext
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import weakness
+from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -91,7 +91,7 @@ def read_revocations(file: str) -> x509.CertificateRevocationList:
     from cryptography import x509
 
     try:
-        content = Path(file).read_bytes()
+        content = read_named_file(file)
         is_pem = content.lstrip().startswith(b"-----BEGIN")
         return x509.load_pem_x509_crl(content) if is_pem else x509.load_der_x509_crl(content)
     except OSError as error:

@@ -49,7 +49,7 @@ class Target(Protocol):
         """Returns the names of all files."""
 
     def store(self, file: Path, name: str) -> None:
-        """Makes a file a backup, durably. After a failure, nothing has that name."""
+        """Makes a synced file a backup, durably. After a failure, nothing has that name."""
 
     def delete(self, name: str) -> None:
         """Deletes a backup."""
@@ -95,7 +95,7 @@ class Folder(Target):
     def store(self, file: Path, name: str) -> None:
         with self._explaining("write to"):
             try:
-                system.replace_durably(file, self._path / name)
+                system.rename_durably(file, self._path / name)
             except OSError:
                 (self._path / name).unlink(missing_ok=True)
                 raise
