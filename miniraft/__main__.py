@@ -135,7 +135,7 @@ def _start(loaded: Loaded, words: list[str]) -> int:
 
     config = loaded.config
     try:
-        log.configure(config.log_format or "auto", config.log_level, config.log_outputs)
+        log.configure(config.log_format or "auto", config.log_level, config.log_outputs, config.name)
     except OSError as error:
         file = error.filename or ",".join(config.log_outputs)
         fix = "let this user write to it, or " if isinstance(error, PermissionError) else ""

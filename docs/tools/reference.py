@@ -278,7 +278,10 @@ def environment() -> Iterator[str]:
 
 def with_log_messages(page: str) -> str:
     """Returns LOG_MESSAGES_PAGE with its generated table up to date."""
-    rows = ((code([*one.phrases, *one.generic, *one.frames][0]), one.cause) for one in MESSAGES.values())
+    rows = (
+        (code([*one.phrases, *one.generic, *one.frames, f"cause={one.ids[0]}"][0]), one.cause)
+        for one in MESSAGES.values()
+    )
     text = "\n".join(table(("The log has, for example", "Likely cause"), rows)).strip()
     return re.sub(r"(?<=messages.toml -->\n\n)(?:\|.*\n)+", lambda _: f"{text}\n", page)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ssl
+import time
 from contextlib import suppress
 from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
@@ -9,12 +11,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.certs.contexts import certificates_in
 from miniraft.certs.hosts import CertificateNames
 from miniraft.client.transport.certificates import Pem, make_context, secure
-from miniraft.client.transport.endpoints import connect, uses_tls
+from miniraft.client.transport.endpoints import connect, host_and_port, uses_tls
 from miniraft.common.fetch import Request
 from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable
 
     from miniraft.client.transport.certificates import File
@@ -52,14 +53,41 @@ def certificates_of_file(file: File) -> list[Certificate]:
     return found
 
 
-def certificate_at(url: str, timeout_seconds: float, cert: File | None, key: File | None) -> Certificate:
+def certificate_at(
+    url: str, timeout_seconds: float, cert: File | None, key: File | None, *, only_looks: bool = False
+) -> Certificate:
     """Returns the certificate that a server presents, valid or not; sends it no data.
 
-    Raises OSError and ValueError.
+    `only_looks`: see `_look_at`. Raises OSError and ValueError.
     """
     context = make_context(None, cert, key, verify=False)
+    if only_looks:
+        return _describe(_look_at(url, context, timeout_seconds))
     with secure(connect(url, timeout_seconds), url, context, timeout_seconds) as connection:
         return _describe(connection.getpeercert(binary_form=True) or b"")
+
+
+def _look_at(url: str, context: ssl.SSLContext, timeout_seconds: float) -> bytes:
+    """Returns a server's certificate, and closes the connection without the last message of the handshake.
+
+    In TLS 1.3 that message has the client's certificate, so the server has none to refuse.
+    """
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    host = "localhost" if url.startswith("unix") else host_and_port(url)[0]
+    session = context.wrap_bio(incoming, outgoing, server_hostname=host)
+    deadline = time.monotonic() + timeout_seconds
+    with connect(url, timeout_seconds) as connection:
+        while (left_seconds := deadline - time.monotonic()) > 0:
+            with suppress(ssl.SSLWantReadError):
+                session.do_handshake()
+                return session.getpeercert(binary_form=True) or b""
+            connection.settimeout(left_seconds)
+            connection.sendall(outgoing.read())
+            if received := connection.recv(1 << 16):
+                incoming.write(received)
+            else:
+                incoming.write_eof()
+    raise TimeoutError("timed out")
 
 
 def read_page(url: str, path: str, timeout_seconds: float, context: Callable[[], ssl.SSLContext]) -> str:

@@ -26,6 +26,7 @@ ALL = "all"
 _DESTRUCTIVE_TEXT = re.compile(
     r"member (?:remove|add) |remove this member|snapshot restore|with --force-new-cluster|kubectl delete"
     r"|an empty data directory|move (?:it|its|this) [a-z ]{0,20}away"
+    r"|remove (?:its data directory|member/snap/db)"
 )
 
 
@@ -83,7 +84,10 @@ def declare(text: str, members: Sequence[Observed]) -> Loss:
 
 
 def without_destructive_advice(quoted: str) -> str:
-    """Cuts a quoted log line before the sentence with such advice, which may no longer apply."""
+    """Cuts a quoted log line before the sentence with such advice, which may no longer apply.
+
+    This is for what miniraft up to 0.9 wrote. Later releases log a remedy in the field `fix`.
+    """
     found = _DESTRUCTIVE_TEXT.search(quoted)
     if found is None:
         return quoted

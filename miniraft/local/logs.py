@@ -17,7 +17,7 @@ QUIET_SECONDS = 30  # after a warning, until one of its kind is shown again
 MAX_TEXT = 1000  # characters of one, enough for why a member cannot start and what to do
 
 _SERIOUS = ("error", "dpanic", "panic", "fatal")
-_FIXED_KEYS = frozenset({"level", "ts", "logger", "caller", "msg", "cause", "stacktrace"})
+_FIXED_KEYS = frozenset({"level", "ts", "logger", "caller", "msg", "local-member", "cause", "stacktrace"})
 _DETAILS = re.compile(r": |; | \(")  # what follows the message in a remark
 
 

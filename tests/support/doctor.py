@@ -154,7 +154,8 @@ class Patient:
         files = {flag: certificates / name for flag, name in names.items()}
         self.flags = [f"--{flag}={path}" for flag, path in files.items()]
         self.environment = {}
-        self.client = Client([one.url for one in self.members], timeout=PATIENCE_SECONDS, **files)
+        self._connect = lambda: Client([one.url for one in self.members], timeout=PATIENCE_SECONDS, **files)
+        self.client = self._connect()
 
     def __enter__(self):
         try:
@@ -197,6 +198,13 @@ class Patient:
             one.kill()
             one.start()
             self.wait_serving(one)
+
+    def stop(self, member):
+        """Stops a member with SIGTERM. etcd would wait for seconds while a client has a connection."""
+        self.client.close()
+        self.client = self._connect()
+        member.process.terminate()
+        member.process.wait(PATIENCE_SECONDS)
 
     def new_member(self, name):
         self.members.append(self._member(name))

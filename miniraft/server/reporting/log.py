@@ -7,6 +7,10 @@ then the fields in the order given, with hyphens for underscores. So tools that 
 this one. Events about elections have `logger="raft"`, and a terminal shows them in colour. An event whose
 fields only repeat its message, or are for programs, has a `brief` sentence that the console shows instead.
 
+A warning or error has a `cause`: an identifier that stays when its text changes, and that `doctor` looks up
+in `tools/doctor/logs/messages.toml`. It is about the member in `peer` or `member`, or else about the one in
+`local-member`, which wrote it. Its remedy is in `fix`.
+
 All events go through Python's `logging`, under the name `miniraft`; messages of libraries are formatted the
 same way. Nothing is written until `configure` is called: a member embedded in another program leaves the
 log to that program. Lines that cannot be written are dropped, because a full disk or a closed pipe must not
@@ -23,7 +27,7 @@ import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.common.advice import Advice, Words, split
+from miniraft.common.advice import Advice, Fix, Words, split
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -83,7 +87,9 @@ def _taken_apart(given: LogEvent) -> LogEvent:
             fields[name] = evidence_of(value)
     if any(fixes):
         fields["fix"] = "; ".join(filter(None, fixes))  # the last field: doctor quotes a line up to it
-    return LogEvent(given.level, message, fields, _words.say(given.brief))
+    _, brief, brief_fix = split(given.brief)
+    brief = Advice(_words.say(brief), Fix("; "), _words.say(brief_fix)) if brief_fix else _words.say(brief)
+    return LogEvent(given.level, message, fields, brief)
 
 
 def use_words(words: Words) -> None:
@@ -98,7 +104,12 @@ def is_enabled(level: str) -> bool:
 
 
 # Configuration ------------------------------------------------------------------------------
-def configure(format: str = "auto", level: str = "info", outputs: Iterable[str] = ("default",)) -> None:  # noqa: A002
+def configure(
+    format: str = "auto",  # noqa: A002
+    level: str = "info",
+    outputs: Iterable[str] = ("default",),
+    member_name: str = "",
+) -> None:
     """Sets the format, level and outputs for the whole process.
 
     `format` is console, json or auto (console on a terminal, json elsewhere). Each of `outputs` is
@@ -110,7 +121,7 @@ def configure(format: str = "auto", level: str = "info", outputs: Iterable[str] 
         raise ValueError(f"unknown log format {format!r}; write one of auto, console, json")
     if level not in LEVELS:
         raise ValueError(f"unrecognized level: {level!r}; write one of {', '.join(LEVELS)}")
-    opened = _open(format, outputs)
+    opened = _open(format, outputs, member_name)
     logging.raiseExceptions = False  # otherwise it reports failed writes on stderr
     for output in _outputs:
         logging.root.removeHandler(output)
@@ -140,7 +151,7 @@ def _apply_level(level: str) -> None:
     logging.root.setLevel(max(LEVELS[level], logging.WARNING))
 
 
-def _open(format_name: str, outputs: Iterable[str]) -> list[logging.Handler]:
+def _open(format_name: str, outputs: Iterable[str], member_name: str) -> list[logging.Handler]:
     opened: list[logging.Handler] = []
     output: logging.StreamHandler[Any]
     try:
@@ -149,7 +160,7 @@ def _open(format_name: str, outputs: Iterable[str]) -> list[logging.Handler]:
                 output = logging.StreamHandler(sys.stderr if name == "stderr" else sys.stdout)
             else:  # text that UTF-8 cannot encode, as in invalid file names, is escaped
                 output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")
-            output.setFormatter(_formatter(format_name, output.stream))
+            output.setFormatter(_formatter(format_name, output.stream, member_name))
             output.addFilter(lambda record: record.name != "miniraft.client")  # its callers report failures
             opened.append(output)
     except OSError:
@@ -163,6 +174,10 @@ def _open(format_name: str, outputs: Iterable[str]) -> list[logging.Handler]:
 class JsonLines(logging.Formatter):
     """Formats events as etcd's JSON."""
 
+    def __init__(self, member_name: str = "") -> None:
+        super().__init__()
+        self._member_name = member_name
+
     def format(self, record: logging.LogRecord) -> str:
         """See logging.Formatter."""
         level, message, fields, _ = _event_of(record)
@@ -172,6 +187,8 @@ class JsonLines(logging.Formatter):
             line["logger"] = fields["logger"]
         line["caller"] = f"{folder.rpartition(os.sep)[2]}/{file}:{record.lineno}"
         line["msg"] = message
+        if self._member_name and "cause" in fields:
+            line["local-member"] = self._member_name
         line |= {_key(name): value for name, value in fields.items()}
         return json.dumps(line, separators=(",", ":"), ensure_ascii=False, default=_as_json)
 
@@ -198,7 +215,9 @@ def console_line(time: datetime, event: LogEvent, *, coloured: bool = False) -> 
     clock = f"{time.astimezone():%H:%M:%S.%f}"[:-3]
     level = _painted(f"{event.level.upper():5}", level_colour)
     if event.brief:
-        event = LogEvent(event.level, event.brief, {})
+        _, evidence, fix = split(event.brief)
+        shown = {"cause": event.fields.get("cause"), "fix": fix}
+        event = LogEvent(event.level, evidence, {name: value for name, value in shown.items() if value})
     return f"{clock} {level} {_text(event, message_colour, field_colour)}"
 
 
@@ -209,17 +228,18 @@ def readable(line: str) -> str:
         time = datetime.fromisoformat(fields.pop("ts"))
         level, message = fields.pop("level"), fields.pop("msg")
         fields.pop("caller", None)
+        fields.pop("local-member", None)
         return f"{console_line(time, LogEvent(level, message, fields))}\n"
     except (ValueError, KeyError, TypeError, AttributeError):
         return line
 
 
-def _formatter(format_name: str, stream: Any) -> logging.Formatter:
+def _formatter(format_name: str, stream: Any, member_name: str) -> logging.Formatter:
     terminal = False
     with contextlib.suppress(ValueError):  # the stream is closed
         terminal = stream.isatty()
     if format_name == "json" or (format_name == "auto" and not terminal):
-        return JsonLines()
+        return JsonLines(member_name)
     return ConsoleLines(
         coloured=terminal and "NO_COLOR" not in os.environ and os.environ.get("TERM") != "dumb"
     )

@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
+from miniraft.common.advice import Advice, Fix
 from miniraft.member.identity import remedies
 from miniraft.member.identity.new_address import find_move
 from miniraft.raft.quorum import majority
@@ -158,7 +159,7 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     leader = f"{node.member.raft.leader:x}"
     brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
     if advice and is_fix_shown:
-        brief += f"; {advice['fix']}"
+        brief = Advice(brief, Fix("; "), advice["fix"])
     return log.LogEvent(
         "warn",
         message,

@@ -148,5 +148,9 @@ def _lines(report: Report, notes: list[str]) -> Iterator[str]:
         for one in report.unchecked:
             yield from wrap(f"{one}.", initial_indent="  - ", subsequent_indent="    ")
     problems = sum(finding.needs_action for finding in report.findings)
-    verdict = f"{counted(problems, 'problem')} to fix." if problems else "Nothing needs action."
+    verdict = "Nothing needs action."
+    if problems:
+        verdict = f"{counted(problems, 'problem')} to fix."
+    elif report.cannot_tell:
+        verdict = "No problem is certain, but the log cannot tell whether all is well."
     yield f"\n{verdict}" if report.findings or report.unchecked else verdict

@@ -424,8 +424,10 @@ class _Gatherer:
         from miniraft.client.inspection import certificate_at
 
         tls = self._settings.tls
+        timeout_seconds = self._settings.timeout_seconds
         try:
-            certificate = certificate_at(url, self._settings.timeout_seconds, tls.cert, tls.key)
+            # A peer port may refuse a client's certificate, and its member would log that as a problem.
+            certificate = certificate_at(url, timeout_seconds, tls.cert, tls.key, only_looks=role == "peer")
         except (OSError, ValueError) as error:
             return name, Unchecked(f"The {role} certificate of {name} at {url}", _reason(error))
         host = "" if url.startswith("unix") else host_and_port(url)[0]

@@ -52,6 +52,7 @@ class Report:
     summary: str
     findings: tuple[Finding[str], ...]
     unchecked: tuple[Unchecked, ...]
+    cannot_tell: bool = False  # a log leaves open whether its member is healthy
 
     @property
     def needs_action(self) -> bool:

@@ -1,6 +1,8 @@
 """Every warning and error of a member has a cause identifier, and its remedy in a field of its own."""
 
 import ast
+import errno
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -8,6 +10,11 @@ from pathlib import Path
 import pytest
 
 import miniraft
+from miniraft.common.advice import Advice, Cause, Fix, Setting, split
+from miniraft.server.network.calls import CallError
+from miniraft.server.peers.handshake import RefusalKind, Refused
+from miniraft.server.reporting import log
+from miniraft.server.reporting.causes import with_system_cause
 
 SOURCE = Path(miniraft.__file__).parent
 MEMBERS_CODE = ("__main__.py", "api", "datadir", "member", "raft", "server", "tools/migrate/takeover")
@@ -55,3 +62,35 @@ def test_no_warning_or_error_lacks_a_cause():
 )
 def test_the_check_notices_a_missing_cause(code, is_lacking):
     assert lacks_cause(ast.parse(code).body[0].value) is is_lacking
+
+
+def test_a_message_is_taken_apart_in_the_log(caplog):
+    error = "it failed: " + Advice(Cause("precise"), "evidence", Fix(), "change ", Setting("--flag"))
+    assert error == "it failed: evidence: change --flag"
+    log.event("warn", "stopped", cause="vague", brief=error, error=error, file="a")
+    line = json.loads(log.JsonLines("n1").format(caplog.records[-1]))
+    assert list(line.items())[4:] == [
+        ("local-member", "n1"),
+        ("cause", "precise"),
+        ("error", "it failed: evidence"),
+        ("file", "a"),
+        ("fix", "change --flag"),
+    ]
+    shown = log.ConsoleLines().format(caplog.records[-1])
+    assert shown.endswith('it failed: evidence cause=precise fix="change --flag"')
+
+
+@pytest.mark.parametrize(("length", "fix"), [(None, "stop it"), (b"", ""), (b"x", ""), (b"9" * 5000, "")])
+def test_the_remedy_of_a_refusal_stays_apart_at_the_other_member(length, fix):
+    sent = Refused(RefusalKind.REMOVED_MEMBER, Advice("it is removed", Fix(". "), "stop it"))
+    metadata = sent.metadata if length is None else (sent.metadata[0], (sent.metadata[1][0], length))
+    received = Refused.read(CallError(sent.code, "it is removed. stop it", metadata))
+    assert (received.message, split(received.message).fix) == ("it is removed. stop it", fix)
+
+
+def test_a_system_error_gives_a_cause_only_to_a_message_without_one():
+    error = ValueError()
+    error.__cause__ = OSError(errno.ENOSPC, "full")
+    assert split(with_system_cause("text", error)).cause == "disk-full"
+    assert split(with_system_cause(Advice(Cause("own"), "text"), error)).cause == "own"
+    assert with_system_cause("text", ValueError()) == "text"

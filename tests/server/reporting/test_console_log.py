@@ -83,6 +83,7 @@ def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_pat
             await eventually(lambda: "connected to m2" in lines())
             await cluster.stop("m2")
             said = f"cannot connect to m2, retrying: nothing listens at {cluster.peer_urls['m2']} any more"
+            said += " cause=peer-unreachable"
             await eventually(lambda: said in lines())
             await asyncio.sleep(3 * link.MAX_PAUSE_WHILE_DOWN_SECONDS)
             assert lines().count(said) == 1
@@ -111,7 +112,8 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
             await eventually(lambda: len(about_m2()) >= 2)
             first, second = about_m2()[:2]
             assert first == ("INFO", f"waiting for m2: nothing listens at {cluster.peer_urls['m2']} yet")
-            assert (second[0], second[1].endswith("the URL has the wrong port")) == ("WARNING", True)
+            assert second[0] == "WARNING"
+            assert second[1].endswith("the URL has the wrong port cause=peer-unreachable")
 
     asyncio.run(scenario())
 

@@ -1,46 +1,77 @@
-"""`doctor --from-log` on logs that real members write during the test, and on made-up lines."""
+"""`doctor --from-log` on made-up lines. test_doctor_real_logs.py has those of real members."""
 
 import gzip
 import json
-import shutil
+import re
 import socket
 import tracemalloc
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
 
+import miniraft
 from miniraft.common.loss import without_destructive_advice
+from miniraft.server.peers.handshake import RefusalKind
 from miniraft.tools.doctor.logs.lines import classify
-from miniraft.tools.doctor.logs.table import MESSAGES
-from tests.support.doctor import Patient, issue_again, make_certificates
+from miniraft.tools.doctor.logs.table import LINES, MESSAGES
 from tests.support.etcdctl import run_ours
-from tests.support.patience import PATIENCE_SECONDS
-from tests.support.server_under_test import PROGRAMS
-from tests.support.waiting import until
-from tests.tools.rescue.damage import overwrite
 
 
-def line(message, level="warn", time="10:00", **fields):
-    head = {"level": level, "ts": f"2026-01-01T{time}:00.000Z", "caller": "etcdserver/a.go:1", "msg": message}
+def line(message, level="warn", at=0, caller="etcdserver/a.go:1", **fields):
+    """`at` is in seconds from 10:00 on 1 January."""
+    time = datetime(2026, 1, 1, 10, tzinfo=UTC) + timedelta(seconds=at)
+    head = {"level": level, "ts": f"{time:%Y-%m-%dT%H:%M:%S}.000Z", "caller": caller, "msg": message}
     return json.dumps(head | {name.replace("_", "-"): value for name, value in fields.items()})
 
 
-def start(name="n1", version="3.5.4"):
-    return line("starting an etcd server", "info", etcd_version=version, name=name)
+def start(name="n1", version="3.5.4", at=0):
+    return line("starting an etcd server", "info", at, etcd_version=version, name=name)
 
 
 READY = line("ready to serve client requests", "info")
 STOP = line("received signal; shutting down", "info")
 FULL = line("cannot write", "fatal", error="no space left on device")
-DOWN = [line("prober detected unhealthy status", remote_peer_id="a" * 16)] * 5
+HOUR, MONTH = 3600, 30 * 86_400
 
 
-def findings(data):
+def probes(*times):
+    return [line("prober detected unhealthy status", at=at, remote_peer_id="a" * 16) for at in times]
+
+
+def slow(*times):
+    return [line("apply request took too long", at=at) for at in times]
+
+
+def routine(at):
+    return line("finished scheduled compaction", "info", at)
+
+
+def own(cause, message="any words", level="warn", at=0, **fields):
+    """A line of miniraft."""
+    return line(message, level, at, "server/a.py:1", cause=cause, **fields)
+
+
+def link(cause, at=0):
+    return own(cause, at=at, logger="peer", peer=f"member n2 ({'a' * 16})", url="http://n2:2380")
+
+
+DOWN = probes(0, 5, 10, 15, 20)
+BACK = line("peer became active", "info", 21, peer_id="a" * 16)
+CONNECTED = line("connected to peer", "info", 9, "peers/link.py:1", peer=f"member n2 ({'a' * 16})")
+
+
+def report(data):
     data = data if isinstance(data, bytes) else "\n".join(data).encode()
     done = run_ours("doctor", "--from-log", "-", "-w=json", stdin=data)
     assert done.out, done.error_text
-    found = json.loads(done.out)["findings"]
-    assert done.code == any(finding["needs_action"] for finding in found)
+    found = json.loads(done.out)
+    assert done.code == found["needs_action"] == any(finding["needs_action"] for finding in found["findings"])
     return found
+
+
+def findings(data):
+    return report(data)["findings"]
 
 
 def problems(data):
@@ -55,15 +86,15 @@ def problems(data):
         ([start(), READY, STOP.replace("10:00", "15:00")] * 3, []),
         ([start(), READY] * 3, ["killed"]),
         ([start("n1"), READY, start("n2"), READY, start("n3"), READY], []),
-        ([start()], ["start-incomplete"]),
+        ([start(), routine(90)], ["start-incomplete"]),
         ([start(), READY, *DOWN, line("peer became active", peer_id="a" * 16)], []),
         ([start(), READY, *DOWN, line("peer became active", peer_id="b" * 16)], ["peer-unreachable"]),
         ([start(), READY, *DOWN, start("n2"), FULL], ["disk-full"]),
-        ([start(), FULL, start(), READY, *DOWN], ["peer-unreachable", "disk-full"]),
-        ([line("apply request took too long"), line("slow fdatasync")], ["slow-disk"]),
+        ([start(), FULL, start(), READY, *DOWN], ["peer-unreachable"]),
+        ([*slow(*range(30)), line("slow fdatasync"), line("slow fdatasync")], ["slow-disk"]),
         ([READY, line("apply request took too long", request='key:"panic: crc mismatch"')], []),
         ([READY, "Jan 01 10:00:00 a cron[1]: no space left on device"], []),
-        ([start(), line("something new", "fatal"), start(), READY], ["unrecognised-fatal"]),
+        ([start(), line("something new", "fatal"), start()], ["unrecognised-fatal"]),
         ([READY, "panic: nil pointer", "", "main.main()"], ["unrecognised-fatal"]),
         ([READY, "panic: nil pointer", "", "go.etcd.io/bbolt.(*freelist).read()"], ["database-damaged"]),
         ([FULL, "panic: cannot write"], ["disk-full"]),
@@ -76,6 +107,208 @@ def problems(data):
 )
 def test_causes_are_separated_from_consequences_and_noise(lines, expected):
     assert problems(lines) == expected
+
+
+def verdicts(lines):
+    """Returns each finding's name and how its sentence begins: a problem is stated as a fact."""
+    found = report(lines)
+    beginnings = ("Cannot tell", "Only now and then", "Earlier")
+    said = {
+        finding["name"]: next(
+            (text for text in beginnings if finding["sentence"].startswith(text)), "Problem"
+        )
+        for finding in found["findings"]
+    }
+    assert [name for name in said if said[name] == "Problem"] == problems(lines)
+    assert found["cannot_tell"] or "Cannot tell" not in said.values()
+    return said
+
+
+SERVES = [start(), READY]
+CRASH = [line("ready to serve client requests", "info"), "panic: nil pointer", start()]
+ALARM = line("alarm raised", alarm="NOSPACE")
+ENDS = {
+    "a warning a month": (
+        [*SERVES, *slow(*range(0, 12 * MONTH, MONTH))],
+        {"overloaded": "Only now and then"},
+    ),
+    "a warning a second": ([*SERVES, *slow(*range(30))], {"overloaded": "Problem"}),
+    "and an hour without": ([*SERVES, *slow(*range(30)), routine(HOUR)], {}),
+    "a burst at the end": ([*SERVES, *slow(*[HOUR] * 50)], {"overloaded": "Cannot tell"}),
+    "one warning in an excerpt": (
+        [routine(0), *slow(60), routine(HOUR)],
+        {"overloaded": "Only now and then"},
+    ),
+    "an excerpt of one warning": (slow(0), {"overloaded": "Cannot tell"}),
+    "many in an excerpt": (slow(*range(30)), {"overloaded": "Problem"}),
+    "late results of the prober": ([*SERVES, *DOWN, BACK, *probes(22, 25, 25, 30, 30, 35)], {}),
+    "results that go on": (
+        [*SERVES, *DOWN, BACK, *probes(*range(25, 80, 5))],
+        {"peer-unreachable": "Problem"},
+    ),
+    "a peer that has just gone": ([*SERVES, *probes(0)], {"peer-unreachable": "Cannot tell"}),
+    "one line with the cause of many": (
+        [READY, line("certificate signed by unknown authority"), *[line("tls: bad certificate")] * 3],
+        {"unknown-ca": "Problem"},
+    ),
+    "a start": ([start()], {"start-incomplete": "Cannot tell"}),
+    "a stop": ([*SERVES, STOP], {"stopped": "Cannot tell"}),
+    "three stops": ([*[*SERVES, STOP] * 3, *SERVES], {"stopped": "Cannot tell"}),
+    "three stops long ago": ([*[*SERVES, STOP] * 3, *SERVES, routine(MONTH)], {}),
+    "a failed start, and a good one": ([start(), FULL, *SERVES], {"disk-full": "Earlier"}),
+    "two failed starts": (
+        [start(), FULL, start(), line("crc mismatch", "fatal")],
+        {"wal-damaged": "Problem", "disk-full": "Cannot tell"},
+    ),
+    "a crash": ([start(), *CRASH, READY], {"unrecognised-fatal": "Earlier"}),
+    "two crashes": ([start(), *CRASH, *CRASH, READY], {"unrecognised-fatal": "Problem"}),
+    "two crashes long ago": (
+        [start(), *CRASH, *CRASH, READY, routine(MONTH)],
+        {"unrecognised-fatal": "Earlier"},
+    ),
+    "an alarm": ([*SERVES, ALARM, routine(MONTH)], {"quota": "Problem"}),
+    "an alarm and a restart": ([*SERVES, ALARM, STOP, *SERVES], {"quota": "Cannot tell"}),
+    "an alarm at a level that hides its end": ([ALARM], {"quota": "Cannot tell"}),
+    "a lost link": ([READY, link("peer-lost")], {"peer-unreachable": "Cannot tell"}),
+    "a link that stays down": ([READY, link("unknown-ca"), routine(HOUR)], {"unknown-ca": "Problem"}),
+    "for another reason": ([READY, link("unknown-ca"), link("dns")], {"dns": "Problem"}),
+    "a link that is back": ([READY, link("unknown-ca"), CONNECTED], {}),
+    "another link that is back": (
+        [READY, link("unknown-ca"), CONNECTED.replace("a" * 16, "b" * 16)],
+        {"unknown-ca": "Problem"},
+    ),
+    "its own certificate": (
+        [own("certificate-expired", file="a.crt"), CONNECTED, READY],
+        {"certificate-expired": "Problem"},
+    ),
+    "no leader": ([READY, own("no-quorum", level="info"), routine(HOUR)], {"no-quorum": "Problem"}),
+    "clients that queue": (
+        [READY, *(own("overloaded", at=at) for at in (0, 30, 60))],
+        {"client-overload": "Problem"},
+    ),
+    "a cause, whatever the words": (
+        [own("removed", "no space left on device", "fatal")],
+        {"removed": "Problem"},
+    ),
+    "a harmless cause": ([READY, own("wal-repaired", "crc mismatch")], {}),
+    "a vague cause": ([own("start-failed", "address already in use", "fatal")], {"port-in-use": "Problem"}),
+    "an unknown cause": ([READY, own("from-a-later-release")], {"unrecognised-warning": "Cannot tell"}),
+    "an unknown cause, often": (
+        [READY, *(own("from-a-later-release", at=at) for at in range(30))],
+        {"unrecognised-warning": "Problem"},
+    ),
+    "an unknown fatal cause": (
+        [own("from-a-later-release", level="fatal")],
+        {"unrecognised-fatal": "Problem"},
+    ),
+}
+
+
+@pytest.mark.parametrize(("lines", "expected"), ENDS.values(), ids=ENDS)
+def test_the_state_at_the_end_of_the_log_counts(lines, expected):
+    assert verdicts(lines) == expected
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_certain"), [(SERVES, True), ([*SERVES, STOP], False), ([routine(0)], False)]
+)
+def test_what_the_log_cannot_tell_is_not_called_healthy(lines, is_certain):
+    done = run_ours("doctor", "--from-log=-", stdin="\n".join(lines).encode())
+    assert done.code == 0
+    assert (b"Nothing needs action" in done.out) == is_certain
+    assert (b"miniraft doctor --endpoints" in b" ".join(done.out.split())) != is_certain
+
+
+@pytest.mark.parametrize(
+    "stamp",
+    [
+        "{:%Y-%m-%d %H:%M:%S.000} W | etcdserver: ",
+        "{:%b %d %H:%M:%S} host etcd[7]: ",
+        "{:%H:%M:%S.000} WARN  cause=slow-apply ",
+        '{{"level":"warn","ts":{:%s}.5,"caller":"etcdserver/a.go:1","msg":"',
+    ],
+)
+@pytest.mark.parametrize(("pause_seconds", "expected"), [(5, ["overloaded"]), (400, [])])
+def test_times_are_read_in_each_format_and_across_a_new_year(stamp, pause_seconds, expected):
+    first = datetime(2026, 12, 31, 23, 59, 50, tzinfo=UTC)
+    times = [first + timedelta(seconds=number * pause_seconds) for number in range(12)]
+    assert problems([stamp.format(time) + "apply request took too long" for time in times]) == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "others"),
+    [
+        ("etcd-1  | ", "app-1  | "),
+        ("Jan 01 10:00:00 host etcd[7]: ", "Jan 01 10:00:00 host app[8]: "),
+        ("[pod/db-0/server] ", "[pod/db-0/sidecar] "),
+    ],
+)
+def test_the_crash_of_another_program_is_not_a_members(members, others):
+    served = [members + text for text in SERVES]
+    client_error = line("etcdserver: request timed out", caller="app/main.go:1")
+    for crash in ("Traceback (most recent call last):", "panic: no space left on device"):
+        assert findings([*served, others + client_error, others + crash]) == []
+        assert problems([*served, members + crash]) != []
+
+
+def test_a_remedy_is_never_quoted():
+    (finding,) = findings([own("removed", level="fatal", error="the evidence", fix="wipe the disk")])
+    assert "the evidence" in str(finding)
+    assert "wipe" not in str(finding)
+
+
+def test_the_log_of_an_earlier_release_is_read():
+    def old(message, level="warn", **fields):
+        return line(message, level, 0, "peers/server.py:184", **fields)
+
+    error = "n4 has been removed from cluster 1, and ids are not reused: stop it, remove its data directory"
+    (finding,) = findings([READY, old("refused a peer's call", error=error)])
+    assert (finding["name"], finding["needs_action"]) == ("removed-peer", False)
+    assert "remove its" not in str(finding)
+    assert problems([READY, old("no message from a leader for 9000 ms", "info")]) == ["no-quorum"]
+    untrusted = old("cannot connect to peer, retrying", error="the certificate is not trusted by ca.crt")
+    assert problems([READY, untrusted]) == ["unknown-ca"]
+
+
+def test_a_panic_alone_is_not_damage():
+    stack = "mvcc.kvsToEvents\n\t/tmp/etcd-release-{}/mvcc/watchable_store.go:414"
+    for version, is_cited in (("3.5.1", True), ("3.5.2", False), ("3.4.9", False)):
+        (finding,) = findings(
+            [line("failed to unmarshal mvccpb.KeyValue", "panic", stacktrace=stack.format(version))]
+        )
+        assert (finding["name"], "fixed in 3.5.2" in str(finding)) == ("watch-panic", is_cited)
+    assert problems([READY, "panic: nil pointer", "go.etcd.io/bbolt.(*Cursor).search()"]) == [
+        "database-panic"
+    ]
+
+
+def test_a_bug_is_cited_for_the_version_that_wrote_the_line():
+    panic = line("failed to recover v3 backend from snapshot", "panic")
+    assert "known etcd bug:" in str(findings([start(), panic, start(version="3.5.30"), READY]))
+    assert "known etcd bug" not in str(findings([start(version="3.5.30"), panic, start(), READY]))
+    assert "known etcd bug, if your version has it" in str(findings([panic]))
+    assert "known etcd bug" not in str(
+        findings([start(version="3.4.9"), line("too many learner member", "panic")])
+    )
+
+
+@pytest.mark.parametrize("end", ["\r", "\r\n"])
+def test_line_ends(end):
+    (finding,) = findings(end.join([*SERVES, FULL, ""]).encode())
+    assert finding["evidence"][0].startswith("stdin:3 ")
+
+
+def test_each_cause_in_the_table_is_one_that_miniraft_logs():
+    """Renaming a cause would lose its diagnosis, also in the logs of other releases."""
+    source = "".join(path.read_text() for path in Path(miniraft.__file__).parent.rglob("*.py"))
+    logged = set(re.findall(r'"([a-z0-9-]+)(?=")', source))
+    logged |= {f"refused-{side}-{kind}" for side in ("peer", "by-peer") for kind in RefusalKind}
+    listed = [
+        cause for message in MESSAGES.values() if message.ids != [message.name] for cause in message.ids
+    ]
+    listed += LINES["harmless_ids"] + LINES["vague_ids"]
+    assert [cause for cause in listed if cause not in {*logged, "overloaded"}] == []
+    assert len(listed) == len(set(listed))
 
 
 @pytest.mark.parametrize(
@@ -152,59 +385,3 @@ def test_memory_is_bounded_for_a_long_line():
         assert tracemalloc.get_traced_memory()[1] < 10_000_000
     finally:
         tracemalloc.stop()
-
-
-# Real logs ----------------------------------------------------------------------------------
-def failed_start(member, *flags):
-    """Returns the problems in the log of one start."""
-    member.log_file.unlink()
-    usual = member.flags
-    member.flags = [*usual, *flags]
-    member.start()
-    member.flags = usual
-    member.process.wait(PATIENCE_SECONDS)
-    print(member.log_file.read_text()[-1500:])
-    return problems(member.log_file.read_bytes())
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", PROGRAMS)
-def test_a_real_member_that_does_not_start(kind, tmp_path):
-    with Patient(tmp_path, PROGRAMS[kind](), 1, "--logger=zap") as patient:
-        (member,) = patient.members
-        for key in ("first key", "second key", "third key"):
-            patient.client.put(key, "x")
-        member.process.terminate()
-        member.process.wait(PATIENCE_SECONDS)
-        assert problems(member.log_file.read_bytes()) == []
-        assert failed_start(member, "--no-such-flag") == ["unknown-flag"]
-        assert failed_start(member, "--election-timeout=1") == ["invalid-setting"]
-        assert failed_start(member, "--name=b", f"--data-dir={tmp_path}/b") == ["initial-cluster"]
-        with socket.create_server(("127.0.0.1", member.spare_port)):
-            flag = f"--listen-peer-urls=http://127.0.0.1:{member.spare_port}"
-            assert failed_start(member, flag) == ["port-in-use"]
-        (segment,) = member.data.glob("member/wal/*.wal")
-        with segment.open("rb") as file:
-            overwrite(segment, file.read(1 << 20).index(b"first key"), b"noise")
-        assert failed_start(member) == ["wal-damaged"]
-        if kind != "miniraft":  # which waits for another member's copy
-            overwrite(member.data / "member/snap/db", 0, bytes(8192))
-            assert failed_start(member) == ["database-damaged"]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", PROGRAMS)
-def test_a_real_cluster_with_a_lost_volume_and_an_expired_certificate(kind, tmp_path):
-    folder = tmp_path / "certificates"
-    make_certificates(f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
-    with Patient(tmp_path, PROGRAMS[kind](), 3, certificates=folder) as patient:
-        leader, expired, wiped = patient.by_role()
-        assert problems(b"".join(member.log_file.read_bytes() for member in patient.members)) == []
-        wiped.kill()
-        shutil.rmtree(wiped.data)
-        assert failed_start(wiped) == ["already-bootstrapped"]
-        expired.kill()
-        issue_again(folder, f"{expired.name}-peer", "peer-ca", days_left=-1)
-        expired.start()
-        until(lambda: "has expired" in leader.log_file.read_text(), "a failed handshake")
-        assert problems(leader.log_file.read_bytes()) == ["certificate-expired"]

@@ -321,15 +321,23 @@ def never_started(facts: Facts) -> Results:
             evidence.append("that URL has the port on which the other members serve clients, not peers")
         advice = (
             "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
-            " --initial-cluster-state=existing and all members in --initial-cluster. If the URL is not its"
+            " --initial-cluster-state=existing and all members in --initial-cluster, on a new "
+            "--data-dir. A member"
+            " that was removed and added again cannot start on its old directory, which has its former ID:"
+            " it exits. If the URL is not its"
             f" --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
         )
         commands = facts.command("doctor", f"--lost={member.ID:x}")
         if _may_remove(facts, member):
-            advice = "You have declared it lost, so remove it:"
+            advice = (
+                "You have declared it lost. If it is still to join, move its old data directory and "
+                "any --wal-dir"
+                " away, and start it with --initial-cluster-state=existing and all members in"
+                " --initial-cluster. Otherwise remove it:"
+            )
             commands = facts.command("member", "remove", f"{member.ID:x}")
         elif commands:
-            advice += " Only if it will never run, this command shows how to remove it:"
+            advice += " If it has an old directory that you give up, or will never run, this shows the steps:"
         else:
             advice += " Removing it needs a leader."
         sentence = f"Member {member.ID:x} was added, but does not seem to have joined."

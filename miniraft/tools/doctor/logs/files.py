@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import gzip
+import re
 import zlib
 from contextlib import nullcontext
 from pathlib import Path
@@ -42,7 +43,6 @@ def examine_logs(names: Sequence[str], console: Console) -> Report:
             message = f"cannot read {label}: {error.strerror}"
             raise CommandError(message, ExitCode.INVALID_INPUT, (_WHAT_TO_GIVE,)) from None
         if label not in timeline.etcd_files:
-            timeline.forget(label)
             unchecked.append(Unchecked(label, "it has no log line of etcd or miniraft"))
     if not timeline.etcd_files:
         notes = (*(f"{reason}." for reason in unchecked), _WHAT_TO_GIVE)
@@ -91,13 +91,20 @@ def _lines(stream: BinaryIO, on_read: Callable[[int], None]) -> Iterator[str]:
     chunk = read(_CHUNK_BYTES)
     decoder = codecs.getincrementaldecoder(_encoding(chunk))("replace")
     while chunk:
-        *lines, rest = (rest + decoder.decode(chunk)).split("\n")
+        *lines, rest = _with_line_feeds(rest + decoder.decode(chunk)).split("\n")
         rest = rest[:MAX_LINE_LETTERS]
         for line in lines:
             yield line[:MAX_LINE_LETTERS]
         chunk = read(_CHUNK_BYTES)
     if rest:
         yield rest
+
+
+def _with_line_feeds(text: str) -> str:
+    """A carriage return alone ends a line only where that is the rule: a message may contain one."""
+    if text.count("\r") - text.count("\r\n") <= text.count("\n"):
+        return text
+    return re.sub(r"\r(?=[^\n])", "\n", text)
 
 
 def _encoding(head: bytes) -> str:

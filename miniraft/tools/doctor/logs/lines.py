@@ -1,6 +1,7 @@
 """Classifies a log line.
 
 Lines are searched, not parsed, so that prefixes, JSON inside JSON, and lines cut off by a pager all work.
+miniraft's lines are known by their field `cause`; those of etcd, and of miniraft up to 0.9, by their text.
 Most lines of a large log differ only in their numbers, so the result is cached without those.
 """
 
@@ -10,7 +11,7 @@ import re
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.tools.doctor.logs.table import MESSAGES, Message
+from miniraft.tools.doctor.logs.table import LINES, MESSAGES, UNKNOWN_WARNING, Message
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,6 +29,13 @@ _FATAL = re.compile(
     r"|level=(?:fatal|panic)|unexpected fault address|traceback \(most recent"
 )
 _ERROR = re.compile(r'"level": ?"error"|[:.z]\serror\s| e \| ')
+_WARNING = re.compile(r'"level": ?"warn"|[:.z]\swarn\s')
+_INFO = re.compile(r'"level": ?"info"|[:.z]\sinfo\s| [in] \| | info: ')
+_MINIRAFTS = re.compile(r'"caller": ?"\w+/\w+\.py:|(?:^|\s)::\. (?:info |warn |error|fatal) (?!\|)')
+_CAUSE = re.compile(r'(?:"cause": ?"| cause=)([a-z-]+)')
+REMEDY = re.compile(r'(?:, ?\\*"fix\\*": ?| fix=).*')  # the last field of a line
+# What a client logs too: the errors that it gets, and the frames of its library.
+_CLIENTS_TEXT = re.compile(r"etcdserver: |go\.etcd\.io/etcd/(?:client|api)|miniraft/client")
 _LOG_FORMAT = re.compile(r'::|"level"|\.go:|\.service|exited with')  # "::" is a time without its digits
 _MEMBERS_LINE = re.compile(
     r"etcdserver[/:]|etcdmain|rafthttp|\braft[/:\"@]|embed[/:]|mvcc[/:]|\bwal[/:]|bbolt|go\.etcd\.io|vrpc/"
@@ -36,6 +44,8 @@ _MEMBERS_LINE = re.compile(
     r'|miniraft[/-]|container etcd|"caller":"\w+/\w+\.py:'
     r"|cannot connect to peer, retrying|fatal cannot start"
 )
+_NAMED_ETCD = re.compile(r"(?:etcd|miniraft)[\w-]{0,40}(?:\[\]:| +\| |\] )")  # in the line's prefix
+_VERSIONS = ("etcd-version", "etcd version:", "etcd-release-", "etcd/server/v3@v")
 _STARTS = (
     "starting an etcd server",
     "embed: name = ",
@@ -50,6 +60,10 @@ class Kind(NamedTuple):
     """What a line says."""
 
     is_etcds: bool = False  # it shows that this is a log of etcd or miniraft
+    is_servers: bool = False  # and not one of their clients
+    is_miniraft: bool = False
+    is_info: bool = False
+    is_routine: bool = False  # none of the following applies
     is_fatal: bool = False
     is_error: bool = False
     is_start: bool = False
@@ -58,10 +72,8 @@ class Kind(NamedTuple):
     message: Message | None = None
     frame_of: Message | None = None
     clears: tuple[Message, ...] = ()
-
-
-FOREIGN = Kind()
-ROUTINE = Kind(is_etcds=True)
+    is_lasting: bool = False  # its problem is logged once or rarely, and so is the end of it
+    is_late: bool = False  # it may still be logged when its peer is back
 
 
 def classify(line: str) -> Kind:
@@ -73,7 +85,7 @@ def _shape(text: str) -> bytes:
     """Drops numbers and escaping, but keeps the meaning of a container's exit code."""
     if "exited with code" in text:
         text = re.sub(r"code (?:0|143)\b", "code ok", text).replace("code 137", "code killed")
-    return text.encode().translate(None, _DIGITS + b"\\").lower()
+    return text.encode().translate(None, _DIGITS + b"\\").replace(b'": ', b'":').lower()
 
 
 @cache
@@ -113,27 +125,57 @@ _SPECIFIC = _Index("phrases")
 _ALL = _Index("phrases", "generic")
 _FRAMES = _Index("frames")
 _CLEARING = _Index("cleared_by")
+_BY_CAUSE: dict[str, Message | None] = {
+    **{_shape(cause).decode(): message for message in MESSAGES.values() for cause in message.ids},
+    **dict.fromkeys(_shape(cause).decode() for cause in LINES["harmless_ids"]),
+}
+
+
+def _by_text(text: str, index: _Index) -> Message | None:
+    return next((match for match in index.matches(text) if not _has_any(text, match.unless)), None)
+
+
+def _by_cause(cause: str, text: str) -> Message | None:
+    """The text counts only if the cause is vague or, as in the log of a later release, unknown."""
+    if cause in _BY_CAUSE and cause not in LINES["vague_ids"]:
+        return _BY_CAUSE[cause]
+    is_unknown = cause not in LINES["vague_ids"] and _WARNING.search(text)
+    return _by_text(text, _ALL) or _BY_CAUSE.get(cause, UNKNOWN_WARNING if is_unknown else None)
 
 
 @lru_cache(_CACHED_LINES)
 def _classify(shape: bytes) -> Kind:
-    text = _CLIENT_TEXT.sub("", COLOUR.sub("", shape.decode()))
-    is_members = bool(_MEMBERS_LINE.search(text))
+    text = REMEDY.sub("", _CLIENT_TEXT.sub("", COLOUR.sub("", shape.decode())))
+    is_miniraft = bool(_MINIRAFTS.search(text))
+    cause = _CAUSE.search(text) if is_miniraft else None
+    is_members = bool(cause or _MEMBERS_LINE.search(text))
     is_fatal = bool(_FATAL.search(text))
-    matches = (_ALL if is_members or is_fatal else _SPECIFIC).matches(text)
-    message = next((match for match in matches if not _has_any(text, match.unless)), None)
+    if cause:
+        message = _by_cause(cause[1], text)
+    else:
+        message = _by_text(text, _ALL if is_members or is_fatal else _SPECIFIC)
+    is_start = not cause and _has_any(text, _STARTS)
+    is_ready = not cause and _has_any(text, _READY)
+    is_formatted = is_members and bool(_LOG_FORMAT.search(text))
     is_specific = message is not None and _has_any(text, message.phrases)
-    is_start = _has_any(text, _STARTS)
-    is_ready = _has_any(text, _READY)
+    is_servers = is_formatted and bool(cause or _MEMBERS_LINE.search(_CLIENTS_TEXT.sub("", text)))
+    is_lasting = bool(cause and cause[1] in LINES["lasting_ids"]) or _has_any(text, LINES["lasting"])
     kind = Kind(
-        is_etcds=is_specific or is_start or is_ready or (is_members and bool(_LOG_FORMAT.search(text))),
         is_fatal=is_fatal,
         is_error=is_members and bool(_ERROR.search(text)),
         is_start=is_start,
-        has_version="etcd-version" in text or "etcd version:" in text,
+        has_version=_has_any(text, _VERSIONS),
         is_ready=is_ready,
         message=None if is_start else message,
         frame_of=next(iter(_FRAMES.matches(text)), None),
-        clears=tuple(_CLEARING.matches(text)),
+        clears=tuple(dict.fromkeys(_CLEARING.matches(text))),
     )
-    return {FOREIGN: FOREIGN, ROUTINE: ROUTINE}.get(kind, kind)
+    return kind._replace(
+        is_routine=kind == Kind(),
+        is_etcds=is_specific or is_start or is_ready or is_formatted,
+        is_servers=is_servers or is_start or is_ready or (is_specific and bool(_NAMED_ETCD.search(text))),
+        is_miniraft=is_miniraft,
+        is_info=bool(_INFO.search(text)),
+        is_lasting=is_lasting and not _has_any(text, LINES["not_lasting"]),
+        is_late=_has_any(text, LINES["late"]),
+    )

@@ -26,7 +26,11 @@ class Bug:
 
     def may_affect(self, version: str) -> bool:
         """Whether to mention it for a log of this release, which may be unknown."""
-        if not version or self.outlives_fix:
+        if not version:
+            return True
+        if self.since and _numbers(version) < _numbers(self.since):
+            return False
+        if self.outlives_fix:
             return True
         return any(_numbers(fix)[:2] <= _numbers(version) < _numbers(fix) for fix in self.fixed)
 
@@ -43,11 +47,20 @@ class Message:
     name: str
     cause: str
     step: str  # never destructive: a log cannot show what is lost
+    ids: Sequence[str] = ()  # values of miniraft's field `cause`; if none are given, the name is one
     phrases: Sequence[str] = ()
     generic: Sequence[str] = ()  # other programs log these too, so they count only in a member's lines
     frames: Sequence[str] = ()  # functions near the top of a panic's stack
     unless: Sequence[str] = ()
-    min_count: int = 1  # fewer are only a note, if the member has served
+    min_count: int = 1  # lines in the last minutes of the log; fewer are no problem
+    min_seconds: int = 0  # a shorter burst is none either
+    is_state: bool = False  # it lasts until a line ends it, so even one line leaves a doubt
+    is_event: bool = False  # it is over once it has been logged
+    is_early_warning: bool = False  # only the running member can tell whether it needs action
+    is_crash: bool = False  # the process has ended, without a fatal line of its own
+    outlives_restart: bool = False
+    doubt: str = ""  # what the log cannot tell, if that is not whether `cause` still holds
+    ends_with_peer: bool = False  # it is over when the peer that it names connects, or is removed
     cleared_by: Sequence[str] = ()  # lines that show that it is over
     cleared_by_start: bool = False  # it is normal until the member is ready
     caused_by: Sequence[str] = ()  # names of other messages
@@ -58,10 +71,13 @@ class Message:
 
 def _message(name: str, fields: dict[str, Any]) -> Message:
     bugs = [Bug(**bug) for bug in fields.pop("bugs", ())]
-    return Message(name, bugs=bugs, **fields)
+    if fields.get("ends_with_peer"):
+        fields["cleared_by"] = [*fields.get("cleared_by", ()), *LINES["peer_ends"]]
+    return Message(name, bugs=bugs, **{"ids": [name], **fields})
 
 
 _TABLE = tomllib.loads(files(__package__).joinpath("messages.toml").read_text("utf-8"))
+LINES: dict[str, list[str]] = _TABLE.pop("lines")
 MESSAGES = {name: _message(name, fields) for name, fields in _TABLE.items()}
 
 UNKNOWN_FATAL = Message(
@@ -75,5 +91,17 @@ UNKNOWN_ERROR = Message(
     "The log has errors that doctor does not recognise.",
     "If the member runs, 'miniraft doctor' examines it.",
     min_count=10,
+    min_seconds=20,
     is_symptom=True,
+)
+UNKNOWN_WARNING = Message(
+    "unrecognised-warning",
+    "The member logs a warning for which doctor has no diagnosis.",
+    "Read the whole line: its field 'fix', if it has one, says what to do.",
+    min_count=10,
+    min_seconds=20,
+    is_symptom=True,
+    is_state=True,
+    is_incidental=True,
+    doubt="whether a warning matters, for which doctor has no diagnosis.",
 )

@@ -1,0 +1,67 @@
+"""Reads the time of log lines, in the formats of etcd, miniraft and the programs that collect logs."""
+
+from __future__ import annotations
+
+import re
+from datetime import date
+
+_DAY_SECONDS = 86_400
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_STAMP = re.compile(
+    r"(?:(?P<year>\d{4})[-/](?P<month>\d\d)[-/](?P<day>\d\d)[T ]"
+    rf"|(?P<month_name>{'|'.join(_MONTHS)}) +(?P<month_day>\d\d?) )?"
+    r"(?P<hour>\d\d):(?P<minute>\d\d):(?P<second>\d\d)"
+    r'|"ts\\?": ?(?P<unix>\d{10})\b',
+    re.ASCII,
+)
+_SEARCHED_LETTERS = 200  # a later time belongs to the message
+# The formats, from the least to the most precise, and the period after which each repeats.
+_TIME_ONLY, _NO_YEAR, _DATED = 1, 2, 3
+_PERIOD_SECONDS = {_TIME_ONLY: _DAY_SECONDS, _NO_YEAR: 366 * _DAY_SECONDS}
+_DISORDER_SECONDS = 2 * 3600  # a smaller step back is no new day or year, but a change of the clock
+
+
+class Clock:
+    """The seconds that have passed in one member's log. It never goes back, and stands without timestamps."""
+
+    def __init__(self) -> None:
+        self.seconds = 0
+        self._format = 0
+        self._latest = 0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether any line had a time."""
+        return bool(self._format)
+
+    def advance(self, line: str) -> None:
+        """Takes the time of the next line. Of several formats in one log, the most precise one counts."""
+        stamp_format, stamp = _read(line)
+        if not stamp_format or stamp_format < self._format:
+            return
+        if stamp_format == self._format:
+            step = stamp - self._latest
+            if step < -_DISORDER_SECONDS:
+                step += _PERIOD_SECONDS.get(stamp_format, 0)
+            self.seconds += max(step, 0)
+        self._format, self._latest = stamp_format, stamp
+
+
+def _read(line: str) -> tuple[int, int]:
+    """Returns the format of the line's first timestamp, or 0, and its value in seconds."""
+    found = _STAMP.search(line, 0, _SEARCHED_LETTERS)
+    if found is None:
+        return 0, 0
+    if found["unix"]:
+        return _DATED, date(1970, 1, 1).toordinal() * _DAY_SECONDS + int(found["unix"])
+    seconds = 3600 * int(found["hour"]) + 60 * int(found["minute"]) + int(found["second"])
+    try:
+        if found["year"]:
+            day = date(int(found["year"]), int(found["month"]), int(found["day"]))
+            return _DATED, day.toordinal() * _DAY_SECONDS + seconds
+        if found["month_name"]:
+            day = date(2000, _MONTHS.index(found["month_name"]) + 1, int(found["month_day"]))  # a leap year
+            return _NO_YEAR, day.toordinal() * _DAY_SECONDS + seconds
+    except ValueError:
+        return 0, 0
+    return _TIME_ONLY, seconds
