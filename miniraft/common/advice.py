@@ -35,7 +35,7 @@ class Cause(NamedTuple):
 
 
 class Fix(NamedTuple):
-    """Marks the rest of a message as its remedy."""
+    """Marks the rest of a message as its remedy. One in brackets is between `Fix(" (")` and `Fix(")")`."""
 
     joint: str = ": "  # between the evidence and the remedy, where they are one text
 
@@ -119,7 +119,8 @@ def split(text: str) -> Split:
     parts = list(_flattened(text))
     cause = next((part.id for part in parts if isinstance(part, Cause)), "")
     end = next((index for index, part in enumerate(parts) if isinstance(part, Fix)), len(parts))
-    return Split(cause, Advice(*parts[:end]), Advice(*parts[end + 1 :]))
+    is_in_brackets = Fix(" (") in parts[end : end + 1] and parts[-1] == Fix(")")
+    return Split(cause, Advice(*parts[:end]), Advice(*parts[end + 1 : -1 if is_in_brackets else None]))
 
 
 def _flattened(advice: Advice) -> Iterator[Part]:

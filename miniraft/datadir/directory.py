@@ -210,7 +210,7 @@ class DataDirectory:
                     "an incomplete "
                     "copy",
                     Fix(". "),
-                    "Copy the whole directory again; or ",
+                    "Copy the whole directory again; or, if the other members have a leader, ",
                     REPLACE_THIS,
                     _GO_ON_ALONE,
                 )

@@ -142,7 +142,9 @@ class _LastWords(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         if isinstance(record.msg, log.LogEvent):
-            self._placement.report(Phase.FAILED, str(record.msg.fields.get("error", record.msg)))
+            fields = record.msg.fields
+            parts = (fields.get("error", record.msg.message), fields.get("fix"))
+            self._placement.report(Phase.FAILED, "; ".join(filter(None, parts)))
 
 
 class _Watchman:

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from miniraft.api.metrics.families import counter, gauge
 from miniraft.common import system
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Fix, Setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -78,7 +78,9 @@ def explain_bind_error(url: str, flag: str, error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
         holder = port_holder(port)
         cause = f"cannot listen on {url}: port {port} is in use{f' by {holder}' if holder else ''}"
-        return Advice(cause, "; stop that process", Setting(flag, ", or choose another port with {}"))
+        return Advice(
+            cause, Fix("; "), "stop that process", Setting(flag, ", or choose another port with {}")
+        )
     if error.errno == errno.EADDRNOTAVAIL:
         return Advice(failed, f"no interface has the address {parts.hostname}", correct)
     if error.errno == errno.EACCES:

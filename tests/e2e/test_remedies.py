@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from miniraft.common.loss import without_destructive_advice
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsOptions
@@ -105,10 +106,12 @@ class Operator:
 
 
 def last_words(member, exit_code=1):
-    """Waits until a member has given up; returns its reason."""
+    """Waits until a member has given up; returns its reason and its remedy."""
     assert member.process.wait(PATIENCE_SECONDS) == exit_code, member.log()[-2000:]
     member.kill()
-    return json.loads(member.log().splitlines()[-1])["error"]
+    last = json.loads(member.log().splitlines()[-1])
+    assert without_destructive_advice(last["error"]) == last["error"]
+    return f"{last['error']}; {last['fix']}"
 
 
 def fix_in_log(member, text):

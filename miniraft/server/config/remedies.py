@@ -6,7 +6,7 @@ import errno
 import os
 import shlex
 
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Fix, Setting
 
 _OR_CORRECT = Advice(Setting("--data-dir", ", or correct {}"), Setting("--wal-dir", " or {}"))
 _LAYOUT = "move aside what has the wrong type" + _OR_CORRECT
@@ -44,4 +44,4 @@ def with_remedy(error: BaseException, *folders: str) -> str:
     while cause is not None and not (isinstance(cause, OSError) and cause.errno):
         cause = cause.__cause__
     fix = remedy(cause.errno, *folders) if isinstance(cause, OSError) else ""
-    return Advice(str(error), " (", fix, ")") if fix else str(error)
+    return Advice(str(error), Fix(" ("), fix, Fix(")")) if fix else str(error)

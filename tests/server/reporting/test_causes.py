@@ -88,6 +88,11 @@ def test_the_remedy_of_a_refusal_stays_apart_at_the_other_member(length, fix):
     assert (received.message, split(received.message).fix) == ("it is removed. stop it", fix)
 
 
+def test_a_remedy_in_brackets_is_logged_without_them():
+    message = Advice("it failed", Fix(" ("), "mend it (soon)", Fix(")"))
+    assert (message, *split(message)) == ("it failed (mend it (soon))", "", "it failed", "mend it (soon)")
+
+
 def test_a_system_error_gives_a_cause_only_to_a_message_without_one():
     error = ValueError()
     error.__cause__ = OSError(errno.ENOSPC, "full")
