@@ -26,6 +26,7 @@ from miniraft.member.auth.credentials import Credentials, CredentialSettings
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
+from miniraft.member.leases.questions import SharedQuestions
 from miniraft.member.maintenance.corruption_checks import answer_hash
 from miniraft.member.membership.changes import MembershipChanges
 from miniraft.member.monitoring.recent_events import MAX_PEERS, History
@@ -83,6 +84,8 @@ class Service:
         self.when_leaderless: list[Callable[[], None]] = []
         self.at_each_tick: list[Callable[[], None]] = []
         self._lease_calls: dict[Future[bytes], int] = {}  # unanswered, with the leader that was asked
+        self._renewals = SharedQuestions(partial(self._ask_leader, renew=True))
+        self._times = SharedQuestions(partial(self._ask_leader, renew=False))
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
         self._wanted_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
@@ -253,12 +256,13 @@ class Service:
             lease_ids, futures = zip(*wanted[first : first + STEP_KEYS], strict=True)
             Task(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
 
-    async def _ask_until_answered(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
+    async def _ask_until_answered(self, lease_ids: Sequence[int], *, renew: bool) -> LeaseAnswers:
+        shared = self._renewals if renew else self._times
         deadline_ms = self.host.now_ms() + self.member.requests.timeout_ms
         while True:
             has_leader = self.member.raft.leader != 0
             try:
-                return await self._ask_leader(lease_ids, **what)
+                return await (self._ask_here(lease_ids, renew=renew) if self.leads else shared.ask(lease_ids))
             except (PeerUnreachableError, NotPrimaryLessor, LeaderReplaced):
                 pass
             if self.host.now_ms() >= deadline_ms:

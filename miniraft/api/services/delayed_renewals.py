@@ -1,8 +1,8 @@
-"""Keeps a lease alive for as long as its renewal waits in this member.
+"""Keeps a lease alive from the moment its renewal arrives until that is answered.
 
 A renewal can wait for many things: a leader that has gone silent, an election, a slow disk, a long write that
-is being applied, or an earlier renewal on the same stream. One rule covers them all. At each tick, the member
-asks the current leader to extend the leases whose renewals were already waiting at the previous tick. No
+is being applied, or other renewals. None of these waits has to know about it. A renewal is recorded by being
+in its stream, and at each tick the member reports to the leader those that are more than a tick old. No
 client learns of that, so it needs neither a quorum nor the log.
 """
 
@@ -10,14 +10,13 @@ from __future__ import annotations
 
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
 from miniraft.common.tasks import Task
 from miniraft.errors import EtcdError
-from miniraft.member.auth.users import Caller
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
 from miniraft.storage.steps import STEP_KEYS
 
@@ -25,68 +24,92 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from miniraft.api.call import StreamCall
+    from miniraft.member.auth.users import Caller
     from miniraft.member.service import Service
+
+_MAX_REPORTED = 10_000  # leases in one message, which take the leader about 3 ms
 
 
 @dataclass(slots=True, eq=False)
-class _Wait:
-    """A request to the leader that has not been answered."""
+class RenewalStream:
+    """A keep-alive stream. Its unanswered renewals are `taken`, and the requests that are queued in it."""
 
-    lease_ids: Sequence[int]
-    streams: Iterable[StreamCall]  # whose queued renewals wait behind it
-    user: str | None  # of those streams; None: authentication was off
+    call: StreamCall
+    taken: Sequence[int] = ()
+    has_ended: bool = False
 
 
 class DelayedRenewals:
-    """The waiting renewals of one member. Each wait ends at the request timeout at the latest."""
+    """The keep-alive streams of one API."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._waits: dict[_Wait, bool] = {}  # whether it has seen a tick
-        self._is_extending = False
+        self._streams: dict[RenewalStream, None] = {}
+        self._waiting: set[RenewalStream] = set()  # those with unanswered renewals at the last tick
+        self._is_reporting = False
         service.at_each_tick.append(self._tick)
 
     @contextmanager
-    def waiting(
-        self, lease_ids: Sequence[int], streams: Iterable[StreamCall], user: str | None = None
-    ) -> Iterator[None]:
-        """Keeps these leases alive meanwhile, and those whose renewals are queued in the streams."""
-        wait = _Wait(lease_ids, streams, user)
-        self._waits[wait] = False
+    def recording(self, call: StreamCall) -> Iterator[RenewalStream]:
+        """Surrounds the life of a stream. What is unanswered at its end is reported once more."""
+        stream = RenewalStream(call)
+        self._streams[stream] = None
         try:
-            yield
+            yield stream
         finally:
-            del self._waits[wait]
+            stream.has_ended = True
 
     def _tick(self) -> None:
-        delayed = [wait for wait, has_seen_tick in self._waits.items() if has_seen_tick]
-        self._waits = dict.fromkeys(self._waits, True)
-        if delayed and self._service.member.raft.leader and not self._is_extending:
-            self._is_extending = True
-            Task(self._extend(delayed), self._extended)
+        if self._is_reporting:
+            return
+        # A client that does not read its responses must not keep its leases for ever.
+        waiting = [
+            stream
+            for stream in self._streams
+            if (stream.taken or stream.call.requests) and (stream.has_ended or stream.call.has_room)
+        ]
+        delayed = [stream for stream in waiting if stream.has_ended or stream in self._waiting]
+        self._waiting = set(waiting)
+        self._streams = {stream: None for stream in self._streams if not stream.has_ended}
+        if delayed and self._service.member.raft.leader:
+            self._is_reporting = True
+            Task(self._report(delayed), self._reported)
 
-    async def _extend(self, delayed: Iterable[_Wait]) -> None:
-        lease_ids = self._lease_ids(delayed)
-        while batch := [*islice(lease_ids, STEP_KEYS)]:
-            self._service.extend_leases(batch)
-            await self._service.turns.next()
+    async def _report(self, streams: Iterable[RenewalStream]) -> None:
+        permitted = chain.from_iterable(map(self._permitted_ids, streams))
+        lease_ids: set[int] = set()
+        is_complete = False
+        while not is_complete:
+            found = [*islice(permitted, STEP_KEYS)]
+            lease_ids.update(found)
+            is_complete = len(found) < STEP_KEYS
+            if lease_ids and (is_complete or len(lease_ids) >= _MAX_REPORTED):
+                self._service.extend_leases([*lease_ids])
+                lease_ids.clear()
+            if not is_complete:
+                await self._service.turns.next()
 
-    def _extended(self, _result: None, error: BaseException | None) -> None:
-        self._is_extending = False
+    def _reported(self, _result: None, error: BaseException | None) -> None:
+        self._is_reporting = False
         if error is not None:
             raise error
 
-    def _lease_ids(self, delayed: Iterable[_Wait]) -> Iterator[int]:
-        for wait in filter(self._waits.__contains__, delayed):
-            yield from wait.lease_ids
-            for stream in [*wait.streams]:
-                with suppress(DecodeError, EtcdError):  # the stream will end at that request
-                    for request in [*stream.requests]:
-                        yield self._permitted_id(request, wait.user)
+    def _permitted_ids(self, stream: RenewalStream) -> Iterator[int]:
+        """Yields the leases of a stream's unanswered renewals, up to the one at which it will fail."""
+        authorization = self._service.authorization
+        caller = _known_caller(stream.call)
+        if caller is None:
+            return
+        queued = (LeaseKeepAliveRequest.FromString(request).ID for request in [*stream.call.requests])
+        with suppress(DecodeError, EtcdError):
+            authorization.check_user(caller)
+            for lease_id in chain(stream.taken, queued):
+                authorization.check_lease_write(caller, lease_id)
+                yield lease_id
 
-    def _permitted_id(self, request: bytes, user: str | None) -> int:
-        lease_id = LeaseKeepAliveRequest.FromString(request).ID
-        if user is not None:
-            authorization = self._service.authorization
-            authorization.check_lease_write(Caller(user, authorization.users.revision), lease_id)
-        return lease_id
+
+def _known_caller(call: StreamCall) -> Caller | None:
+    """Returns the user of a stream; None if its token is invalid, or this member does not know it yet."""
+    found: list[Caller | None] = []
+    Task(call.caller(), lambda caller, _error: found.append(caller)).cancel()
+    return found[0]

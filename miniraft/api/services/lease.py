@@ -18,6 +18,8 @@ from miniraft.storage.keyspace.results import DeleteRangeResult, LeaseGrantResul
 from miniraft.storage.steps import PAUSE, STEP_KEYS, Pace, Sorting
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from miniraft.api.call import Call, StreamCall
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
@@ -99,26 +101,27 @@ async def keep_alive(call: StreamCall) -> None:
 
     Requests that have arrived together are handled together, so that the leader is confirmed only once.
     """
-    service = call.service
-    authorization = service.authorization
-    while True:
-        await call.context.renewals.serve(call)
-        await call.wait_for_room()
-        requests = await call.receive_some(rpc.LeaseKeepAliveRequest, MAX_BATCH)
-        if not requests:
-            return
-        lease_ids = [request.ID for request in requests]
-        user = None
-        if authorization.enabled:
-            caller = await call.caller()
-            user = caller.username
-            authorization.check_user(caller)
-            for lease_id in lease_ids:
-                authorization.check_lease_write(caller, lease_id)
-        header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
-        with call.context.renewals.delayed.waiting(lease_ids, (call,), user):
-            answers = await service.renew_leases(lease_ids)
-        call.send_all_now(renewals(header, lease_ids, answers))
+    with call.context.renewals.delayed.recording(call) as recorded:
+        while True:
+            await call.context.renewals.serve(call)
+            await call.wait_for_room()
+            requests = await call.receive_some(rpc.LeaseKeepAliveRequest, MAX_BATCH)
+            if not requests:
+                return
+            recorded.taken = [request.ID for request in requests]
+            await _renew(call, recorded.taken)
+            recorded.taken = ()
+
+
+async def _renew(call: StreamCall, lease_ids: Sequence[int]) -> None:
+    authorization = call.service.authorization
+    if authorization.enabled:
+        caller = await call.caller()
+        authorization.check_user(caller)
+        for lease_id in lease_ids:
+            authorization.check_lease_write(caller, lease_id)
+    header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
+    call.send_all_now(renewals(header, lease_ids, await call.service.renew_leases(lease_ids)))
 
 
 @unary(_LEASE + "LeaseTimeToLive", json=("lease/timetolive", "kv/lease/timetolive"))

@@ -134,13 +134,10 @@ class SharedRenewals:
             asked = []
         if asked:
             batch = _Batch(header, lease_ids)
-            Task(self._renew(batch), partial(self._answer, asked, batch))
+            renewing = self._service.renew_leases_at_once(lease_ids, batch.responses)
+            Task(renewing, partial(self._answer, asked, batch))
         else:
             self._schedule_batch()
-
-    async def _renew(self, batch: _Batch) -> LeaseAnswers:
-        with self.delayed.waiting((), self._served):  # the batch's own requests are still queued, too
-            return await self._service.renew_leases_at_once(batch.lease_ids, batch.responses)
 
     def _answer(
         self,

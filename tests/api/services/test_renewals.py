@@ -118,9 +118,34 @@ def test_leases_are_extended_for_as_long_as_their_renewals_wait(lessor, context)
     batch.resolve([AWAITS_ENTRY])
     lessor.renew(2)
     first.send(3)  # behind a renewal of the same stream
-    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1, 3]]
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[1, 3], [1, 3]]
     first.call.cancel()
-    assert lessor.extended_at_a_tick() == []
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[1, 3], []]
+
+
+def test_a_renewal_counts_even_if_its_client_gives_up_before_the_next_tick(lessor, context):
+    Client(context, 1)
+    lessor.take(lessor.shared)
+    Client(context, 2).call.cancel()
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[2], [1]]
+
+
+def test_a_client_that_does_not_read_keeps_no_lease_alive(lessor, context):
+    client = Client(context, 1, max_unread=1)
+    lessor.renew(1)
+    client.send(1)
+    assert [lessor.extended_at_a_tick() for _ in range(3)] == [[], [], []]
+
+
+def test_the_renewals_of_many_streams_are_reported_in_one_message(lessor, context):
+    for lease_id in range(1200):
+        Client(context, lease_id)
+    lessor.extended_at_a_tick()
+    reports = []
+    lessor.extend_leases = reports.append
+    lessor.tick(10)
+    lessor.host.pass_time(100)
+    assert [sorted(report) for report in reports] == [list(range(1200))]
 
 
 def test_a_waiting_renewal_extends_no_lease_without_permission(lessor, context):
@@ -134,6 +159,10 @@ def test_a_waiting_renewal_extends_no_lease_without_permission(lessor, context):
     token = authorization.tokens.create("letters", 1, "ann")
     Client(context, 1, metadata={b"token": token.encode()}).send(2, 3)
     assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1, 2]]
+    authorization.tokens.drop_user("ann")
+    for metadata in ({}, {b"token": b"wrong.1"}):
+        Client(context, 1, metadata=metadata)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], []]
 
 
 def test_a_lease_that_has_to_wait_blocks_only_its_stream(lessor, context):
