@@ -219,6 +219,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "server.connections": ("server.network.connections",),
     "server.delays": ("server.reporting.delays",),
     "server.descriptors": ("server.network.descriptors",),
+    "server.keyspace.backpressure": ("member.backpressure",),
     "server.keyspace.replacement": ("server.start.replacement",),
     "server.keyspace_replacement": ("server.start.replacement",),
     "server.listener": ("server.network.listener",),

@@ -22,7 +22,8 @@ from miniraft.member.membership.member_list import RemovalGracePeriod
 from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.requests import Requests
-from miniraft.raft.message import HeartbeatReply
+from miniraft.member.stalls import note_stalls
+from miniraft.raft.liveness import stall_ticks
 from miniraft.raft.state import InvariantViolation, OtherHistory, SnapshotMetadata
 from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.hub import WatchHub
@@ -56,7 +57,7 @@ class MemberStatus(NamedTuple):
     db_size_bytes: int
     db_size_in_use_bytes: int
     is_learner: bool
-    errors: tuple[str, ...]  # a missing leader and the active alarms, as shown by Status
+    errors: tuple[str, ...]  # a missing leader, the active alarms and the stalls, as shown by Status
     pending_proposals: int
 
 
@@ -113,6 +114,7 @@ class Member:
         keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(keyspace)
         self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
+        self.stalls = self.requests.stalls
         self.own_proposals = OwnProposals(config, self.requests.writes, raft.committed)
         self.recognition = Recognition(
             (config.cluster_id, config.member_id),
@@ -136,6 +138,7 @@ class Member:
         self._removal_grace: RemovalGracePeriod | None = None  # set once this member has been removed
         self._may_be_compacting = True  # a store may contain an interrupted compaction
         self._ticks_until_campaign = 0  # of a sole voter after its start
+        self._applying = (0, 0)  # the applied index, and the tick since which the next entry is being applied
         self._stopped = False
         self._effects = Effects()  # collected for the next `drain`
 
@@ -158,6 +161,8 @@ class Member:
         self.authorization.tokens.advance(now_ms)
         self._tick_raft()
         self.requests.tick(now_ms)
+        self.watches.pass_time(self.config.tick_ms)
+        self._note_stalls()
         if reason := self.recognition.tick(now_ms):
             self._stop_because(reason)
             return
@@ -175,6 +180,15 @@ class Member:
         self._ticks_until_campaign -= 1
         if not self._ticks_until_campaign and not self.raft.leader:
             self.raft.campaign()
+
+    def _note_stalls(self) -> None:
+        raft = self.raft
+        note_stalls(self.stalls, raft, self.name_of)
+        if not self._applied.has_unapplied or self._applying[0] != raft.applied:
+            self._applying = (raft.applied, raft.ticks)
+        elif raft.ticks - self._applying[1] >= stall_ticks(raft):
+            self.stalls.note("long-apply", "a long write is being applied, and later writes wait for it")
+        self.stalls.tick()
 
     def advance_start(self, now_ms: int) -> bool:
         """Takes the steps to readiness that would wait for the next tick; returns whether to drain."""
@@ -196,8 +210,6 @@ class Member:
         try:
             for message in messages:
                 step(message)
-                if type(message) is HeartbeatReply:
-                    self.requests.lessor.heartbeat_answered(message.sender)
         except OtherHistory as conflict:
             self._stop_because(self.recognition.explain_other_history(str(conflict)))
         except InvariantViolation as violation:
@@ -262,6 +274,11 @@ class Member:
         """Reports that messages reach this peer from now on."""
         if not self._stopped:
             self.raft.report_connected(member_id)
+
+    def report_receiving(self, member_id: int) -> None:
+        """Reports that more of an incomplete message has arrived from this peer. Call it before `tick`."""
+        if not self._stopped:
+            self.raft.report_receiving(member_id)
 
     def report_disconnected(self, member_id: int) -> None:
         """Reports that this peer closed its connection, most likely because its process has exited."""
@@ -441,6 +458,11 @@ class Member:
         committed now. The store also keeps them, in Bucket.META."""
         return self._applied.position
 
+    def name_of(self, member_id: int) -> str:
+        """Returns a member's name, or its id in hexadecimal if it has not published one."""
+        member = self.cluster.member(member_id)
+        return member.name if member is not None and member.name else f"{member_id:x}"
+
     def status(self) -> MemberStatus:
         """Returns what Maintenance.Status reports."""
         raft, store = self.raft, self._machine.store
@@ -465,6 +487,7 @@ class Member:
             alarms.append(_RECOVERING_STATUS)
         if self.shortage:
             alarms.append(self.shortage)
+        alarms += self.stalls.texts
         return tuple(alarms if self.raft.leader else [_NO_LEADER_STATUS, *alarms])
 
     @property

@@ -15,6 +15,7 @@ from miniraft.member.effects import Replies
 from miniraft.member.leadership import Connectivity, LeadershipTransfers
 from miniraft.member.leases.primary_lessor import PrimaryLessor
 from miniraft.member.reads import ReadRequests
+from miniraft.member.stalls import Stalls
 from miniraft.member.start.catch_up import CatchUp
 from miniraft.member.writes import WriteRequests
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest
@@ -50,6 +51,7 @@ class Requests:
     ) -> None:
         """`first_id`: of the first request."""
         self.replies = Replies()
+        self.stalls = Stalls()
         self.timeout_ms = config.request_timeout_ms
         self.now_ms = 0  # of the last request or tick
         self._config = config
@@ -59,6 +61,7 @@ class Requests:
 
         self._connectivity = Connectivity(config.election_timeout_ms)
         self.writes = WriteRequests(config, first_id, self._connectivity, figures, self.replies)
+        self.writes.note_stall = self.stalls.note
         self.lessor = PrimaryLessor(config, raft, self.writes, self.replies)
         self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
         self._reads: ReadRequests[Future[None]] = ReadRequests(
@@ -80,7 +83,9 @@ class Requests:
         if not self._admit(future, now_ms):
             return
         if self._machine.store.pending_bytes() > self._config.limits.max_unstored_bytes:
-            self.replies.fail(future, TooManyRequests())  # the disk cannot keep up
+            text = "writes are refused because too many wait for a commit of the keyspace: check its disk"
+            self.stalls.note("too-much-unstored", text)
+            self.replies.fail(future, TooManyRequests())
         else:
             log = self._raft.log
             self.writes.add(future, kind, request, header, now_ms, log.committed - log.applied)

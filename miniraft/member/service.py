@@ -113,8 +113,7 @@ class Service:
 
     def name_of(self, member_id: int) -> str:
         """Returns a member's name, or its id in hexadecimal if it has not published one."""
-        member = self.member.cluster.member(member_id)
-        return member.name if member is not None and member.name else f"{member_id:x}"
+        return self.member.name_of(member_id)
 
     def has_space_for(self, cost_bytes: int) -> bool:
         """Whether the quotas and the disk leave room for a request of this cost."""
@@ -263,9 +262,14 @@ class Service:
             has_leader = self.member.raft.leader != 0
             try:
                 return await (self._ask_here(lease_ids, renew=renew) if self.leads else shared.ask(lease_ids))
-            except (PeerUnreachableError, NotPrimaryLessor, LeaderReplaced):
-                pass
+            except PeerUnreachableError as error:
+                failure = str(error)
+            except (NotPrimaryLessor, LeaderReplaced):
+                failure = ""
             if self.host.now_ms() >= deadline_ms:
+                if failure:
+                    text = f"requests about leases time out, because the leader cannot be asked: {failure}"
+                    self.member.stalls.note("lease-requests-fail", text)
                 raise TimedOut if has_leader else NoLeader
             await self.host.sleep(_LEADER_RETRY_MS)
 
@@ -334,7 +338,9 @@ class Service:
         self.on_cut(self.cut_off)
 
     def tick(self, election_ticks: int) -> None:
-        """Called once per heartbeat interval; detects a missing or replaced leader."""
+        """Called once per heartbeat interval; logs stalls, and detects a missing or replaced leader."""
+        for level, message, cause in self.member.stalls.lines:
+            self.host.log(level, message, cause=cause)
         self.history.ticked_ms = self.host.now_ms()
         for call, asked in [*self._lease_calls.items()]:
             if asked != self.member.raft.leader:  # one that has lost power closes no connection

@@ -8,6 +8,7 @@ the generator passed in. Start reading with `message.py` and `raft.py`:
     ready.py        what to write, send and apply, and in which order
     election.py     campaigning, voting and following a leader
     leadership.py   check-quorum, leadership transfer and membership changes
+    liveness.py     whether a peer is alive and makes progress, and when a leader gives way
     replication.py  log replication on the leader, with progress.py for each follower
     following.py    log replication on a follower
     proposals.py    appending proposals, and forwarding them to the leader

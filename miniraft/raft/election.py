@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.raft import read_index, replication
+from miniraft.raft import liveness, read_index, replication
 from miniraft.raft.message import RejectReason, RequestVote, RequestVoteReply
 from miniraft.raft.observation import (
     ElectionStarted,
@@ -75,8 +75,7 @@ def follow(raft: Raft, leader: int) -> None:
     if raft.leader_gone:
         raft.leader_gone = False
         raft.restart_election_timer()
-    raft.election_elapsed = 0
-    raft.leader_heard_at = raft.ticks
+    liveness.leader_is_alive(raft)
 
 
 def set_leader(raft: Raft, leader: int) -> None:

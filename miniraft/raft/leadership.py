@@ -1,7 +1,7 @@
 """Check-quorum, leadership transfer and membership changes on the leader.
 
-A leader steps down if it does not hear from a majority (check-quorum, thesis 6.2), and transfers leadership
-if its disk stalls (our addition).
+A leader steps down if it does not hear from a majority (check-quorum, thesis 6.2). Our additions: it gives
+way if its entries do not reach a majority (`liveness.py`), and transfers leadership if its disk stalls.
 
 For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
 is as long as its own, and tells the target to start an election immediately. It repeats that with every tick:
@@ -20,15 +20,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from miniraft.raft import read_index, replication
+from miniraft.raft import liveness, read_index, replication
 from miniraft.raft.election import become_follower
-from miniraft.raft.message import TimeoutNow, TransferLeadership
+from miniraft.raft.message import Handover, TimeoutNow, TransferLeadership
 from miniraft.raft.observation import TransferAborted, TransferStarted
 from miniraft.raft.state import NO_MEMBER, Role
 
 if TYPE_CHECKING:
     from miniraft.raft.progress import Progress
     from miniraft.raft.raft import Raft
+
+UNREPLICATED = "its entries do not reach a majority, although heartbeats do"
 
 
 @dataclass(slots=True)
@@ -42,32 +44,37 @@ class Transfer:
 
 # Timers ------------------------------------------------------------------------------------
 def tick(raft: Raft) -> None:
-    """Advances a leader's timers: heartbeats, the quorum check, and the check for a stalled disk."""
+    """Advances a leader's timers: heartbeats, the quorum check, and the checks for stalls."""
     settings = raft.settings
     raft.heartbeat_due = raft.append_due = True
     for follower in raft.followers.values():
         follower.heartbeat_interval_passed()
+    liveness.tick(raft)
     raft.election_elapsed += 1
     if raft.election_elapsed >= settings.election_ticks:
         raft.election_elapsed = 0
-        if settings.check_quorum and not _hears_quorum(raft):
+        if settings.check_quorum and not liveness.hears_quorum(raft):
             become_follower(raft, raft.term, NO_MEMBER, "quorum lost")
             return
-    if raft.transfer is not None:
+    if (successor := liveness.better_leader(raft)) is not None:
+        _give_way(raft, successor.member_id)
+    elif raft.transfer is not None:
         _tick_transfer(raft, raft.transfer)
     elif _is_disk_stalled(raft):
-        voters = [raft.followers[voter] for voter in raft.config.voters if voter != raft.member_id]
-        best = max(voters, key=lambda follower: follower.match)
+        best = max(liveness.other_voters(raft), key=lambda follower: follower.match)
         start_transfer(raft, best.member_id, raft.durability.stalled_ticks)
 
 
-def _hears_quorum(raft: Raft) -> bool:
-    """Returns whether a majority of the voters replied since the last check."""
-    voters, followers = raft.config.voters, raft.followers
-    active = [voter for voter in voters if voter == raft.member_id or followers[voter].recently_active]
-    for follower in followers.values():
-        follower.recently_active = False
-    return raft.is_quorum(active)
+def _give_way(raft: Raft, successor: int) -> None:
+    """Steps down, and has a follower campaign at once. A transfer would wait for entries that do not arrive.
+
+    This member has the longest log, and would win any election. So it lets the others try first.
+    """
+    own_id, count = raft.member_id, liveness.count_handover(raft)
+    raft.messages += [Handover(own_id, follower, raft.term, count) for follower in raft.followers]
+    raft.messages.append(TimeoutNow(own_id, successor, raft.term))
+    become_follower(raft, raft.term, NO_MEMBER, UNREPLICATED)
+    raft.election_elapsed = -3 * raft.settings.election_ticks
 
 
 def _is_disk_stalled(raft: Raft) -> bool:
@@ -151,5 +158,5 @@ def membership_changed(raft: Raft) -> None:
 
 def _new_follower(raft: Raft, member_id: int) -> Progress:
     follower = replication.new_progress(raft, member_id)
-    follower.recently_active = True  # gives it a full election timeout for its first reply
+    follower.contact.silent_ticks = 0  # gives it a full election timeout for its first reply
     return follower

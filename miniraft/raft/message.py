@@ -6,6 +6,8 @@
     RequestVote      -> RequestVoteReply                               figure 2, thesis 9.6 (pre-vote)
     InstallSnapshot  -> AppendEntriesReply                             figure 13
     TimeoutNow                                                         thesis 3.10
+    ProgressQuery    -> ProgressReport                                 liveness.py
+    Handover
     ForwardProposals -> ForwardRefusal                                 requests forwarded to the leader
     ReadIndex        -> ReadIndexReply
     TransferLeadership
@@ -165,6 +167,36 @@ class RequestVoteReply(Message):
 @dataclass(slots=True)
 class TimeoutNow(Message):
     """Leadership transfer: the receiver starts an election immediately."""
+
+
+# Liveness ------------------------------------------------------------------------------------
+class Reception(IntEnum):
+    """What becomes of the entries that a follower has not acknowledged."""
+
+    STARVED = 0  # they do not arrive
+    RECEIVING = 1  # a large message is arriving
+    STORING = 2  # they wait for the follower's disk
+
+
+@dataclass(slots=True)
+class ProgressQuery(Message):
+    """The leader asks why the follower acknowledges nothing. Releases up to 0.9.0 do not answer."""
+
+    starved_ticks: int  # for how long the answer has been STARVED
+
+
+@dataclass(slots=True)
+class ProgressReport(Message):
+    """The answer to a ProgressQuery. RECEIVING is sent without one."""
+
+    reception: int  # Reception
+
+
+@dataclass(slots=True)
+class Handover(Message):
+    """The leader steps down because its entries do not reach a majority."""
+
+    count: int  # of such handovers lately, including this one
 
 
 # Recovery ------------------------------------------------------------------------------------

@@ -11,6 +11,7 @@ snapshot   replicate once the follower has the snapshot,  none
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -34,6 +35,26 @@ class ProgressView(NamedTuple):
 # The window also limits the bytes in flight, to this many AppendEntries of the maximum size.
 WINDOW_FULL_APPENDS = 8
 _BUSY_BYTES = 128 * 1024  # 10 ms at 100 Mbit/s
+_NEVER_TICKS = 1 << 29
+
+
+@dataclass(slots=True)
+class Contact:
+    """What a leader has heard from a follower, and how many ticks ago. See `liveness.py`."""
+
+    silent_ticks: int = _NEVER_TICKS  # since its last reply
+    data_silent_ticks: int = _NEVER_TICKS  # since it last forwarded entries, or a part of them
+    match: int = 0  # at the last tick
+    # Since its last progress
+    stalled_ticks: int = 0
+    starved_ticks: int = 0  # since it has been reporting that no entries arrive; 0: it does not
+    is_storing: bool = False  # it has reported that it waits for its disk
+    has_missed_snapshot: bool = False
+
+    def progressed(self) -> None:
+        """Records that the follower lacks nothing, or less than before."""
+        self.stalled_ticks = self.starved_ticks = 0
+        self.is_storing = self.has_missed_snapshot = False
 
 
 class Progress:
@@ -51,6 +72,7 @@ class Progress:
         "_repeat_probe",
         "awaited_commit",
         "commit_sent",
+        "contact",
         "inflight_bytes",
         "match",
         "member_id",
@@ -58,7 +80,6 @@ class Progress:
         "paused",
         "pending_snapshot",
         "read_round",
-        "recently_active",
         "reply_wanted",
         "snapshot_index",
         "snapshot_sent_at",
@@ -77,7 +98,7 @@ class Progress:
         self.pending_snapshot = 0  # snapshot: the index of the snapshot being sent
         self.snapshot_index = 0  # of the last snapshot sent, until the follower has caught up
         self.snapshot_sent_at = 0  # tick
-        self.recently_active = False  # replied since the last quorum check
+        self.contact = Contact()
         self.read_round = 0  # the newest read-index round it has confirmed
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()  # (last index, bytes) of AppendEntries with entries
@@ -138,7 +159,7 @@ class Progress:
 
         A probe is repeated at most once per heartbeat interval or new connection.
         """
-        self.recently_active = True
+        self.contact.silent_ticks = 0
         if self.state is not ProgressState.PROBE or not self._repeat_probe:
             return False
         self._repeat_probe = False

@@ -25,6 +25,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.raft import liveness
 from miniraft.raft.entry import ENTRY_DATA, ENTRY_KIND, ENTRY_OVERHEAD_BYTES, Entry, EntryKind
 from miniraft.raft.message import ForwardProposals, ForwardRefusal
 from miniraft.raft.replication import append
@@ -138,6 +139,8 @@ def handle_forward_proposals(raft: Raft, message: ForwardProposals) -> None:
     A message without entries asks about the previous message: it is refused unless that one was accepted.
     """
     sender, start_id, number = message.sender, message.start_id, message.number
+    if message.entries:
+        liveness.data_arrives(raft, sender)
     received = raft.received.setdefault((sender, start_id), Received())
     if number > received.seen:
         received.seen = number

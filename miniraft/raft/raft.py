@@ -13,7 +13,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from miniraft.raft import election, following, leadership, proposals, read_index, recovery, replication
+from miniraft.raft import (
+    election,
+    following,
+    leadership,
+    liveness,
+    proposals,
+    read_index,
+    recovery,
+    replication,
+)
 from miniraft.raft.entry import EntryKind
 from miniraft.raft.log import Durability, restore_log
 from miniraft.raft.message import (
@@ -23,9 +32,12 @@ from miniraft.raft.message import (
     CommitNotice,
     ForwardProposals,
     ForwardRefusal,
+    Handover,
     Heartbeat,
     HeartbeatReply,
     InstallSnapshot,
+    ProgressQuery,
+    ProgressReport,
     ReadIndex,
     ReadIndexReply,
     RecoveryReply,
@@ -70,6 +82,8 @@ _NOT_LEADING: Handlers = {
     ReadIndexReply: read_index.handle_read_index_reply,
     ForwardRefusal: proposals.handle_forward_refusal,
     RecoveryReply: recovery.handle_reply,
+    ProgressQuery: liveness.handle_query,
+    Handover: liveness.handle_handover,
 }
 HANDLERS: dict[str, Handlers] = {
     Role.FOLLOWER: _NOT_LEADING | {TimeoutNow: election.handle_timeout_now},
@@ -85,6 +99,7 @@ HANDLERS: dict[str, Handlers] = {
         ReadIndex: read_index.handle_read_index,
         TransferLeadership: leadership.handle_transfer_leadership,
         RecoveryRequest: recovery.handle_request,
+        ProgressReport: liveness.handle_report,
         **dict.fromkeys(_FROM_A_LEADER, _second_leader),
     },
 }
@@ -104,6 +119,7 @@ _FROM_MEMBERS_ONLY = frozenset(
         ReadIndex,
         TransferLeadership,
         RecoveryRequest,
+        ProgressReport,
     }
 )
 
@@ -157,6 +173,8 @@ class Raft:
         self.timer_reason = "timeout"  # only reported; "disconnected" if that has shortened the timer
         self.leader_heard_at = 0  # the tick of the last message from a leader
         self.leader_gone = False  # the leader's connection has closed since then
+        self.starved_until = 0  # only reported; before this tick, the leader's entries count as not arriving
+        self.handovers = liveness.Handovers()
 
         # Candidacy
         self.campaign_term = 0  # the term for which votes are requested
@@ -322,6 +340,11 @@ class Raft:
             self.idle = False
             self.followers[member_id].connected()
             self.heartbeat_due = True
+
+    def report_receiving(self, member_id: int) -> None:
+        """Reports that more of an incomplete message has arrived from this member since the last tick."""
+        self.idle = False
+        liveness.data_arrives(self, member_id)
 
     def report_disconnected(self, member_id: int) -> None:
         """Reports that this member closed its connection, most likely because its process ended.

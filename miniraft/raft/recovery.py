@@ -113,7 +113,7 @@ def handle_request(raft: Raft, message: RecoveryRequest) -> None:
     if barrier is None or barrier.nonce != message.nonce:
         replication.append(raft, EntryKind.NORMAL, (b"",))
         barrier = raft.barriers[sender] = Barrier(message.nonce, raft.log.last_index)
-    raft.followers[sender].recently_active = True
+    raft.followers[sender].contact.silent_ticks = 0
     raft.messages.append(RecoveryReply(raft.member_id, sender, raft.term, *barrier))
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from itertools import count, repeat
 from typing import TYPE_CHECKING
 
-from miniraft.raft import read_index
+from miniraft.raft import liveness, read_index
 from miniraft.raft.entry import Entry, EntryKind, new_entry
 from miniraft.raft.message import AppendEntries, CommitNotice, Heartbeat, InstallSnapshot
 from miniraft.raft.observation import SnapshotNeeded
@@ -67,7 +67,7 @@ def handle_append_reply(raft: Raft, message: AppendEntriesReply) -> None:
     match_index = message.match_index
     if match_index > log.last_index:
         return
-    follower.recently_active = True
+    follower.contact.silent_ticks = 0
     if follower.accepted(match_index, log.compacted_index) and match_index > log.committed:
         advance_commit(raft)
     if follower.next <= log.last_index or follower.commit_sent < log.committed or follower.awaited_commit:
@@ -81,9 +81,11 @@ def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None
         return
     if message.sender in raft.barriers and message.previous_index <= follower.match:
         follower = raft.followers[message.sender] = new_progress(raft, message.sender)  # it has forgotten
-        follower.recently_active = follower.reply_wanted = raft.append_due = True
+        follower.contact.silent_ticks = 0
+        follower.reply_wanted = raft.append_due = True
         return
-    follower.recently_active = raft.append_due = True
+    follower.contact.silent_ticks = 0
+    raft.append_due = True
     retry_after = log.last_with_term_at_most(message.hint_index, message.hint_term)
     follower.rejected(message.previous_index, retry_after)
 
@@ -220,7 +222,7 @@ def _send_commit(raft: Raft, follower: Progress) -> None:
 def _send_snapshot(raft: Raft, follower: Progress) -> None:
     """Sends a snapshot, because the log no longer holds the follower's next entry (section 7)."""
     snapshot = raft.available_snapshot
-    if not follower.recently_active or snapshot is None or snapshot.index < raft.log.compacted_index:
+    if snapshot is None or snapshot.index < raft.log.compacted_index or not liveness.is_alive(raft, follower):
         follower.become_probe()
         follower.paused = True  # until its next heartbeat reply
         return
@@ -234,8 +236,11 @@ def snapshot_sent(raft: Raft, member_id: int, succeeded: bool) -> None:
     follower = raft.followers.get(member_id)
     if follower is None or not follower.pending_snapshot:
         return
-    if not succeeded:
+    if succeeded:
+        follower.contact.progressed()
+    else:
         follower.pending_snapshot = follower.snapshot_index = 0
+        follower.contact.has_missed_snapshot = True
     follower.become_probe()
     follower.paused = True  # until it has installed the snapshot or replies to a heartbeat
 

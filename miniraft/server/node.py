@@ -25,13 +25,13 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.errors import ServerStopped
+from miniraft.member.backpressure import Backpressure
 from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE, Host
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
 from miniraft.server.bridge import Background, resolve_with, run
 from miniraft.server.config import assembly
-from miniraft.server.keyspace.backpressure import Backpressure
 from miniraft.server.keyspace.maintenance import ClientSnapshot, Maintenance
 from miniraft.server.keyspace.shortage import ShortageWatch
 from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
@@ -120,7 +120,7 @@ class Node(Host, PeerEvents):
             assembly.commit_policy(config),
             self.storage_figures,
         )
-        self._backpressure = Backpressure(member.raft, self._committer)
+        self._backpressure = Backpressure(member, self._committer)
         self._snapshots = SnapshotExchange(
             member,
             folder,
@@ -404,12 +404,16 @@ class Node(Host, PeerEvents):
         if self._ticker is not None and self._ticker.missed and leads:
             member.figures.heartbeats_late += len(member.cluster.members()) - 1
         self.delays.ticked()
+        for sender in self.transport.receiving_from():
+            member.report_receiving(sender)
         member.tick(self.now_ms())
         self._ticks += 1
         if self._ticks % _TICKS_BETWEEN_VERSIONS == 0 and leads:
             self._negotiate_version()
         self._compactor.resume()
         self._shortage.check()
+        self._backpressure.tick()
+        self._send([])  # releases an acknowledgement that has waited long enough
         self.service.tick(self._config.election_ticks)
         self.wake()
 

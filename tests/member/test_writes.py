@@ -7,7 +7,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest
-from miniraft.raft.message import AppendEntries, ForwardProposals, TimeoutNow
+from miniraft.raft.message import AppendEntries, ForwardProposals, ProgressQuery, TimeoutNow
 from miniraft.raft.state import ProposalDropped
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster, put
 
@@ -181,7 +181,7 @@ def test_a_timeout_on_the_leader_reports_a_lost_connection_only_without_a_quorum
     for follower in followers:
         leader.member.report_unreachable(follower)  # before the write, so it does not count
     cluster.tick(30)
-    cluster.lose = lambda message: type(message) is AppendEntries
+    cluster.lose = lambda message: type(message) in (AppendEntries, ProgressQuery)  # or it would give way
     leader.put("a", now_ms=cluster.now_ms)
     cluster.pump()
     for follower in followers[:unreachable]:

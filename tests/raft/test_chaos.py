@@ -91,6 +91,13 @@ def read_without_a_quorum(monkeypatch):
 
     monkeypatch.setattr(read_index, "_is_confirmed", lambda raft, number: True)
     monkeypatch.setattr(read_index, "start_round", answer_at_once)
+    for action, weight in (
+        ("read", 60),
+        ("propose", 40),
+        ("partition", 6),
+        ("transfer", 10),
+    ):  # deposed leaders
+        monkeypatch.setitem(ACTIONS, action, weight)
     for action, weight in (("read", 60), ("heal", 0.2), ("tick", 200)):  # long partitions
         monkeypatch.setitem(ACTIONS, action, weight)
 

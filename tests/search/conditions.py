@@ -16,7 +16,7 @@ from miniraft.member.proposals import ProposalBuffer
 from miniraft.raft import (
     election,
     following,
-    leadership,
+    liveness,
     log,
     proposals,
     read_index,
@@ -106,9 +106,9 @@ CONDITIONS = {
         read_index._is_confirmed, "if raft.barriers", "if False", "a copy and a deposed leader"
     ),
     "a copy does not keep a leader in office": C(
-        leadership._hears_quorum,
-        "raft.is_quorum(active)",
-        "2 * len(active) > len(voters)",
+        liveness._is_quorum,
+        "raft.is_quorum(own + [follower.member_id for follower in followers])",
+        "2 * len(own + followers) > len(raft.config.voters)",
         "tests/raft/test_recovery.py",
     ),
     "a copy takes over no leadership": C(

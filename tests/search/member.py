@@ -12,6 +12,7 @@ from miniraft.raft.entry import EntryKind
 from miniraft.raft.log import RestoredState
 from miniraft.raft.message import InstallSnapshot, RequestVote
 from miniraft.raft.observation import LeaderElected, RecoveryFinished
+from miniraft.raft.progress import Contact
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, Role, SnapshotMetadata
 
@@ -110,6 +111,8 @@ class Member:
     def check_quorum(self):
         self.raft.election_elapsed = self.settings.election_ticks
         self.raft.tick()
+        for follower in self.raft.followers.values():  # until its next reply
+            follower.contact = Contact()
 
     def write(self, number):
         self.buffer.add(number, b"%d write" % number)
@@ -159,6 +162,9 @@ class Member:
     def _reset_timers(self):
         self.raft.ticks = self.raft.election_elapsed = self.raft.durability.stalled_ticks = 0
         self.raft.election_timeout = self.settings.election_ticks
+        for follower in self.raft.followers.values():
+            is_silent = follower.contact.silent_ticks > self.settings.election_ticks
+            follower.contact = Contact() if is_silent else Contact(silent_ticks=0)
         if self.raft.transfer is not None:
             self.raft.transfer.elapsed = 0
 

@@ -28,6 +28,7 @@ from miniraft.member.membership.member_list import Cluster, MemberInfo
 from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.proposals import encode_proposal
 from miniraft.member.service import Service, ServiceSettings
+from miniraft.member.stalls import Stalls
 from miniraft.pb.rpc_pb2 import LeaseGrantRequest
 from miniraft.raft.entry import Entry
 from miniraft.server.bridge import resolve_with
@@ -172,6 +173,7 @@ class MemoryMember:
         self.keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(self.machine.keyspace)
         self.raft = SimpleNamespace(leader=MEMBER_ID, term=3)
+        self.stalls = Stalls()
         self.is_learner = False
         self.cluster = SimpleNamespace(
             version="3.7.0", members=lambda: self.infos, is_removed=lambda _id: False

@@ -113,6 +113,7 @@ class _Sender:
         self.watches.may_pause = True
         self.watches.send_at_once = self.send_at_once
         self.watches.may_hold = self._may_hold
+        self.watches.is_being_read = self._is_being_read
         call.pending_bytes = self._pending_bytes
         self.has_sent = Signal()
         self.new_watches = NewWatches(call, self.send)
@@ -122,6 +123,7 @@ class _Sender:
         self._long: EventsMessage | None = None  # is being encoded by `run`; later messages have to wait
         self._is_waiting = False  # for memory
         self._granted_bytes = 0  # after waiting, for the events that the hub is reading again
+        self._unsent_bytes = 0  # in the connection, at the last call of `_is_being_read`
 
     def close(self) -> None:
         """Ends the watches, and drops what has not been written."""
@@ -147,6 +149,10 @@ class _Sender:
                     self._notice_sent(message)
         except Exception as error:  # noqa: BLE001 (must not fail the write that caused the event)
             call.end(client_error(call.route.endpoint, error))
+
+    def _is_being_read(self) -> bool:
+        before, self._unsent_bytes = self._unsent_bytes, self._call.unsent_bytes
+        return self._call.has_room or self._unsent_bytes != before
 
     def _notice_sent(self, notice: Notice) -> None:
         if notice.cancel_reason and not notice.created:  # etcd's Go client does not pass the reason on

@@ -13,17 +13,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.raft import liveness
+
 if TYPE_CHECKING:
     from miniraft.raft.raft import Raft
 
 
 class LeaseClock:
-    """Runs for at most `max_silence_ms` after the last tick by which a quorum had answered heartbeats."""
+    """Runs for at most `max_silence_ms` after the last tick by which a working quorum had replied."""
 
-    __slots__ = ("_last_ms", "_left_ms", "_max_silence_ms", "_now_ms", "responders")
+    __slots__ = ("_last_ms", "_left_ms", "_max_silence_ms", "_now_ms", "_ticks")
 
     def __init__(self, max_silence_ms: int) -> None:
-        self.responders: set[int] = set()  # have answered a heartbeat since that tick; added by the owner
+        self._ticks = 0  # since that one
         self._max_silence_ms = max_silence_ms
         self._left_ms = max_silence_ms
         self._now_ms = 0
@@ -33,7 +35,7 @@ class LeaseClock:
         """Starts the clock for a new leader, which has just heard from a quorum. Returns its time."""
         self._last_ms = now_ms
         self._left_ms = self._max_silence_ms
-        self.responders.clear()
+        self._ticks = 0
         return self._now_ms
 
     def read(self, now_ms: int) -> int:
@@ -48,7 +50,7 @@ class LeaseClock:
     def tick(self, raft: Raft, now_ms: int) -> int:
         """Like `read`, and keeps the clock running if a quorum has answered."""
         self.read(now_ms)
-        self.responders.add(raft.member_id)
-        if raft.is_quorum([voter for voter in raft.config.voters if voter in self.responders]):
+        self._ticks += 1
+        if raft.leader == raft.member_id and liveness.can_renew_leases(raft, self._ticks):
             self.start(now_ms)
         return self._now_ms

@@ -129,7 +129,6 @@ class PrimaryLessor:
         self._writes = writes
         self._replies = replies
         self._clock = LeaseClock(config.election_timeout_ms // 2)
-        self.heartbeat_answered = self._clock.responders.add  # takes the follower's id
         self._asked: list[LeaseQuestion] = []  # since the last drain
         # Questions waiting for a majority to confirm the leader. Each waiter is the list from one drain.
         self._questions: ReadRequests[list[LeaseQuestion]] = ReadRequests(

@@ -51,6 +51,9 @@ LAYOUTS: dict[type[Message], tuple[int, str]] = {  # number, and one letter of `
     rpc.ForwardProposals: (16, "QQQQ"),  # and entries
     rpc.RecoveryRequest: (17, "QQ"),
     rpc.RecoveryReply: (18, "QQQ"),
+    rpc.ProgressQuery: (20, "QQ"),
+    rpc.ProgressReport: (21, "QB"),
+    rpc.Handover: (22, "QQ"),
 }
 _ECHO = 0
 _ADDED = 19

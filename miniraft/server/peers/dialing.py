@@ -23,6 +23,7 @@ DESCRIBE = "Describe"
 CONFIRM = "Confirm"
 PROVE = "Prove"
 CUT = "Cut"
+CALL_KEY = b"miniraft-call-key"  # metadata of a question: the key of the caller's stream of messages, in hex
 
 # For both ends. A peer that does not respond for five seconds counts as dead: connections are checked once
 # a second, and the intervals below are measured from one check to another.
@@ -35,6 +36,7 @@ PEER_HTTP2 = Http2Settings(
 )
 # The largest message from a caller that has not identified itself as a member, and from a member.
 UNIDENTIFIED_MESSAGE_BYTES = 16 * 1024
+QUESTION_BYTES = 256 * 1024  # from a member, on a connection that a proxy may share with other callers
 MEMBER_MESSAGE_BYTES = 255 * 1024 * 1024
 # How far a snapshot's sender may be ahead of the receiver's disk. Allows 40 MB/s at a round trip of 150 ms.
 SNAPSHOT_WINDOW_BYTES = 8 * 1024 * 1024

@@ -41,6 +41,7 @@ from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import (
     BULK,
+    CALL_KEY,
     CONFIRM,
     DESCRIBE,
     MEMBER_MESSAGE_BYTES,
@@ -123,6 +124,7 @@ class PeerLink:
         self._refused_route: Route | None = None
         self._refused_until = 0.0
         self._stream: Call | None = None  # set while messages can be sent
+        self._call_key = b""  # of that stream
         self._is_connecting = True
         self._control = Outbox()
         self._bulk = Outbox()
@@ -134,6 +136,7 @@ class PeerLink:
         self._dialled = asyncio.Event()
         self._reason = "no connection has been attempted yet"  # why there is no connection
         self._logged_at = self._diagnosed_at = -math.inf
+        self._warned_at: dict[str, float] = {}  # by cause
         self._working_url = ""  # of the last stream
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-{peer.id:x}")
 
@@ -208,6 +211,8 @@ class PeerLink:
         outbox = self._bulk if type(message) in BULK_MESSAGES else self._control
         if not outbox.add(message, encoder, limit_bytes):
             self._report_lost_messages()
+            if self._stream is not None:
+                self._warn("peer-send-buffer-full", "dropped messages to peer, which reads them too slowly")
 
     def flush(self) -> None:
         """Sends all buffered messages immediately, in one write for each connection."""
@@ -231,7 +236,9 @@ class PeerLink:
         if self._connection is None or self._stream is None:
             urls = ", ".join(self.urls)
             raise PeerUnreachableError(f"{self.name} at {urls} is not connected: {self._reason}")
-        return await ask(self._connection, method, question, timeout_ms)
+        return await ask(
+            self._connection, method, question, timeout_ms, ((CALL_KEY, self._call_key.hex().encode()),)
+        )
 
     async def confirm(self, call_key: bytes) -> bool:
         """Asks the peer whether it made the call identified by `call_key`. Raises PeerUnreachableError."""
@@ -314,6 +321,7 @@ class PeerLink:
                 if url in self._listed_urls:
                     contact = Contact(url, connection.remote.host, answer.hello.public_key)
                     self._local.address_book.note(self.peer.id, contact, self._local.peers)
+                self._call_key = hello.call_key
                 bulk_key = hello.call_key if answer.hello.accepts_bulk_messages else None
                 await self._run_stream(stream, route, bulk_key)
                 stream.check()
@@ -396,9 +404,10 @@ class PeerLink:
     # The bulk connection --------------------------------------------------------------------
     async def _keep_bulk_stream(self, route: Route, call_key: bytes) -> None:
         """Opens the bulk stream again whenever it breaks. Heartbeats go on meanwhile."""
+        is_reopened = False
         while True:
             try:
-                await self._run_bulk_stream(route, call_key)
+                await self._run_bulk_stream(route, call_key, is_reopened=is_reopened)
             except (CallError, OSError, ValueError) as error:
                 self._extend_connect_timeout()
                 self._bulk.stream = self._control.stream
@@ -414,11 +423,11 @@ class PeerLink:
                     error=reason,
                 )
             else:
-                self._bulk.stream = None
+                self._bulk.stream, is_reopened = None, True
                 self._report_unreachable()
                 await asyncio.sleep(_MIN_PAUSE_SECONDS)
 
-    async def _run_bulk_stream(self, route: Route, call_key: bytes) -> None:
+    async def _run_bulk_stream(self, route: Route, call_key: bytes, *, is_reopened: bool) -> None:
         """Returns when the stream has ended. Raises CallError, OSError or ValueError if it does not open."""
         async with asyncio.timeout(self._connect_timeout_seconds):
             connection = await dial(route.url, self._tls, route.connection.remote.host)
@@ -428,6 +437,9 @@ class PeerLink:
             call.send_message(hello.SerializeToString())
             async with asyncio.timeout(self._connect_timeout_seconds):
                 await call.read()
+            if is_reopened:  # only now is it clear that the peer has not simply stopped
+                message = "the connection for entries to peer broke, while that for heartbeats worked"
+                self._warn("peer-bulk-connection-broke", message)
             self._bulk.stream = OpenStream(call, connection)
             self.flush()
             await call.read_into(lambda _reply: None)
@@ -509,6 +521,14 @@ class PeerLink:
         """Whether a peer without an introduction has this member's history: it knows no lineages."""
         local = self._local
         return url in self.peer.peer_urls and not local.directory.lineage and not self.peer.directory_id
+
+    def _warn(self, cause: str, message: str) -> None:
+        """Logs a fault of a link that is connected, unless it was logged recently."""
+        now = time.monotonic()
+        if now - self._warned_at.get(cause, -math.inf) >= _LOG_AGAIN_SECONDS:
+            self._warned_at[cause] = now
+            brief = message.replace("peer", self._short_name)
+            log.event("warn", message, cause=cause, brief=brief, logger="peer", peer=self.name)
 
     def _log(self, level: str, message: str, url: str, **fields: str) -> None:
         """Writes a log line, unless the same one was written recently."""

@@ -14,17 +14,20 @@ from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import DESCRIBE, SERVICE, dial, prepare
 
 if TYPE_CHECKING:
+    from miniraft.http.exchange import Headers
     from miniraft.server.network.calls import ClientConnection
     from miniraft.server.tls.context import TlsOptions
 
 
-async def ask(connection: ClientConnection, question: str, encoded: bytes, timeout_ms: int) -> bytes:
+async def ask(
+    connection: ClientConnection, question: str, encoded: bytes, timeout_ms: int, metadata: Headers = ()
+) -> bytes:
     """Sends a request and returns the answer. `question` is a method in proto/miniraft/pb/peer.proto.
 
     Raises PeerUnreachableError.
     """
     try:
-        return await connection.ask(SERVICE + question, encoded, timeout_ms)
+        return await connection.ask(SERVICE + question, encoded, timeout_ms, metadata)
     except TimeoutError:
         raise PeerUnreachableError(f"no answer within {timeout_ms} ms") from None
     except (EtcdError, OSError) as error:

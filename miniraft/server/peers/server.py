@@ -29,6 +29,7 @@ from miniraft.server.peers.address_book import Claim
 from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
 from miniraft.server.peers.dialing import (
     BULK,
+    CALL_KEY,
     CONFIRM,
     CUT,
     DESCRIBE,
@@ -36,6 +37,7 @@ from miniraft.server.peers.dialing import (
     MEMBER_MESSAGE_BYTES,
     MESSAGES,
     PROVE,
+    QUESTION_BYTES,
     SERVICE,
     SNAPSHOT_WINDOW_BYTES,
     UNIDENTIFIED_MESSAGE_BYTES,
@@ -97,6 +99,7 @@ class PeerServer(Application):
         self._tls = tls
         self._calls: dict[tuple[str, int], ServedCall] = {}  # of members, by method
         self._hellos: dict[ServedCall, peer_pb2.Hello] = {}  # of the open control streams
+        self._incomplete_bytes: dict[tuple[str, int], int] = {}  # of those calls, at the last tick
         self._logged_at = 0.0
         self._methods = {
             SERVICE + MESSAGES: self._receive_messages,
@@ -110,7 +113,10 @@ class PeerServer(Application):
 
     # For the listener -----------------------------------------------------------------------
     def open_stream(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> Http2Stream:
-        if connection.session is None:
+        if connection.session is None and self._has_members_key(head):
+            if connection.max_message_bytes < QUESTION_BYTES:
+                connection.allow_messages(QUESTION_BYTES)
+        elif connection.session is None:
             offence = _OFFENCE_OF_CONFIRM if head.path == SERVICE + CONFIRM else _OFFENCE
             connection.count_abuse("too many calls before identification as a member", offence)
         if not is_grpc(head.header(b"content-type")):
@@ -139,6 +145,15 @@ class PeerServer(Application):
                 call.connection.session = None
                 call.end(error.code, error.message, error.metadata)
 
+    def receiving_from(self) -> set[int]:
+        """Returns the members from which more of an incomplete batch has arrived since the last call."""
+        before = self._incomplete_bytes
+        sizes = {
+            key: call.incomplete_bytes for key, call in self._calls.items() if key[0] != INSTALL_SNAPSHOT
+        }
+        self._incomplete_bytes = sizes
+        return {key[1] for key, size_bytes in sizes.items() if size_bytes not in (0, before.get(key))}
+
     # Identification -------------------------------------------------------------------------
     async def _admit(self, call: ServedCall, kind: type[_Opening]) -> tuple[PeerTransport, _Opening]:
         """Reads the first message of a call and checks the caller. Raises Refused, and EtcdError."""
@@ -161,6 +176,24 @@ class PeerServer(Application):
             raise
         call.connection.session = member_id
         return transport, opening
+
+    def _stream_with_key(self, call_key: bytes) -> peer_pb2.Hello | None:
+        """Returns the Hello of the open stream of messages that has this secret."""
+        for call, hello in self._hellos.items():
+            if call.is_writable and hello.call_key and hmac.compare_digest(call_key, hello.call_key):
+                return hello
+        return None
+
+    def _has_members_key(self, head: RequestHead) -> bool:
+        """Whether a call is a member's, on whichever connection a proxy has put it.
+
+        That identifies the call, and not the connection: the proxy may use it for another caller next.
+        """
+        try:
+            call_key = bytes.fromhex((head.header(CALL_KEY) or b"").decode())
+        except ValueError:
+            return False
+        return self._stream_with_key(call_key) is not None
 
     def _ready(self, expected: PeerTransport | None = None) -> PeerTransport:
         """Returns the transport. Raises Refused if there is none, or if it is no longer the expected one."""
@@ -229,9 +262,8 @@ class PeerServer(Application):
         """Receives the entries of a member, which identifies itself by the secret of its control stream."""
         claim = await _read_opening(call, peer_pb2.Hello)
         transport = self._ready()
-        control = self._calls.get((MESSAGES, claim.member_id))
-        hello = self._hellos[control] if control is not None and control.is_writable else None
-        if hello is None or not hmac.compare_digest(claim.call_key, hello.call_key):
+        hello = self._stream_with_key(claim.call_key)
+        if hello is None or hello.member_id != claim.member_id:
             raise Refused(RefusalKind.UNCONFIRMED, "the call key is not that of an open stream of messages")
         call.connection.session = hello.member_id
         with self._replacing_earlier(BULK, hello.member_id, call):
@@ -283,7 +315,7 @@ class PeerServer(Application):
 
     async def _answer_question(self, call: ServedCall) -> None:
         transport = self.transport
-        if transport is None or call.connection.session is None:
+        if transport is None or (call.connection.session is None and not self._has_members_key(call.head)):
             raise Refused(
                 RefusalKind.UNKNOWN_MEMBER,
                 "only members may call this: open a stream of messages on the same connection first",

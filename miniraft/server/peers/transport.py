@@ -220,6 +220,10 @@ class PeerTransport:
             self._notices.received(messages)
             self.events.on_messages(messages)
 
+    def receiving_from(self) -> set[int]:
+        """See `PeerServer.receiving_from`."""
+        return self._server.receiving_from()
+
     # Questions ------------------------------------------------------------------------------
     async def ask(self, member_id: int, question: str, encoded: bytes, timeout_ms: int) -> bytes:
         """Sends a request of `member/host.py`; returns the member's answer. Raises PeerUnreachableError."""

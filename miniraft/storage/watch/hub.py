@@ -6,15 +6,18 @@ reads the history in small steps until it has caught up. For a slow client only 
 memory, because the missed events are in the store. If a compaction removes them, the watch is cancelled
 instead of skipping events. So it is if its events of one revision are too large for a response.
 
-Synced watchers also read a very large write from the history. They are not behind through their clients'
-fault, so they pin the history: a compaction neither cancels them nor removes anything before they are done.
+A synced watcher can fall behind through no fault of its client: it reads a very large write from the history,
+and any write can fill a stream that it shares. So every watcher that leaves the synced ones pins the history:
+a compaction neither cancels it nor removes anything until it has caught up. The pin ends earlier if the
+client stops reading, or is too slow ever to catch up.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.steps import PAUSE
@@ -34,7 +37,10 @@ if TYPE_CHECKING:
 MAX_REVISIONS: Final = 1000  # in one step, and so in one message
 _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member takes ten times as long
 
-_MAX_PINNED_REVISIONS = 100_000  # so that a watcher that never catches up cannot prevent compaction
+# So that a watcher that never catches up cannot prevent compaction
+_MAX_PINNED_REVISIONS = 100_000
+_MAX_PINNED_WAIT_MS = 60_000  # for room in its stream, in total
+MAX_UNREAD_MS: Final = 10_000  # in which its client reads nothing
 
 # Limits for one step, beside `Thresholds`. A large revision takes several steps, but only one message.
 _MAX_WATCHERS = 256
@@ -45,9 +51,11 @@ _size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previou
 _keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
 
 
-class _Pin(NamedTuple):
+@dataclass(slots=True)
+class _Pin:
     pin: int  # from `Keyspace.pin`
     until_revision: int
+    waited_ms: int = 0
 
 
 class WatchHub:
@@ -73,7 +81,7 @@ class WatchHub:
         self._synced = WatcherIndex()
         self._synced_count = 0
         self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
-        self._pinning: dict[Watcher, _Pin] = {}  # some of the replaying watchers
+        self._pinning: dict[Watcher, _Pin] = {}  # watchers that were synced, until they are again
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
         self._last_message = EventsMessage(0, 0, (), False, False, 0)
 
@@ -123,17 +131,30 @@ class WatchHub:
             if watcher.state is _SYNCED:
                 watcher.next_revision = max(watcher.next_revision, revision)
                 if watcher.next_revision <= self.revision:
-                    self._leave_synced(watcher)
-                    self._pin(watcher)
+                    self._fall_behind(watcher)
                     self.join_replay(watcher)
 
-    def _pin(self, watcher: Watcher) -> None:
+    def _fall_behind(self, watcher: Watcher) -> None:
+        self._leave_synced(watcher)
         if watcher.next_revision >= self._keyspace.compact_revision:  # a snapshot may lack its events
             self._pinning[watcher] = _Pin(self._keyspace.pin(), self.revision + _MAX_PINNED_REVISIONS)
 
     def _unpin(self, watcher: Watcher) -> None:
         if (held := self._pinning.pop(watcher, None)) is not None:
             self._keyspace.unpin(held.pin)
+
+    def pass_time(self, elapsed_ms: int) -> None:
+        """Ends the pins of watchers that have waited too long for their clients."""
+        waiting = {
+            watcher: held for watcher, held in self._pinning.items() if watcher.state is WatcherState.SLOW
+        }
+        for stream in dict.fromkeys(watcher.stream for watcher in waiting):
+            stream.unread_ms = 0 if stream.is_being_read() else stream.unread_ms + elapsed_ms
+        for watcher, held in waiting.items():
+            held.waited_ms += elapsed_ms
+            is_too_slow = held.waited_ms >= _MAX_PINNED_WAIT_MS or held.until_revision < self.revision
+            if is_too_slow or watcher.stream.unread_ms >= MAX_UNREAD_MS:
+                self._unpin(watcher)
 
     # Watchers ---------------------------------------------------------------------------------
     def add(self, watcher: Watcher) -> None:
@@ -181,7 +202,6 @@ class WatchHub:
             self.on_replay_due()
 
     def _join_slow(self, watcher: Watcher) -> None:
-        self._unpin(watcher)
         watcher.state = WatcherState.SLOW
         watcher.stream.wait_for_room(watcher)
 
@@ -263,7 +283,7 @@ class WatchHub:
         """Sends the next events of a synced watcher. If there is no room, it replays them later."""
         if not watcher.stream.push_events(watcher, events[-1].revision, events):
             watcher.next_revision = events[0].revision
-            self._leave_synced(watcher)
+            self._fall_behind(watcher)
             self._join_slow(watcher)
 
     def message(self, watcher: Watcher, revision: int, events: Sequence[WatchEvent]) -> EventsMessage:

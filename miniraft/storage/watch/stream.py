@@ -142,7 +142,8 @@ class WatchStream:
     that tries to send an event message immediately, without queueing it, and returns whether it did.
     `may_hold` may be set to a function that returns whether there is memory for events of some size; after a
     refusal, the watcher continues once the queue is empty or `resume` is called. `may_pause` may be set to
-    allow the pauses of `pauses.py`. `max_messages` overrides MAX_MESSAGES.
+    allow the pauses of `pauses.py`. `max_messages` overrides MAX_MESSAGES. `is_being_read` may be set to a
+    function that returns whether the client has read some of what was taken since its last call.
 
     Invariants: the queue holds at most `max_messages` event messages plus one for each watcher, and
     MAX_BYTES of events (the last message may exceed this). Each watcher that found the queue full is in
@@ -155,6 +156,8 @@ class WatchStream:
         self.send_at_once: Callable[[EventsMessage], bool] | None = None
         self.may_hold: Callable[[int], bool] | None = None
         self.may_pause = False
+        self.is_being_read: Callable[[], bool] = lambda: False
+        self.unread_ms = 0  # for how long watchers have waited while the client has read nothing
         self._hub = hub
         self._on_ready = on_ready
         self._max_messages = MAX_MESSAGES if max_messages is None else max_messages
@@ -230,6 +233,7 @@ class WatchStream:
             self.resume()
             return None
         message = self._queue.popleft()
+        self.unread_ms = 0
         if isinstance(message, Notice):
             self._notice_count -= 1
         else:

@@ -2,7 +2,7 @@
 
 import threading
 
-from miniraft.server.keyspace import backpressure
+from miniraft.member import backpressure
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, linearizable_get, put
 from tests.support.waiting import eventually, run_with_timeout

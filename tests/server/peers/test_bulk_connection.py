@@ -5,7 +5,7 @@ import errno
 
 import pytest
 
-from miniraft.member.host import ASK_LEASES
+from miniraft.member.host import ASK_LEASES, PeerUnreachableError
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import (
     AppendEntries,
@@ -17,8 +17,9 @@ from miniraft.raft.message import (
     RequestVote,
 )
 from miniraft.server.peers import link
-from miniraft.server.peers.dialing import BULK
+from miniraft.server.peers.dialing import BULK, CALL_KEY
 from miniraft.server.peers.handshake import LocalMember
+from miniraft.server.peers.questions import ask
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, bulk_stream, member, pair
@@ -66,6 +67,7 @@ def test_a_broken_bulk_connection_is_replaced_without_touching_the_control_conne
             one.transport.send([APPEND])
             await eventually(lambda: two.messages == [APPEND])
             assert (BULK, 1) in two.server._calls
+            assert one.logged("the connection for entries")
             assert one.disconnected == []
             assert one.transport.statistics[2].disconnections == 0
 
@@ -117,4 +119,43 @@ def test_a_member_whose_peer_port_is_unreachable_logs_the_cause(tmp_path, monkey
 
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
     monkeypatch.setattr(link, "_UNCONFIRMED_WARNING_SECONDS", 0.01)
+    asyncio.run(scenario())
+
+
+def test_each_part_of_a_large_message_is_a_sign_of_life_once(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            call = (await bulk_stream(one, two)).call
+            one.transport.send(CONTROL)
+            await eventually(lambda: two.messages == CONTROL)
+            assert two.transport.receiving_from() == set()
+            for part in (b"\0" + (1000).to_bytes(4) + bytes(10), bytes(10)):
+                call.send_data(part)
+                await eventually(lambda: two.transport.receiving_from() == {1})
+                assert two.transport.receiving_from() == set()
+
+    asyncio.run(scenario())
+
+
+def test_a_question_on_another_connection_needs_the_key_of_an_open_stream(tmp_path):
+    """As behind a proxy that gives each call a connection of its own, and reuses it for other callers."""
+
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            await bulk_stream(one, two)
+            peer = one.transport._links[2]
+            peer._connection = other = await peer.dial_another(peer.urls[0])
+            other.http.allow_messages(200_000)
+            timeout_ms, large = int(PATIENCE_SECONDS * 1000), bytes(100_000)
+            for _ in range(30):  # more than a stranger may make in a second
+                assert await one.transport.ask(2, ASK_LEASES, large, timeout_ms) == large
+            key = peer._call_key.hex().encode()
+            for metadata in ((), ((CALL_KEY, b"00" * 16),), ((CALL_KEY, b"\xff"),)):
+                with pytest.raises(PeerUnreachableError, match="only members"):
+                    await ask(other, ASK_LEASES, b"ab", timeout_ms, metadata)
+            two.server.end_calls_except(())
+            with pytest.raises(PeerUnreachableError, match="only members"):
+                await ask(other, ASK_LEASES, b"ab", timeout_ms, ((CALL_KEY, key),))
+            other.close()
+
     asyncio.run(scenario())

@@ -6,6 +6,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import stream as stream_module
+from miniraft.storage.watch.hub import MAX_UNREAD_MS
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
@@ -149,6 +150,7 @@ def test_a_slow_watcher_misses_no_delete_across_a_compaction_18089_19179(small_s
     delete(keyspace, b"a")
     for _ in range(10):
         put(keyspace, b"b")
+    hub.pass_time(MAX_UNREAD_MS)
     compact(keyspace, compact_revision)
     catch_up(hub, client)
     assert client.seen()[:2] == [("put", b"a", b"", 2), ("delete", b"a", b"", 3)]
@@ -205,6 +207,7 @@ def test_a_slow_watcher_gets_its_queued_events_before_the_compaction_notice(smal
     client.watch(b"a")
     for _ in range(20):
         put(keyspace, b"a")
+    hub.pass_time(MAX_UNREAD_MS)
     compact(keyspace, 15)
     catch_up(hub, client)
     revisions = client.revisions()
@@ -416,6 +419,46 @@ def test_a_compaction_waits_for_watches_that_were_up_to_date(compacted_after_a_l
     catch_up(hub, client)
     assert (client.revisions(0), client.revisions(1)) == ([15], [12])
     assert finishes_compaction(keyspace)
+
+
+@pytest.fixture
+def compacted_behind_a_full_stream(monkeypatch):
+    """Keyspace, hub, and a client with three watches, whose stream was filled by the events of the first."""
+    monkeypatch.setattr(stream_module, "MAX_BYTES", 100)
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    for key in (b"large", b"large", b"config"):
+        client.watch(key)
+    put(keyspace, b"large", bytes(100))
+    for _ in range(2):
+        put(keyspace, b"config")
+    compact(keyspace, keyspace.revision, finish=False)
+    return keyspace, hub, client
+
+
+def test_a_compaction_waits_for_watches_that_share_a_full_stream(compacted_behind_a_full_stream):
+    keyspace, hub, client = compacted_behind_a_full_stream
+    for _ in range(3):  # it reads slowly
+        hub.pass_time(MAX_UNREAD_MS - 1)
+        assert not finishes_compaction(keyspace)
+        client.read(1)
+    catch_up(hub, client)
+    assert [client.revisions(watch_id) for watch_id in range(3)] == [[2], [2], [3, 4]]
+    assert finishes_compaction(keyspace)
+
+
+@pytest.mark.parametrize(("is_being_read", "waited_ms"), [(False, MAX_UNREAD_MS), (True, 60_000)])
+def test_a_compaction_waits_for_a_client_only_so_long(
+    compacted_behind_a_full_stream, is_being_read, waited_ms
+):
+    keyspace, hub, client = compacted_behind_a_full_stream
+    client.stream.is_being_read = lambda: is_being_read
+    hub.pass_time(waited_ms - 1)
+    assert not finishes_compaction(keyspace)
+    hub.pass_time(1)
+    assert finishes_compaction(keyspace)
+    catch_up(hub, client)
+    assert client.ended == {1, 2}
 
 
 def test_a_compaction_does_not_wait_for_closed_watches(compacted_after_a_large_delete):

@@ -1,0 +1,203 @@
+"""Whether a peer is alive, and whether it makes progress. Our addition.
+
+Entries and heartbeats may use different connections (`BULK_MESSAGES`), so neither proves that the other
+works. The quorum check, the election timer and the lease clock all use these two facts:
+
+alive         Something has arrived from the peer, even a part of a large message.
+progressing   The follower lacks no entry, or it has acknowledged or received more of those that it lacks.
+
+A leader asks a follower that makes no progress for the reason. One that has nothing to store is *starved*:
+heartbeats reach it, and entries do not. Example: the host of leader A has a wrong MTU, and B and C are
+starved. They would commit without A, but they hear its heartbeats and never campaign. So A gives way. If B
+and C waited for their disks instead, or if C were down, no other leader would do better, and A stays.
+
+Whether the next leader has the same problem shows only once it leads. So each handover makes all members
+wait four times as long before the next. No safety rule depends on any of this: a leader may always step down.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from miniraft.raft.message import ProgressQuery, ProgressReport, Reception
+from miniraft.raft.progress import ProgressState
+from miniraft.raft.quorum import majority
+from miniraft.raft.state import Role
+
+if TYPE_CHECKING:
+    from miniraft.raft.message import Handover
+    from miniraft.raft.progress import Progress
+    from miniraft.raft.raft import Raft
+
+_QUERY_TICKS = 3  # without progress, from which on a follower is asked at each tick
+# In election timeouts
+STALL_TIMEOUTS = 2  # without progress, after which a follower is stalled
+_REPLY_TIMEOUTS = 3  # for which data can stand in for a follower's replies, without which nothing commits
+_HANDOVER_MEMORY_TIMEOUTS = 600
+
+_HANDOVER_FACTOR = 4
+_MAX_HANDOVERS = 3
+
+
+@dataclass(slots=True)
+class Handovers:
+    """How often leaders have given way lately, as far as this member knows."""
+
+    count: int = 0
+    forget_at: int = 0  # tick
+
+
+def stall_ticks(raft: Raft) -> int:
+    """Returns the time without progress that counts as a stall."""
+    return STALL_TIMEOUTS * raft.settings.election_ticks
+
+
+# Evidence ----------------------------------------------------------------------------------
+def data_arrives(raft: Raft, sender: int) -> None:
+    """Records that more of a large message has arrived.
+
+    A follower tells its leader without being asked: heartbeats may be stuck on the same congested link.
+    """
+    if (follower := raft.followers.get(sender)) is not None:
+        follower.contact.data_silent_ticks = 0
+    elif raft.role == Role.FOLLOWER and sender == raft.leader and not raft.leader_gone:
+        leader_is_alive(raft)
+        _report(raft, Reception.RECEIVING)
+
+
+def leader_is_alive(raft: Raft) -> None:
+    """Restarts a follower's election timer."""
+    raft.election_elapsed = 0
+    raft.leader_heard_at = raft.ticks
+
+
+def handle_query(raft: Raft, message: ProgressQuery) -> None:
+    """Tells the leader whether it is this member's disk that the leader waits for."""
+    if message.sender == raft.leader:
+        is_storing = raft.installing is not None or raft.durability.written > raft.durability.index
+        _report(raft, Reception.STORING if is_storing else Reception.STARVED)
+        if message.starved_ticks >= stall_ticks(raft):
+            raft.starved_until = raft.ticks + _QUERY_TICKS
+
+
+def _report(raft: Raft, reception: Reception) -> None:
+    if not raft.must_not_confirm:
+        raft.messages.append(ProgressReport(raft.member_id, raft.leader, raft.term, reception))
+
+
+def handle_report(raft: Raft, message: ProgressReport) -> None:
+    """Records what a follower says about the entries that it lacks."""
+    follower = raft.followers[message.sender]
+    contact = follower.contact
+    contact.silent_ticks = 0
+    if message.reception == Reception.RECEIVING:
+        contact.progressed()
+    elif message.reception != Reception.STARVED:
+        contact.is_storing, contact.starved_ticks = True, 0
+    elif contact.stalled_ticks >= _QUERY_TICKS and not _awaits_first_snapshot(follower):
+        contact.is_storing, contact.starved_ticks = False, contact.starved_ticks or 1
+
+
+def _awaits_first_snapshot(follower: Progress) -> bool:
+    """A snapshot may take minutes, and its transfer has a timeout of its own."""
+    return follower.state is ProgressState.SNAPSHOT and not follower.contact.has_missed_snapshot
+
+
+def tick(raft: Raft) -> None:
+    """Advances a leader's counters, and asks the followers that make no progress."""
+    for follower in raft.followers.values():
+        contact = follower.contact
+        contact.silent_ticks += 1
+        contact.data_silent_ticks += 1
+        if follower.match > contact.match or follower.match == raft.log.last_index:
+            contact.match = follower.match
+            contact.progressed()
+            continue
+        contact.stalled_ticks += 1
+        contact.starved_ticks += contact.starved_ticks > 0
+        if contact.stalled_ticks >= _QUERY_TICKS and is_alive(raft, follower):
+            query = ProgressQuery(raft.member_id, follower.member_id, raft.term, contact.starved_ticks)
+            raft.messages.append(query)
+
+
+# The two facts -----------------------------------------------------------------------------
+def is_alive(raft: Raft, follower: Progress) -> bool:
+    """Returns whether the leader has heard from a follower within an election timeout."""
+    contact, ticks = follower.contact, raft.settings.election_ticks
+    return contact.silent_ticks <= ticks or (
+        contact.data_silent_ticks <= ticks and contact.silent_ticks <= _REPLY_TIMEOUTS * ticks
+    )
+
+
+def is_progressing(raft: Raft, follower: Progress) -> bool:
+    """Returns whether a follower has made progress recently."""
+    return follower.contact.stalled_ticks < stall_ticks(raft)
+
+
+# Decisions of the leader -------------------------------------------------------------------
+def other_voters(raft: Raft) -> list[Progress]:
+    """Returns the progress of the followers that vote."""
+    return [raft.followers[voter] for voter in raft.config.voters if voter != raft.member_id]
+
+
+def _is_quorum(raft: Raft, followers: list[Progress], *, with_leader: bool = True) -> bool:
+    own = [raft.member_id] if with_leader and raft.member_id in raft.config.voters else []
+    return raft.is_quorum(own + [follower.member_id for follower in followers])
+
+
+def hears_quorum(raft: Raft) -> bool:
+    """Returns whether a quorum is alive (check-quorum, thesis 6.2)."""
+    return _is_quorum(raft, [follower for follower in other_voters(raft) if is_alive(raft, follower)])
+
+
+def can_commit(raft: Raft) -> bool:
+    """Returns whether a quorum makes progress. The leader is a part of it unless its disk is stalled."""
+    progressing = [follower for follower in other_voters(raft) if is_progressing(raft, follower)]
+    return _is_quorum(raft, progressing, with_leader=raft.durability.stalled_ticks < stall_ticks(raft))
+
+
+def can_renew_leases(raft: Raft, within_ticks: int) -> bool:
+    """Returns whether a quorum makes progress, and has replied so recently.
+
+    Here data does not stand in for replies: renewals take the way of the replies.
+    """
+    working = [
+        follower
+        for follower in other_voters(raft)
+        if follower.contact.silent_ticks <= within_ticks and is_progressing(raft, follower)
+    ]
+    return _is_quorum(raft, working)
+
+
+def better_leader(raft: Raft) -> Progress | None:
+    """Returns the follower to give way to, if this leader cannot commit and the others could without it."""
+    if can_commit(raft):
+        return None
+    patience_ticks = stall_ticks(raft) * _HANDOVER_FACTOR ** _recent_handovers(raft)
+    able = [
+        follower
+        for follower in other_voters(raft)
+        if is_alive(raft, follower)
+        and follower.member_id not in raft.barriers
+        and (is_progressing(raft, follower) or follower.contact.starved_ticks >= patience_ticks)
+    ]
+    if len(able) < majority(len(raft.config.voters)):
+        return None
+    return max(able, key=lambda follower: follower.match)
+
+
+def _recent_handovers(raft: Raft) -> int:
+    return raft.handovers.count if raft.ticks < raft.handovers.forget_at else 0
+
+
+def count_handover(raft: Raft, reported_count: int = 0) -> int:
+    """Records that a leader gives way; returns how many have done so lately."""
+    count = min(reported_count or _recent_handovers(raft) + 1, _MAX_HANDOVERS)
+    raft.handovers = Handovers(count, raft.ticks + _HANDOVER_MEMORY_TIMEOUTS * raft.settings.election_ticks)
+    return count
+
+
+def handle_handover(raft: Raft, message: Handover) -> None:
+    """Takes over the leader's count."""
+    count_handover(raft, message.count)

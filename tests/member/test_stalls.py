@@ -1,0 +1,193 @@
+"""A leader whose entries do not arrive gives way, and whatever holds up writes shows in the status."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from miniraft.member.backpressure import Backpressure
+from miniraft.member.config import Limits
+from miniraft.member.stalls import Stalls
+from miniraft.raft.message import (
+    BULK_MESSAGES,
+    AppendEntries,
+    AppendEntriesReply,
+    ForwardProposals,
+    ProgressQuery,
+    ProgressReport,
+    Reception,
+)
+from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
+
+GIVE_WAY_TICKS = 25
+
+
+def ids(*nodes):
+    return {node.member.member_id for node in nodes}
+
+
+def errors_of(node):
+    return " ".join(node.member.status().errors)
+
+
+def without_bulk_path(count=3, unreached=slice(1, None)):
+    """Returns a cluster and its leader, whose entries do not reach some followers. A write is pending."""
+    cluster = MemoryCluster(count)
+    leader = cluster.elect()
+    cluster.lose = lambda message: (
+        type(message) in BULK_MESSAGES
+        and message.sender in ids(leader)
+        and message.receiver in ids(*cluster.nodes[unreached])
+    )
+    leader.put("stuck", now_ms=cluster.now_ms)
+    return cluster, leader
+
+
+def term_of(cluster):
+    return max(node.member.raft.term for node in cluster.nodes)
+
+
+def test_a_leader_whose_entries_do_not_arrive_gives_way():
+    cluster, leader = without_bulk_path()
+    term = term_of(cluster)
+    cluster.tick(GIVE_WAY_TICKS - 5)
+    assert leader.member.raft.role == "leader"
+    cluster.tick(5)
+    assert leader.member.raft.leader in ids(*cluster.nodes[1:])
+    cluster.nodes[1].put("next", now_ms=cluster.now_ms)
+    cluster.tick(100)
+    assert cluster.nodes[1].answers.result("next")
+    assert term_of(cluster) == term + 1
+
+
+def test_it_gives_way_if_one_follower_waits_for_its_disk_and_the_rest_are_a_majority():
+    cluster, leader = without_bulk_path(5, slice(3, None))
+    cluster.nodes[1].hold_log = True
+    cluster.tick(GIVE_WAY_TICKS)
+    assert leader.member.raft.role == "follower"
+
+
+def test_it_stays_while_it_can_commit_and_the_starved_follower_says_why_it_is_behind():
+    cluster, leader = without_bulk_path(unreached=slice(2, None))
+    term = term_of(cluster)
+    cluster.tick(100)
+    assert (term_of(cluster), errors_of(leader)) == (term, "")
+    assert "heartbeats of the leader n1 arrive, but its entries do not" in errors_of(cluster.nodes[2])
+    cluster.lose = lambda message: False
+    cluster.tick(10)
+    assert errors_of(cluster.nodes[2]) == ""
+
+
+def test_it_stays_if_the_others_are_no_majority():
+    cluster, leader = without_bulk_path()
+    cluster.down = {cluster.nodes[2]}
+    cluster.tick(100)
+    assert leader.member.raft.role == "leader"
+    assert "n2 receives heartbeats but no entries" in errors_of(leader)
+    assert "n3 does not answer" in errors_of(leader)
+
+
+def test_it_stays_if_the_followers_wait_for_their_disks():
+    cluster = MemoryCluster(3)
+    leader, term = cluster.elect(), term_of(cluster)
+    for follower in cluster.nodes[1:]:
+        follower.hold_log = True
+    leader.put("stuck", now_ms=cluster.now_ms)
+    cluster.tick(100)
+    assert term_of(cluster) == term
+    assert "n2 waits for its disk" in errors_of(leader)
+    assert "a sync of the WAL does not end" in errors_of(cluster.nodes[1])
+
+
+def test_it_stays_beside_followers_of_a_release_that_does_not_report_its_progress():
+    cluster, leader = without_bulk_path()
+    cluster.lose = lambda message: type(message) in (AppendEntries, ProgressQuery)
+    cluster.tick(100)
+    assert leader.member.raft.role == "leader"
+
+
+def test_a_slow_transfer_is_no_failure_even_while_no_heartbeat_arrives():
+    cluster, leader = without_bulk_path()
+    term = term_of(cluster)
+    cluster.lose = lambda message: message.sender in ids(leader)
+    for _ in range(100):
+        for follower in cluster.nodes[1:]:
+            follower.member.report_receiving(leader.member.member_id)
+        cluster.tick()
+    assert (term_of(cluster), leader.member.raft.role, errors_of(leader)) == (term, "leader", "")
+
+
+def test_data_of_followers_stands_in_for_their_replies_only_for_a_while():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    cluster.lose = lambda message: message.receiver in ids(leader)
+    roles = []
+    for _ in range(2):
+        for _ in range(25):
+            leader.member.report_receiving(cluster.nodes[1].member.member_id)
+            cluster.tick(nodes=[leader])
+        roles.append(leader.member.raft.role == "leader")
+    assert roles == [True, False]
+
+
+def test_leadership_does_not_bounce_between_members_with_the_same_problem():
+    cluster, _ = without_bulk_path()
+    term = term_of(cluster)
+    cluster.lose = lambda message: type(message) in BULK_MESSAGES
+    cluster.tick(1200)
+    assert term_of(cluster) == term + 3  # after 2 s, 8 s and 32 s
+
+
+def test_a_follower_says_that_its_forwarded_writes_are_lost():
+    cluster = MemoryCluster(3)
+    cluster.elect()
+    cluster.tick(30)
+    cluster.lose = lambda message: type(message) is ForwardProposals
+    cluster.nodes[1].put("lost", now_ms=cluster.now_ms)
+    cluster.tick(TICKS_TO_TIMEOUT)
+    assert "forwarded to the leader time out" in errors_of(cluster.nodes[1])
+
+
+@pytest.mark.parametrize(
+    ("settings", "text"),
+    [
+        ({"max_buffered_bytes": 1}, "take too much memory"),
+        ({"limits": Limits(max_unstored_bytes=1)}, "wait for a commit of the keyspace"),
+        ({"limits": Limits(max_unapplied_entries=-1)}, "not applied yet"),
+    ],
+)
+def test_each_limit_that_refuses_writes_is_named(settings, text):
+    cluster = MemoryCluster(1, **settings)
+    cluster.tick(2)
+    cluster.nodes[0].put("refused", now_ms=cluster.now_ms)
+    assert text in errors_of(cluster.nodes[0])
+
+
+def test_a_cause_is_logged_once_a_minute_and_when_it_ends():
+    stalls, lines = Stalls(), []
+    for _ in range(700):
+        stalls.note("disk", "it hangs: check it")
+        stalls.tick()
+        lines += stalls.lines
+    for _ in range(5):
+        stalls.tick()
+        lines += stalls.lines
+    assert lines == [*[("warn", "it hangs: check it", "disk")] * 2, ("info", "no longer: it hangs", "disk")]
+    assert stalls.texts == []
+
+
+def test_a_hung_commit_delays_an_acknowledgement_for_an_election_timeout_and_is_named():
+    cluster = MemoryCluster(3)
+    leader, follower = cluster.elect(), cluster.nodes[1]
+    committer = SimpleNamespace(is_committing=True, committed=follower.member.applied_snapshot)
+    backpressure = Backpressure(follower.member, committer, max_unstored_bytes=1000)
+    leader.put("large", value=bytes(2000))
+    cluster.pump()
+    reply = AppendEntriesReply(2, 1, 2, 7)
+    sent = backpressure.filter([reply, ProgressReport(2, 1, 2, Reception.STARVED)])
+    assert sent == [ProgressReport(2, 1, 2, Reception.STORING)]
+    released = []
+    for _ in range(20):
+        backpressure.tick()
+        released.append(backpressure.filter([]))
+    assert released == [[]] * 9 + [[reply]] + [[]] * 10
+    assert "a commit of the keyspace does not end" in errors_of(follower)
