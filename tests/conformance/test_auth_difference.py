@@ -1,9 +1,12 @@
 """Random users, roles, grants, and requests by those users: etcd and miniraft answer and refuse alike."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from miniraft.member.auth.inverted_ranges import inverted_ranges, is_inverted
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission, UserAddOptions
 from tests.conformance.examples import examples
@@ -298,10 +301,49 @@ def comparable(response):
     return response
 
 
+def has_inverted_range(request):
+    if isinstance(request, rpc.RangeRequest):
+        return is_inverted(request.key, request.range_end)
+    return isinstance(request, rpc.DeleteRangeRequest | rpc.TxnRequest) and any(inverted_ranges(request))
+
+
 def may_lock_out_root(request):
     """Whether a request could lock everybody out, so that the servers could not be used again."""
     changes_user = isinstance(request, rpc.AuthUserChangePasswordRequest | rpc.AuthUserDeleteRequest)
     return changes_user and request.name == "root"
+
+
+@pytest.mark.parametrize(
+    "granted",
+    [("be",), ("c",), ("bd", "dg"), ("ac", "eg"), ("b", "e"), ("ab", "cd", "eg"), ("ag", "cd", "ef")],
+    ids="-".join,
+)
+def test_no_range_is_allowed_that_etcd_denies(servers, granted):
+    """With three permissions, etcd's answer for an inverted range depends on the shape of its tree."""
+    sides = [Side(server) for server in servers]
+    grants = [
+        rpc.AuthRoleGrantPermissionRequest(
+            name="r1", perm=Permission(permType=Permission.READWRITE, key=keys[:1], range_end=keys[1:])
+        )
+        for keys in map(str.encode, granted)
+    ]
+    for side in sides:
+        side.become_root()
+        side.reset()
+        for request in [*PROLOGUE[:-2], *grants, PROLOGUE[-1]]:
+            side.ask(None, request)
+        side.login("ann")
+    for key, end in product("cdef", "abcdf"):
+        keys = {"key": key.encode(), "range_end": end.encode()}
+        deletion = rpc.DeleteRangeRequest(**keys)
+        nested = rpc.RequestOp(
+            request_txn=rpc.TxnRequest(failure=[rpc.RequestOp(request_delete_range=deletion)])
+        )
+        txns = (rpc.TxnRequest(compare=[rpc.Compare(**keys)]), rpc.TxnRequest(success=[nested]))
+        for request in (rpc.RangeRequest(**keys), deletion, *txns):
+            is_denied_by_etcd, is_denied = (side.ask("ann", request) == DENIED for side in sides)
+            may_differ = is_denied and end < key and len(granted) > 2
+            assert is_denied == is_denied_by_etcd or may_differ, request
 
 
 def test_same_answers_to_all_users(servers):
@@ -321,6 +363,8 @@ def test_same_answers_to_all_users(servers):
             if may_lock_out_root(request):
                 continue
             expected, actual = (side.ask(caller, request, protocol) for side in sides)
+            if actual == DENIED != expected and has_inverted_range(request):
+                return  # see the previous test; the keys may differ from now on
             if expected == NO_PASSWORD and request.name in sides[0].deleted_users:
                 expected = LOGIN_FAILED  # 3.5.30 may still find a user that has just been deleted
             if not is_known_difference(request, expected, actual):

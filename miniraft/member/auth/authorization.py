@@ -10,11 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.errors import AuthNotEnabled, AuthRevisionOld, PermissionDenied, UserNameEmpty, UserNotFound
+from miniraft.member.auth.inverted_ranges import InvertedRange, is_inverted
 from miniraft.member.auth.simple_tokens import SimpleTokens
 from miniraft.member.auth.users import AuthStore, Caller
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from sortedcontainers import SortedList
 
@@ -89,7 +90,22 @@ class Authorization:
     # Checks of keys ---------------------------------------------------------------------------
     # Each raises UserNameEmpty, AuthRevisionOld, PermissionDenied.
     def check_read(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
-        """Requires read permission for every key of the range."""
+        """Requires read permission for every key of the range. Not for apply: see `check_inverted`."""
+        self._check_covered(caller, key, range_end)
+        if self.enabled and is_inverted(key, range_end):
+            self.check_inverted(caller, [InvertedRange(key, range_end, is_write=False)])
+
+    def check_inverted(self, caller: Caller, ranges: Iterable[InvertedRange]) -> None:
+        """Refuses the inverted ranges that etcd may refuse.
+
+        A write is checked for this before it is proposed, and not at apply: earlier releases allow these
+        ranges, and all members have to apply a log in the same way.
+        """
+        for key, range_end, is_write in ranges:
+            if self.enabled and self._permissions(caller).refuses_inverted(key, range_end, is_write=is_write):
+                raise PermissionDenied
+
+    def _check_covered(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
         if self.enabled and not self._permissions(caller).may_read(key, range_end):
             raise PermissionDenied
 
@@ -105,13 +121,13 @@ class Authorization:
         if request.lease:
             self.check_lease_write(caller, request.lease)
         if request.prev_kv:
-            self.check_read(caller, request.key)
+            self._check_covered(caller, request.key)
 
     def check_delete_range(self, caller: Caller, request: DeleteRangeRequest) -> None:
         """Requires write permission for the range, and read permission if deleted pairs are returned."""
         self.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
-            self.check_read(caller, request.key, request.range_end)
+            self._check_covered(caller, request.key, request.range_end)
 
     def check_txn(self, caller: Caller, request: TxnRequest) -> None:
         """Requires permissions for all comparisons and both branches, including nested transactions. A
@@ -119,7 +135,7 @@ class Authorization:
         if not self.enabled:
             return
         for compare in request.compare[:]:
-            self.check_read(caller, compare.key, compare.range_end)
+            self._check_covered(caller, compare.key, compare.range_end)
         self._check_operations(caller, request.success[:])
         self._check_operations(caller, request.failure[:])
 
@@ -140,7 +156,7 @@ class Authorization:
         for operation in operations:
             kind = operation.WhichOneof("request")
             if kind == "request_range":
-                self.check_read(caller, operation.request_range.key, operation.request_range.range_end)
+                self._check_covered(caller, operation.request_range.key, operation.request_range.range_end)
             elif kind == "request_put":
                 self.check_put(caller, operation.request_put)
             elif kind == "request_delete_range":

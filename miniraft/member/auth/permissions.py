@@ -24,7 +24,7 @@ _WRITES = (Permission.WRITE, Permission.READWRITE)
 class UserPermissions:
     """The permissions of one user as of one auth revision."""
 
-    __slots__ = ("_read", "_write", "is_root")
+    __slots__ = ("_granted", "_read", "_write", "is_root")
 
     def __init__(self, role_names: Iterable[str], roles: Mapping[str, Role]) -> None:
         """Roles that do not exist are ignored, except `root`: as in etcd, its name is sufficient."""
@@ -35,6 +35,7 @@ class UserPermissions:
             if name in roles
             for permission in roles[name].keyPermission
         ]
+        self._granted = granted
         self.is_root = ROOT in names
         self._read = RangeSet(keys for kind, keys in granted if kind in _READS)
         self._write = RangeSet(keys for kind, keys in granted if kind in _WRITES)
@@ -46,6 +47,17 @@ class UserPermissions:
     def may_write(self, key: bytes, range_end: bytes) -> bool:
         """Whether every key of the range may be written."""
         return self.is_root or self._write.covers(key, upper_bound(key, range_end))
+
+    def refuses_inverted(self, key: bytes, range_end: bytes, *, is_write: bool) -> bool:
+        """Whether an inverted range is refused although its key is permitted: a permission lies within it.
+
+        etcd's search for the key ends at such a permission, if its tree has that on the way to the key.
+        """
+        kinds = _WRITES if is_write else _READS
+        return not self.is_root and any(
+            kind in kinds and range_end <= start and end is not None and end <= key
+            for kind, (start, end) in self._granted
+        )
 
     def may_read_all(self, keys: SortedList[bytes]) -> bool:
         """Whether each of these keys may be read."""
