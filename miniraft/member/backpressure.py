@@ -31,8 +31,11 @@ _MAX_UNSTORED_BYTES = 16 * 1024 * 1024
 class Committer(Protocol):
     """What commits the keyspace."""
 
-    is_committing: bool
     committed: SnapshotMetadata  # the position of the last commit that is on disk
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit is running."""
 
 
 class Backpressure:

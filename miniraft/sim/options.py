@@ -42,6 +42,7 @@ class Options:
     max_append_bytes: int = 4_096
     max_inflight_appends: int = 8
     max_probe_bytes: int = 8_192
+    max_unstored_bytes: int = 0  # of `member/backpressure.py`; 0: its default, which is never reached
     quota_bytes: int = 0  # 0: etcd's default, and no alarm is ever raised
     lineage: int = 0  # not 0: the cluster was restored from a snapshot
     varies_members: bool = False  # see `cluster/variation.py`
@@ -54,6 +55,7 @@ class Options:
     timeout_us: int = 1_500_000  # the mean for one request
     patient_share: float = 0.1  # requests whose client waits long enough for any answer
     lease_clients: int = 3
+    lease_holders: int = 0  # keep one lease each at the same member, while long writes are applied
     watch_clients: int = 0
     watch_pause_us: int = 0  # not 0: even a single watcher pauses, this long for each message
     lock_clients: int = 0
@@ -82,7 +84,10 @@ class Options:
     partition_rate: float = 0.2
     isolated_leader_rate: float = 0.05  # a leader is isolated, usually for longer than the election timeout
     disk_full_rate: float = 0.03
-    disk_hang_rate: float = 0.03  # no sync returns
+    disk_hang_rate: float = 0.03  # no sync of the WAL returns
+    keyspace_hang_rate: float = 0.0  # no commit of the keyspace returns
+    connection_fault_rate: float = 0.0  # see `cluster/connection_faults.py`
+    half_broken_rounds: int = 0  # of `faults/half_broken.py`, after the safety phase
     disk_failure_rate: float = 0.03  # a sync fails
     bit_flip_rate: float = 0.0
     value_damage_rate: float = 0.0  # a disk damages a value of the store
@@ -160,6 +165,7 @@ _USUAL = {  # how frequent each fault is, on average, in a run that has it
     "after_forwarding_rate": 0.2,
 }
 _OTHER_FAULTS_SHARE = 0.15  # the chance of each fault that a theme does not name
+_MANY_LEASES_SHARE = 0.02
 _SEVERAL = (3, 3, 3, 5)
 _FAST_NETWORK = ((100, 1_000), (100, 5_000))
 _BUSY_OPERATORS = {
@@ -347,6 +353,7 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         for name, usual in _USUAL.items()
     }
     values |= {name: random.choice(choices) for name, choices in theme.items()}
+    values = _draw_half_broken(Random(f"{seed} half broken")) | values
     if overrides.self_heal:
         if overrides.operators:
             raise ValueError("with --self-heal, the members change the membership: omit --operators")
@@ -367,6 +374,18 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         )
     is_drawn = not options.operators and Random(f"{seed} flags").random() < 0.5
     return replace(options, auto_defragment=options.auto_defragment or is_drawn)
+
+
+def _draw_half_broken(random: Random) -> dict[str, Any]:
+    values: dict[str, Any] = {
+        "connection_fault_rate": random.choice((0.0, 0.0, 0.0, 0.4)),
+        "keyspace_hang_rate": random.choice((0.0, 0.0, 0.0, 0.4)),
+        "max_unstored_bytes": random.choice((0, 2_000)),
+        "half_broken_rounds": random.choice((0, 1)),
+    }
+    if random.random() < _MANY_LEASES_SHARE:  # more streams than a connection between members has calls
+        values |= {"lease_holders": 100, "apply_step_us": 300_000, "users": USERS}
+    return values
 
 
 def _draw_sizes_and_clients(random: Random) -> Options:

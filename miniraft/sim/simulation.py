@@ -25,6 +25,7 @@ from miniraft.sim.clients.workload import Workload
 from miniraft.sim.cluster.network import Network
 from miniraft.sim.cluster.server import Servers
 from miniraft.sim.faults.aimed_faults import AimedFaults
+from miniraft.sim.faults.half_broken import HalfBroken
 from miniraft.sim.faults.operators import Operators
 from miniraft.sim.faults.random_faults import Faults
 from miniraft.sim.faults.statefulset import StatefulSet
@@ -71,6 +72,7 @@ class Simulation:
         self.is_blocked_by_copies = False  # see `quorums.copies_block`
         # Clients and faults
         self.clients = Clients(self.world, self._random("clients"), self.answers)
+        self.lease_clients = LeaseClients(self.clients, self.leases)
         self.watch_clients = WatchClients(self.clients, self.watches)
         self.operators = Operators(self.clients, self.membership)
         self.faults = Faults(self.world, self._random("faults"), self.clients, self.operators)
@@ -110,13 +112,12 @@ class Simulation:
             self.pods.start(self.membership, self.faults)
         self._check_hashes()
         Workload(self.clients).start()
-        lease_clients = LeaseClients(self.clients, self.leases)
-        lease_clients.start()
-        LockClients(self.clients, lease_clients, self.locks).start()
+        self.lease_clients.start()
+        LockClients(self.clients, self.lease_clients, self.locks).start()
         self.watch_clients.start()
         self.operators.start()
         Administrators(self.clients, self.faults).start()
-        Opportunists(self.clients, lease_clients, self.access).start()
+        Opportunists(self.clients, self.lease_clients, self.access).start()
         self.faults.start()
         aimed = AimedFaults(self.world, self._random("aimed faults"), self.faults)
         self.operators.before_change = aimed.before_change
@@ -134,6 +135,9 @@ class Simulation:
         BareMajority(self).run()
         settling = Settling(self)
         settling.run()
+        for _ in range(self.options.half_broken_rounds):
+            HalfBroken(self).run()
+            settling.run()
         for _ in range(_LEADER_CRASHES):
             LeaderLoss(self).run()
             settling.run()

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.options import Options
     from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.store import Store
 
 
 class Violation(Exception):
@@ -94,6 +95,9 @@ class Observer:
 
     def persisted(self, server: SimServer, sequence: int) -> None:
         """The server believes that Persists up to `sequence` are durable."""
+
+    def stored(self, server: SimServer, store: Store, index: int) -> None:
+        """The server commits this store, or gives it to a peer, as the state after the entry `index`."""
 
     def installed(self, server: SimServer, snapshot: SnapshotMetadata) -> None:
         """A leader's snapshot has replaced the log and the store; the member is notified next."""

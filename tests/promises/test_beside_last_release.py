@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASE = "d3505ad1"
+LAST_RELEASE = "ddc585ad"
 
 
 def put(member, key):

@@ -91,12 +91,8 @@ def read_without_a_quorum(monkeypatch):
 
     monkeypatch.setattr(read_index, "_is_confirmed", lambda raft, number: True)
     monkeypatch.setattr(read_index, "start_round", answer_at_once)
-    for action, weight in (
-        ("read", 60),
-        ("propose", 40),
-        ("partition", 6),
-        ("transfer", 10),
-    ):  # deposed leaders
+    weights = {"read": 60, "propose": 40, "partition": 4, "heal": 1, "tick": 300, "crash": 1, "change": 1}
+    for action, weight in weights.items():  # partitions that outlast an election
         monkeypatch.setitem(ACTIONS, action, weight)
     for action, weight in (("read", 60), ("heal", 0.2), ("tick", 200)):  # long partitions
         monkeypatch.setitem(ACTIONS, action, weight)

@@ -44,6 +44,8 @@ EVENTS = (
     "the clock of",
     "the leader asked it to take over",
     "quorum lost",
+    "its entries do not reach a majority",
+    "keyspace disk",
     ": removed",
     "permanently removed",
     "says it has been removed",

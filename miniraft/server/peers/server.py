@@ -318,7 +318,8 @@ class PeerServer(Application):
         if transport is None or (call.connection.session is None and not self._has_members_key(call.head)):
             raise Refused(
                 RefusalKind.UNKNOWN_MEMBER,
-                "only members may call this: open a stream of messages on the same connection first",
+                "only members may call this: open a stream of messages on the same connection first. "
+                f"A proxy between members must pass on the gRPC metadata {CALL_KEY.decode()}",
             )
         question = call.head.path.removeprefix(SERVICE)
         try:

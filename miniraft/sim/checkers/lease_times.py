@@ -118,6 +118,8 @@ class LeaseTimeChecker:
         # A paused member may still forward renewals whose clients have given up.
         is_any_paused = any(server.process and server.process.is_paused for server in self._world.servers)
         has_good_links = self._has_good_links or self._world.network.is_healed
+        network = self._world.network  # so may a connection that stalls
+        is_any_paused |= any(network.has_control_fault(peer, leader.member_id) for peer in raft.followers)
         is_applying = raft.term == term and raft.applied >= index and raft.transfer is None
         return is_applying and has_good_links and not is_any_paused
 
@@ -133,6 +135,8 @@ class LeaseTimeChecker:
     def _follows(self, server: SimServer, leader: SimServer) -> bool:
         process = server.process
         if process is None or process.is_paused or process.member.raft.leader != leader.member_id:
+            return False
+        if self._world.network.has_control_fault(server.member_id, leader.member_id):
             return False
         urls = process.connections.peers.get(leader.member_id, ())
         return server is leader or bool(self._world.network.reach(server.member_id, leader.member_id, urls))

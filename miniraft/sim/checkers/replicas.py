@@ -1,7 +1,8 @@
 """Checks that the applied index determines all replicated state: leases, users, roles, alarms and members.
 
 Each member is compared with the others at the same index, and with what it would load from its own store
-after a restart. `raft_checker.py` compares the keys, by their hash.
+after a restart. `raft_checker.py` compares the keys, by their hash. No store that is committed or copied may
+hold a part of a later write, even if no crash follows that would show it.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ from miniraft.member.auth.users import AuthStore
 from miniraft.member.maintenance.alarms import Alarms
 from miniraft.member.membership.member_list import Cluster
 from miniraft.sim.world import Observer, Violation
+from miniraft.storage.keyspace.encoding import revision_key
 from miniraft.storage.leases import Lessor
+from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
     from miniraft.member.auth.permissions import UserPermissions
@@ -41,6 +44,16 @@ class ReplicaChecker(Observer):
         if self._checked.get(server) != position and not member.store.is_changing:
             self._checked[server] = position
             self.check(server, member)
+
+    def stored(self, server: SimServer, store: Store, index: int) -> None:
+        if server.is_damaged or not 0 < index <= self._model.last_index:
+            return
+        revision = self._model.state(index).revision
+        if any(store.scan(Bucket.KEY, revision_key(revision + 1))):
+            raise Violation(
+                f"replicas: {server.name} commits or copies half a write: at entry {index} its store has"
+                f" changes after revision {revision}"
+            )
 
     def check(self, server: SimServer, member: Member) -> None:
         """Raises Violation if a member's state is wrong."""

@@ -22,6 +22,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import decode_proposal
 from miniraft.pb.log_pb2 import ProposalHeader
 from miniraft.pb.rpc_pb2 import (
+    DeleteRangeRequest,
     LeaseCheckpointRequest,
     LeaseGrantRequest,
     LeaseKeepAliveRequest,
@@ -29,6 +30,8 @@ from miniraft.pb.rpc_pb2 import (
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
     PutRequest,
+    RequestOp,
+    TxnRequest,
 )
 from miniraft.raft.entry import EntryKind
 from miniraft.sim.checkers.lease_times import LeaseTimeChecker
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
 _PAUSE_US = (20_000, 400_000)  # between two leases of one client
 _TIMEOUTS_US = (1_500_000, 10_000_000)  # of a renewal at one server
 _RETRY_US = (1, 50_000)
+_HOLDER_TTL_SECONDS = 3
 _REVOKED_SHARE = 0.2  # share of leases that their client revokes
 REUSED_IDS = range(-4, 0)
 _REUSED_TTL_US = 2_000_000
@@ -196,8 +200,14 @@ class LeaseClients:
 
     def start(self) -> None:
         """Starts the clients."""
-        if self._clients.world.options.lease_clients:
+        world = self._clients.world
+        if world.options.lease_clients or world.options.lease_holders:
             self._checker.times.start()
+        if world.options.lease_holders and world.servers:
+            server = self._random.choice(world.servers)
+            for _ in range(world.options.lease_holders):
+                self._clients.start(self._keep_lease(server))
+            self._clients.start(self._write_at_length())
         for _ in range(self._clients.world.options.lease_clients):
             self._clients.start(self._hold_leases())
         for lease_id in REUSED_IDS[: self._clients.world.options.lease_clients]:
@@ -236,6 +246,26 @@ class LeaseClients:
                 if random.random() < _REVOKED_SHARE and not clients.is_stopping:
                     self._checker.revoking(lease_id)
                     await clients.ask(LeaseRevokeRequest(ID=lease_id))
+
+    async def _write_at_length(self) -> None:
+        """Sends writes that take seconds on a member with small steps. Renewals wait for them."""
+        puts = [RequestOp(request_put=PutRequest(key=b"long %d" % number)) for number in range(60)]
+        while await self._clients.pause(2_000_000, 4_000_000):
+            await self._clients.ask(TxnRequest(success=puts))
+            await self._clients.ask(DeleteRangeRequest(key=b"long ", range_end=b"long!"))
+
+    async def _keep_lease(self, server: SimServer) -> None:
+        """Like a session of etcd's client: renews after each third of the TTL."""
+        clients, lease_id = self._clients, 0
+        while await clients.pause(_HOLDER_TTL_SECONDS * 250_000, _HOLDER_TTL_SECONDS * 333_000):
+            started_us = clients.world.scheduler.now_us
+            if not lease_id:
+                lease_id = await self.grant(_HOLDER_TTL_SECONDS)
+            elif (response := await self.renew(lease_id, server)) is not None:
+                if not response.TTL:
+                    self._checker.not_found(lease_id)
+                    return
+                self._checker.acknowledged(lease_id, started_us)
 
     async def _renew_for_a_while(self, lease_id: int, ttl_seconds: int) -> None:
         server = self._random.choice(self._clients.world.servers)

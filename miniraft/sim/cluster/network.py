@@ -7,6 +7,7 @@ connects. No message passes between members whose introductions differ (`member/
 
 With limited bandwidth, a member has two queues to each peer, like the real transport's two connections: one
 for `BULK_MESSAGES`, and one for all other messages and RPCs. So a heartbeat can overtake seconds of entries.
+Each direction of either connection can also fail by itself (`connection_faults.py`).
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.introduction import Difference, compare
 from miniraft.member.position import load_position
 from miniraft.raft.message import BULK_MESSAGES, InstallSnapshot
+from miniraft.sim.cluster.connection_faults import CallSlots, ConnectionFault, Direction
 from miniraft.sim.cluster.send_queue import SendQueue, message_bytes
 from miniraft.sim.world import Violation
 from miniraft.storage.store import StoreDamaged
@@ -61,7 +63,8 @@ class Network:
         self._listening: dict[str, int] = {}  # URL -> member id
         self._servers: dict[int, SimServer] = {}  # by member id
         self._cut: set[tuple[int, int]] = set()  # (sender, receiver)
-        self._queues: dict[tuple[int, int, bool], SendQueue] = {}  # by sender, receiver, and whether for bulk
+        self._queues: dict[Direction, SendQueue] = {}
+        self._faults: dict[Direction, ConnectionFault] = {}
 
     # Listeners and links ----------------------------------------------------------------------
     def listen(self, server: SimServer) -> bool:
@@ -107,7 +110,46 @@ class Network:
     def heal(self) -> None:
         """Restores all links and ends all message faults."""
         self._cut.clear()
+        for direction in [*self._faults]:
+            self.repair_connection(direction)
         self.is_healed = True
+
+    def break_connection(self, direction: Direction, fault: ConnectionFault) -> None:
+        """Starts a fault, which replaces an earlier one. Messages in flight are affected, too."""
+        self.repair_connection(direction)
+        self._faults[direction] = fault
+
+    def repair_connection(self, direction: Direction) -> None:
+        """Ends a fault, if there is one. What has stalled arrives now."""
+        if (fault := self._faults.pop(direction, None)) is not None:
+            held, fault.held = fault.held, []
+            for arrive in held:
+                self._scheduler.after(0, arrive)
+
+    def has_control_fault(self, first: int, second: int) -> bool:
+        """Whether the control messages between two members are lost or stall, in either direction."""
+        return (first, second, False) in self._faults or (second, first, False) in self._faults
+
+    def receiving_from(self, receiver: int) -> list[int]:
+        """Returns the members from which a part of a bulk message is arriving."""
+        return [
+            direction.sender
+            for direction, queue in self._queues.items()
+            if direction.receiver == receiver
+            and direction.is_bulk
+            and queue.is_transmitting(self._scheduler.now_us)
+            and direction not in self._faults
+            and (direction.sender, receiver) not in self._cut
+        ]
+
+    def _passes(self, direction: Direction, size_bytes: int, retry: Callable[[], None] | None = None) -> bool:
+        """Returns whether something arrives now. If the connection stalls, `retry` is called afterwards."""
+        fault = self._faults.get(direction)
+        if fault is None or size_bytes <= fault.max_bytes:
+            return True
+        if fault.stalls and retry is not None:
+            fault.held.append(retry)
+        return False
 
     # Messages ---------------------------------------------------------------------------------
     def send(self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None]) -> None:
@@ -146,7 +188,8 @@ class Network:
         """Sends a snapshot with its data, then calls `ended` with whether it arrived."""
 
         def arrive() -> None:
-            process = None if is_lost else self._receiver(sender, message, urls)
+            passes = self._passes(Direction(message.sender, message.receiver, True), data.size_bytes())
+            process = self._receiver(sender, message, urls) if passes and not is_lost else None
             if process is not None:
                 self._servers[message.receiver].persistence.receive(message.snapshot, data)
                 process.handle(partial(process.receive, message))
@@ -171,9 +214,15 @@ class Network:
 
         def answer(result: bytes, error: BaseException | None) -> None:
             if error is None and not self._is_lost() and (receiver, sender) not in self._cut:
-                self._scheduler.after(self._rpc_delay(receiver, sender, result), partial(answered, result))
+                self._scheduler.after(self._rpc_delay(receiver, sender, result), partial(back, result))
+
+        def back(result: bytes) -> None:
+            if self._passes(Direction(receiver, sender, False), len(result), partial(back, result)):
+                answered(result)
 
         def arrive() -> None:
+            if not self._passes(Direction(sender, receiver, False), len(rpc[1]), arrive):
+                return
             server = self.reach(sender, receiver, urls)
             if (
                 server is not None
@@ -188,6 +237,11 @@ class Network:
     def _deliver(
         self, sender: Connections, message: Message, urls: Urls, lost: Callable[[], None] | None = None
     ) -> None:
+        if self._faults:
+            direction = Direction(message.sender, message.receiver, type(message) in BULK_MESSAGES)
+            retry = partial(self._deliver, sender, message, urls, lost)
+            if not self._passes(direction, message_bytes(message), retry):
+                return
         process = self._receiver(sender, message, urls)
         if process is not None:
             process.handle(partial(process.receive, message))
@@ -220,7 +274,7 @@ class Network:
         """Returns the queue of a connection, or None while bandwidth is unlimited."""
         if not self._is_limited:
             return None
-        connection = (sender, receiver, is_bulk)
+        connection = Direction(sender, receiver, is_bulk)
         if connection not in self._queues:
             self._queues[connection] = SendQueue(self._options.link_bytes_per_second)
         return self._queues[connection]
@@ -272,6 +326,7 @@ class Connections:
         self._server = server
         self._world = world
         self._advertised_urls: dict[int, tuple[str, ...]] = {}  # the URLs that connecting peers gave
+        self._calls: dict[int, CallSlots] = {}  # by member id
         self.membership_changed()
         self._probe_later()
 
@@ -387,9 +442,17 @@ class Connections:
         """Sends an RPC to a peer. Fails with PeerUnreachableError after the timeout."""
         future: Future[bytes] = Future()
         route = (self, member_id, self._urls_of(member_id))
-        self._world.network.ask(route, (method, rpc), partial(self._handle, future.resolve))
+        calls = self._calls.setdefault(member_id, CallSlots())
+
+        def end(settle: Callable[[Any], None], outcome: object) -> None:
+            if not future.is_done:
+                settle(outcome)
+                calls.start_waiting()
+
+        answered = partial(self._handle, end, future.resolve)
+        calls.add(future, partial(self._world.network.ask, route, (method, rpc), answered))
         unreachable = PeerUnreachableError(f"{self._world.names.get(member_id)} does not answer")
-        self._process.call_later(timeout_ms, partial(future.fail, unreachable))
+        self._process.call_later(timeout_ms, partial(end, future.fail, unreachable))
         return future
 
     def _send_snapshot(self, message: InstallSnapshot) -> None:
@@ -406,6 +469,8 @@ class Connections:
         position = load_position(data)
         if position.index < announced.index:
             raise Violation(f"{name} announces a snapshot at {announced}, its store is at {position}")
+        for observer in self._world.observers:
+            observer.stored(self._server, data, position.index)
         self._server.trace(f"sends {self._world.names[receiver]} a snapshot at entry {position.index}")
         message = replace(message, snapshot=position)
         self._world.network.send_snapshot(self, message, self._urls_of(receiver), data, ended)

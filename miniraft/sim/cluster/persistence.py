@@ -78,12 +78,15 @@ class Persistence:
     _jobs: deque[Persist | _SnapshotRecord]
     _is_writing: bool
     _commit: MemoryCommit | None
+    committed: SnapshotMetadata  # the position of the store's last commit
 
     def __init__(self, server: SimServer, world: World, random: Random, identity: DirectoryIdentity) -> None:
         self.identity = identity
         self.disk = SimDisk(random)
         self.store = MemoryStore(self.disk.check_space)
-        self.syncs_return_at_us = 0  # the disk hangs until then
+        self._hanging: dict[
+            bool, list[Callable[[], None]]
+        ] = {}  # by whether it is the WAL: what waits for it
         self._server = server
         self._world = world
         self._options = world.options
@@ -117,6 +120,27 @@ class Persistence:
         self.store = self.store.crash()
         if power_loss:
             self.disk.lose_power()
+
+    def hang(self, *, is_wal: bool) -> None:
+        """Keeps syncs of the WAL, or commits of the keyspace, from returning."""
+        self._hanging.setdefault(is_wal, [])
+
+    def end_hang(self, *, is_wal: bool) -> None:
+        """Lets them return."""
+        for proceed in self._hanging.pop(is_wal, ()):
+            proceed()
+
+    def end_hangs(self) -> None:
+        """Lets both disks work again."""
+        for is_wal in (True, False):
+            self.end_hang(is_wal=is_wal)
+
+    def _after_disk(self, delay_us: int, action: Callable[[], None], *, is_wal: bool) -> None:
+        proceed = partial(self._process.later, delay_us, action)
+        if is_wal in self._hanging:
+            self._hanging[is_wal].append(proceed)
+        else:
+            proceed()
 
     def store_identity(self, identity: DirectoryIdentity) -> bool:
         """See `Recognition.store_identity`."""
@@ -200,8 +224,7 @@ class Persistence:
             self._fail("log", error)
             return
         delay_us = self._random.randint(*self._options.sync_us)
-        hangs_for_us = self.syncs_return_at_us - self._world.scheduler.now_us
-        self._process.later(max(delay_us, hangs_for_us), partial(self._sync, batch))
+        self._after_disk(delay_us, partial(self._sync, batch), is_wal=True)
 
     def _sync(self, batch: Sequence[Persist | _SnapshotRecord]) -> None:
         try:
@@ -249,7 +272,7 @@ class Persistence:
     def _install(self, snapshot: SnapshotMetadata) -> None:
         self._server.trace(f"installs a snapshot at entry {snapshot.index}")
         self._use_received(snapshot)
-        self._commit = None
+        self._commit, self.committed = None, snapshot
         self._process.installed(snapshot, self.store)
         self._write_next()
 
@@ -262,6 +285,11 @@ class Persistence:
         self._received.clear()
 
     # The store --------------------------------------------------------------------------------
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit of the store is running."""
+        return self._commit is not None
+
     def commit_later(self) -> None:
         """Schedules the next periodic commit of the store."""
         self._process.later(self._random.randint(*_COMMIT_INTERVAL_US), self._commit_store)
@@ -271,10 +299,13 @@ class Persistence:
         if self._commit is None:
             self._commit = self.store.begin_commit()
             if self._commit is not None:
-                done = partial(self._committed, self._commit, self._server.applied_index)
-                self._process.later(self._random.randint(*self._options.commit_us), done)
+                position = self._process.member.applied_snapshot
+                for observer in self._world.observers:
+                    observer.stored(self._server, self.store, position.index)
+                done = partial(self._committed, self._commit, position)
+                self._after_disk(self._random.randint(*self._options.commit_us), done, is_wal=False)
 
-    def _committed(self, commit: MemoryCommit, applied_index: int) -> None:
+    def _committed(self, commit: MemoryCommit, position: SnapshotMetadata) -> None:
         if commit is self._commit:  # otherwise its store has been replaced
             try:
                 commit.write()
@@ -282,8 +313,8 @@ class Persistence:
                 self._fail("store", error)
                 return
             commit.finish()
-            self._commit = None
-            self._process.store_committed(applied_index)
+            self._commit, self.committed = None, position
+            self._process.store_committed(position.index)
 
     def _commit_now(self) -> None:
         commit = self.store.begin_commit()

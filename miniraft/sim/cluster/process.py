@@ -15,6 +15,7 @@ from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.member.backpressure import Backpressure
 from miniraft.member.host import ASK_SPACE, Host
 from miniraft.member.maintenance.corruption_checks import check_before_serving
 from miniraft.member.service import Service, ServiceSettings
@@ -88,6 +89,9 @@ class Process(Host):
         """Starts the member's ticks, peer connections and API."""
         self.member = member
         self.connections = Connections(self, self._server, self._world)
+        persistence = self._server.persistence
+        persistence.committed = member.applied_snapshot
+        self._backpressure = Backpressure(member, persistence, self._world.options.max_unstored_bytes)
         credentials = credential_settings(self._world.options)
         service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
         member.requests.writes.check_change = self._check_change
@@ -169,7 +173,10 @@ class Process(Host):
 
     def _tick(self) -> None:
         self._server.ticks += 1
+        for sender in self._world.network.receiving_from(self.member.member_id):
+            self.member.report_receiving(sender)
         self.member.tick(self.now_ms())
+        self._backpressure.tick()
         self.api.service.tick(_ELECTION_TICKS)
         self.later(self._tick_us, self._tick)
         self.wake()
@@ -245,7 +252,7 @@ class Process(Host):
             raise Violation(f"{server.name} stops: {effects.stop_reason}")
         if effects.membership_changed:
             self.connections.membership_changed()
-        self.connections.send(effects.messages)
+        self.connections.send(self._backpressure.filter(effects.messages))
         self._reply(effects)
         if effects.stop_reason:
             server.exit_removed(effects.stop_reason)
@@ -266,7 +273,7 @@ class Process(Host):
         """Reports that all Persists up to `sequence` are durable."""
         for observer in self._world.observers:
             observer.persisted(self._server, sequence)
-        self.connections.send(self.member.persisted(sequence))
+        self.connections.send(self._backpressure.filter(self.member.persisted(sequence)))
         self.wake()
 
     def store_committed(self, applied_index: int) -> None:

@@ -32,6 +32,10 @@ class SendQueue:
         """Whether the sender has to drop further messages."""
         return self._busy_until_us - now_us > _MAX_BACKLOG_US
 
+    def is_transmitting(self, now_us: int) -> bool:
+        """Whether a message is incomplete."""
+        return self._busy_until_us > now_us
+
     def add(self, size_bytes: int, now_us: int, latency_us: int) -> int:
         """Queues a message; returns the time until it arrives."""
         transmission_us = size_bytes * 1_000_000 // self._bytes_per_second

@@ -234,7 +234,10 @@ class SimServer:
                 store.check()
                 if server.member is not None:
                     self._meet_without_keyspace(server.member, last_index)
-                yield store.copy()
+                copy = store.copy()
+                for observer in self._world.observers:
+                    observer.stored(server, copy, load_position(copy).index)
+                yield copy
 
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
         """As `server/start/replacement.py` does. After the copy, an old log would no longer look short."""

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.pb.rpc_pb2 import MoveLeaderRequest
 from miniraft.sim.checkers.membership import is_majority
+from miniraft.sim.cluster.connection_faults import ConnectionFault, Direction
 from miniraft.sim.faults.mix_ups import MixUps
 from miniraft.sim.faults.quorums import voters_in_force
 
@@ -26,6 +27,7 @@ _COPY_AGE_MS = (600, 1_000)
 _TAIL_MS = (100, 500)  # for so long, an isolated leader appends entries before it is copied
 _TAIL_COPY_AGE_MS = (3_000, 4_000)  # the next leader replaces them meanwhile
 _CLOCK_JUMP_SECONDS = 1_000.0
+_MTU_BYTES = (60, 300)
 
 
 class Faults:
@@ -53,7 +55,7 @@ class Faults:
             (options.partition_rate, self._partition),
             (options.isolated_leader_rate, self._isolate_leader),
             (options.disk_full_rate, self._fill_disk),
-            (options.disk_hang_rate, self._hang_disk),
+            (options.disk_hang_rate, partial(self._hang_disk, is_wal=True)),
             (options.disk_failure_rate, self._fail_disk),
             (options.bit_flip_rate, self._flip_bit),
             (options.clock_jump_rate, self._move_clock),
@@ -63,6 +65,8 @@ class Faults:
             (options.mix_up_rate, self._mix_up),
             (options.mix_up_rate / 2, self._back_up),
             (options.rollback_rate, self._roll_back),
+            (options.keyspace_hang_rate, partial(self._hang_disk, is_wal=False)),
+            (options.connection_fault_rate, self._break_connections),
         ):
             self.repeat(rate, fault)
         self._world.scheduler.after(500_000, self._restart_failed)
@@ -202,6 +206,33 @@ class Faults:
 
         self._end_later(restore, duration_ms)
 
+    def _break_connections(self) -> None:
+        """Breaks the control or the bulk connections of one member: to it, from it, or some of either."""
+        random, network, names = self._random, self._world.network, self._world.names
+        victim = random.choice([server for server in self._servers if server.leads] + self._servers).member_id
+        into, out_of, share = random.choice(
+            ((True, False, 1), (False, True, 1), (True, True, 1), (True, True, 0.5))
+        )
+        ids, is_bulk = [server.member_id for server in self._servers], random.random() < 0.6
+        is_mtu = is_bulk and random.random() < 0.4
+        max_bytes, stalls = (random.randint(*_MTU_BYTES), False) if is_mtu else (-1, random.random() < 0.5)
+        links = [
+            link for link in _links_around({victim}, ids, into=into, out_of=out_of) if random.random() < share
+        ]
+        directions = [Direction(*link, is_bulk) for link in links]
+        for direction in directions:
+            fault = ConnectionFault(max_bytes, stalls)
+            name = f"{names[direction.sender]}>{names[direction.receiver]}"
+            self._trace(f"the {'bulk' if is_bulk else 'control'} connection {name} {fault}")
+            network.break_connection(direction, fault)
+
+        def repair() -> None:
+            self._trace(f"connections of {names[victim]} repaired")
+            for direction in directions:
+                network.repair_connection(direction)
+
+        self._end_later(repair, _ISOLATION_MS)
+
     def _disconnect(self) -> None:
         """Closes a connection between two members without affecting either process."""
         if len(self._servers) > 1:
@@ -221,10 +252,11 @@ class Faults:
 
         self._end_later(free)
 
-    def _hang_disk(self) -> None:
+    def _hang_disk(self, *, is_wal: bool) -> None:
         server, delay_ms = self._random.choice(self._servers), self._random.randint(*self._options.fault_ms)
-        self._trace(f"the disk of {server.name} hangs for {delay_ms} ms")
-        server.persistence.syncs_return_at_us = self._world.scheduler.now_us + delay_ms * 1000
+        self._trace(f"the {'disk' if is_wal else 'keyspace disk'} of {server.name} hangs for {delay_ms} ms")
+        server.persistence.hang(is_wal=is_wal)
+        self._world.scheduler.after(delay_ms * 1000, partial(server.persistence.end_hang, is_wal=is_wal))
 
     def _fail_disk(self) -> None:
         disk = self._random.choice(self._servers).persistence.disk

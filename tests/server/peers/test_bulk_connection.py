@@ -144,11 +144,13 @@ def test_a_question_on_another_connection_needs_the_key_of_an_open_stream(tmp_pa
         async with pair(tmp_path) as (one, two):
             await bulk_stream(one, two)
             peer = one.transport._links[2]
-            peer._connection = other = await peer.dial_another(peer.urls[0])
+            other = await peer.dial_another(peer.urls[0])
+            own, peer._connection = peer._connection, other
             other.http.allow_messages(200_000)
             timeout_ms, large = int(PATIENCE_SECONDS * 1000), bytes(100_000)
             for _ in range(30):  # more than a stranger may make in a second
                 assert await one.transport.ask(2, ASK_LEASES, large, timeout_ms) == large
+            peer._connection = own
             key = peer._call_key.hex().encode()
             for metadata in ((), ((CALL_KEY, b"00" * 16),), ((CALL_KEY, b"\xff"),)):
                 with pytest.raises(PeerUnreachableError, match="only members"):
