@@ -42,7 +42,7 @@ def doctor(call: Invocation) -> None:
     if something needs action. A member that does not answer or catch up within --command-timeout is reported.
     Steps that remove a member or discard its data are printed only for the members in --lost.
 
-    With --from-log it reads logs of etcd or miniraft, and opens no connection:
+    With --from-log it reads logs of etcd or miniraft, opens no connection, and judges the state at their end:
       doctor --from-log n1.log n2.log.gz
     """
     is_json = wants_json(call)
