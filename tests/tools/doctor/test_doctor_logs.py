@@ -251,6 +251,19 @@ def test_the_crash_of_another_program_is_not_a_members(members, others):
         assert problems([*served, members + crash]) != []
 
 
+@pytest.mark.parametrize(
+    ("end", "expected"),
+    [("connected to n2", []), ("removed n2: quorum 2", []), ("connected to n3", ["unknown-ca"])],
+)
+def test_the_lines_for_a_terminal(end, expected):
+    down = 'WARN  cannot connect to n2, retrying: it is not trusted cause=unknown-ca fix="wipe it"'
+    lines = [
+        f"10:00:00.123 {text}" for text in ("INFO  ready to serve client requests", down, f"INFO  {end}")
+    ]
+    assert problems(lines) == expected
+    assert "wipe" not in str(findings(lines))
+
+
 def test_a_remedy_is_never_quoted():
     (finding,) = findings([own("removed", level="fatal", error="the evidence", fix="wipe the disk")])
     assert "the evidence" in str(finding)

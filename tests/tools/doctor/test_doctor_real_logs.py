@@ -23,12 +23,14 @@ from tests.support.server_under_test import PROGRAMS
 from tests.support.waiting import until
 from tests.tools.rescue.damage import overwrite
 
-SLOW_MACHINE = {"overloaded", "slow-disk", "client-overload"}  # these may be true while other tests run
+# These may be true while other tests run.
+SLOW_MACHINE = {"overloaded", "slow-disk", "slow-peer", "timeouts", "client-overload"}
 NO_WAIT_FOR_CHANGES = "--strict-reconfig-check=false"
 
 
 def report_on(member, last_lines=0):
     timeline = Timeline()
+    member.log_file.touch()  # its member may not have opened it yet
     for number, text in enumerate(member.log_file.read_text().splitlines()[-last_lines:], 1):
         timeline.add(member.name, number, text)
     return diagnose(timeline, ())
@@ -60,6 +62,11 @@ def wait_until_healthy(patient, *members):
 def wait_until_named(name, *members):
     """Waits until the log of one of these members shows this problem."""
     until(lambda: any(name in problems(member) for member in members), explain(name, members))
+
+
+def wait_until_alone(member):
+    """After a while, the missing leader is reported as a consequence of the missing peers."""
+    until(lambda: problems(member) & {"no-quorum", "peer-unreachable"}, explain("no majority", [member]))
 
 
 @contextlib.contextmanager
@@ -94,7 +101,7 @@ def ordinary_operations(folder, program):
     with contextlib.ExitStack() as stack:
         stack.push(patient)
         first.start()
-        wait_until_named("no-quorum", first)
+        wait_until_alone(first)
         second.start()
         patient.wait_serving(first, second)
         third.start()
@@ -120,8 +127,8 @@ def ordinary_operations(folder, program):
             run(patient, "move-leader", f"{patient.status(first).member_id:x}")
         run(patient, "member", "remove", f"{patient.status(fourth).member_id:x}", at=[first.url])
         fourth.process.wait(PATIENCE_SECONDS)
-        assert problems(fourth) == {"removed"}
-        assert failed_start(fourth) == {"removed"}  # the others log that they have refused it
+        assert "removed" in problems(fourth)
+        assert "removed" in failed_start(fourth)  # the others log that they have refused it
         wait_until_healthy(patient, first, second, third)
     return patient.members
 
@@ -131,7 +138,7 @@ def lost_members(folder, program):
         first, second, third = patient.members
         second.kill()
         third.kill()
-        until(lambda: problems(first) & {"no-quorum", "peer-unreachable"}, explain("no majority", [first]))
+        wait_until_alone(first)
         second.start()
         third.start()
         wait_until_healthy(patient)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import date
+from calendar import timegm
 
 _DAY_SECONDS = 86_400
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
@@ -53,15 +53,14 @@ def _read(line: str) -> tuple[int, int]:
     if found is None:
         return 0, 0
     if found["unix"]:
-        return _DATED, date(1970, 1, 1).toordinal() * _DAY_SECONDS + int(found["unix"])
+        return _DATED, int(found["unix"])
     seconds = 3600 * int(found["hour"]) + 60 * int(found["minute"]) + int(found["second"])
     try:
         if found["year"]:
-            day = date(int(found["year"]), int(found["month"]), int(found["day"]))
-            return _DATED, day.toordinal() * _DAY_SECONDS + seconds
+            return _DATED, timegm((int(found["year"]), int(found["month"]), int(found["day"]), 0, 0, seconds))
         if found["month_name"]:
-            day = date(2000, _MONTHS.index(found["month_name"]) + 1, int(found["month_day"]))  # a leap year
-            return _NO_YEAR, day.toordinal() * _DAY_SECONDS + seconds
+            month = _MONTHS.index(found["month_name"]) + 1
+            return _NO_YEAR, timegm((2000, month, int(found["month_day"]), 0, 0, seconds))  # a leap year
     except ValueError:
         return 0, 0
     return _TIME_ONLY, seconds

@@ -25,7 +25,9 @@ _VERSION = re.compile(
 _PEER = re.compile(
     r"(?:peer-id|(?<!local-)member-id|peer|dial|of member|peer\W{1,6}member (?:\S{1,80} \()?)"
     r"\W{0,6}([0-9a-f]{12,16})\b"
-    r"|(?:WARN|INFO) +(?:connected|lost connection|cannot connect) to ([\w.-]{1,80})"  # on a terminal
+    # miniraft's short lines for a terminal have only the name.
+    r"|(?:WARN|INFO) +(?:(?:connected|lost connection|cannot connect) to|removed(?: learner)?) ([\w.-]{1,80})"
+    r"|(?:WARN|ERROR) +([\w.-]{1,80}) (?:refused the connection|has cut the link)"
 )
 _KILLED, _STOPPED, _INCOMPLETE = MESSAGES["killed"], MESSAGES["stopped"], MESSAGES["start-incomplete"]
 
