@@ -58,6 +58,8 @@ class DelayedRenewals:
             yield stream
         finally:
             stream.has_ended = True
+            if not (stream.taken or call.requests):
+                del self._streams[stream]
 
     def _tick(self) -> None:
         if self._is_reporting:
@@ -70,7 +72,9 @@ class DelayedRenewals:
         ]
         delayed = [stream for stream in waiting if stream.has_ended or stream in self._waiting]
         self._waiting = set(waiting)
-        self._streams = {stream: None for stream in self._streams if not stream.has_ended}
+        for stream in delayed:
+            if stream.has_ended:
+                del self._streams[stream]
         if delayed and self._service.member.raft.leader:
             self._is_reporting = True
             Task(self._report(delayed), self._reported)
