@@ -9,6 +9,7 @@ import logging
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.call import Route
 from miniraft.api.context import Context
 from miniraft.api.grpc import GrpcStreamCall, GrpcUnaryCall
@@ -17,6 +18,7 @@ from miniraft.api.web.browser_access import ANY, FOREIGN_ORIGIN, AccessControl
 from miniraft.api.web.gateway import PLAIN_TEXT, Gateway, is_gateway_path
 from miniraft.api.web.pages import NOT_FOUND, Information, Monitoring, Response
 from miniraft.common.tasks import Cancelled, Task
+from miniraft.errors import TooManyRequests
 from miniraft.http.exchange import Receiver
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
 from miniraft.http.http2 import Http2Exchange
@@ -24,6 +26,7 @@ from miniraft.http.http2 import Http2Exchange
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
+    from miniraft.api.admission.scheduler import Scheduler
     from miniraft.api.metrics.figures import Metrics
     from miniraft.api.operation import Operation
     from miniraft.api.responses.memory import ResponseMemory
@@ -70,11 +73,12 @@ class ClientApi:
         options: ApiOptions | None = None,
         operations: Sequence[Operation] = OPERATIONS,
         memory: ResponseMemory | None = None,
+        scheduler: Scheduler | None = None,
     ) -> None:
-        """`memory`: shared with the member's other listeners."""
+        """`memory` and `scheduler`: shared with the member's other listeners."""
         options = options or ApiOptions()
         self.context = Context(
-            service, operations, options.watch_progress_interval_ms, options.slow_call_ms, memory
+            service, operations, options.watch_progress_interval_ms, options.slow_call_ms, memory, scheduler
         )
         self.context.may_stay = options.may_stay
         self.max_message_bytes = self.context.max_message_bytes
@@ -85,7 +89,7 @@ class ClientApi:
         self._pages: _Pages | None = None
         if options.serve_http:
             gateway = Gateway(self.context) if options.enable_gateway else None
-            self._pages = _Pages(service, metrics, options, gateway)
+            self._pages = _Pages(self.context, metrics, options, gateway)
 
     def stop(self) -> None:
         """Ends long-running calls and refuses new ones. Other calls are still served."""
@@ -99,7 +103,7 @@ class ClientApi:
             endpoint = self._endpoints.get(head.path)
             if endpoint is None or not is_grpc(head.header(b"content-type")):
                 return self._open_other(connection, stream_id, head)
-            route = head.route = Route(self.context, endpoint, dict(head.headers))
+            route = head.route = Route(self.context, endpoint, dict(head.headers), connection.caller)
         if route.endpoint.is_unary:
             return GrpcUnaryCall(connection, stream_id, head)
         return GrpcStreamCall(connection, stream_id, head)
@@ -129,6 +133,7 @@ class MonitoringApi:
 
     def __init__(self, service: Service | None, metrics: Metrics) -> None:
         """`service`: None until `attach`, while the process looks for its place in a cluster."""
+        self.scheduler: Scheduler | None = None  # set once the member serves clients
         self._metrics = metrics
         self._monitoring = None if service is None else Monitoring(service, metrics)
 
@@ -147,7 +152,7 @@ class MonitoringApi:
 
     def open_exchange(self, exchange: Exchange) -> None:
         """See ClientApi."""
-        _PageCall(exchange, (), self._answer)
+        _PageCall(exchange, (), self._answer, self.scheduler)
 
     async def _answer(self, head: RequestHead, _body: bytes) -> Response:
         if self._monitoring is None:
@@ -160,8 +165,10 @@ class _Pages:
     """Serves the requests that are not gRPC."""
 
     def __init__(
-        self, service: Service, metrics: Metrics, options: ApiOptions, gateway: Gateway | None
+        self, context: Context, metrics: Metrics, options: ApiOptions, gateway: Gateway | None
     ) -> None:
+        service = context.service
+        self._scheduler = context.scheduler
         self._access = AccessControl(options.cors, options.host_whitelist)
         self._gateway = gateway
         self._monitoring = Monitoring(service, metrics)
@@ -183,7 +190,7 @@ class _Pages:
         elif gateway is not None:
             gateway.open(exchange, headers)
         else:
-            _PageCall(exchange, headers, self._answer)
+            _PageCall(exchange, headers, self._answer, self._scheduler)
 
     async def _answer(self, head: RequestHead, body: bytes) -> Response:
         return await self._monitoring.answer(head) or await self._information.answer(head, body)
@@ -192,18 +199,20 @@ class _Pages:
 class _PageCall(Receiver):
     """A request for an HTTP page."""
 
-    __slots__ = ("_answer", "_body", "_exchange", "_headers", "_task")
+    __slots__ = ("_answer", "_body", "_exchange", "_headers", "_scheduler", "_task")
 
     def __init__(
         self,
         exchange: Exchange,
         headers: Headers,
         answer: Callable[[RequestHead, bytes], Coroutine[Any, None, Response]],
+        scheduler: Scheduler | None,
     ) -> None:
         """`headers`: the CORS headers, added to the response."""
         self._exchange = exchange
         self._headers = headers
         self._answer = answer
+        self._scheduler = scheduler
         self._body = b""
         self._task: Task | None = None
         exchange.receiver = self
@@ -213,7 +222,17 @@ class _PageCall(Receiver):
         self._exchange.consumed(len(data))
         self._body = (self._body + data)[:_MAX_PAGE_BODY_BYTES]
         if ended:
-            self._task = Task(self._answer(self._exchange.head, self._body), self._done)
+            self._task = Task(self._serve(), self._done)
+
+    async def _serve(self) -> Response:
+        scheduler, head = self._scheduler, self._exchange.head
+        if scheduler is not None and scheduler.clock() >= scheduler.open_until and not scheduler.may_run():
+            client = scheduler.client(self._exchange.caller, is_urgent=True)
+            try:
+                await scheduler.wait_to_start(client, CALL_BYTES)
+            except TooManyRequests as error:
+                return Response(429, (PLAIN_TEXT,), f"{error.message}\n".encode())
+        return await self._answer(head, self._body)
 
     def room_available(self) -> None:
         """See Receiver."""

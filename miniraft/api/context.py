@@ -6,6 +6,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.request_log import request_fields
 from miniraft.api.responses.encoding import HeaderWriter, WatchResponses
 from miniraft.api.responses.memory import ResponseMemory
@@ -56,6 +57,7 @@ class Endpoint:
         "handled",
         "handling_seconds",
         "is_observed",
+        "is_short",
         "is_unary",
         "messages_received",
         "messages_sent",
@@ -71,6 +73,7 @@ class Endpoint:
     def __init__(self, operation: Operation) -> None:
         self.operation = operation
         self.is_unary = operation.is_unary
+        self.is_short = not operation.is_long
         self.serve = operation.serve
         self.quick = operation.quick
         self.started = 0
@@ -85,8 +88,12 @@ class Endpoint:
         self.receive_failures = self.send_failures = 0  # of streams
 
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
-        """Counts a call that has ended."""
+        """Counts a call that has ended, and releases what admission control has given it."""
         count = self.handled[code] = self.handled[code] + 1
+        if call.window is not None:
+            call.leave_window()
+        if call.upload is not None:
+            call.route.scheduler.memory.release(call)
         if self.request_seconds:
             seconds = call.route.context.seconds() - call.began
             self.request_seconds[call.is_read][code is _OK].observe(seconds)
@@ -164,11 +171,13 @@ class Context:
         progress_interval_ms: int,
         slow_call_ms: int = 300,
         memory: ResponseMemory | None = None,
+        scheduler: Scheduler | None = None,
     ) -> None:
         """`progress_interval_ms`: --watch-progress-notify-interval; `slow_call_ms`:
-        --warning-unary-request-duration; `memory`: shared with the member's other APIs."""
+        --warning-unary-request-duration; `memory` and `scheduler`: shared with the member's other APIs."""
         self.service = service
         self.memory = memory or ResponseMemory(service.host)
+        self.scheduler = scheduler or Scheduler(service)
         self.endpoints = {operation.path: Endpoint(operation) for operation in operations}
         self.headers = HeaderWriter(service.member)
         self.max_message_bytes = service.member.limits.max_request_bytes + _GRPC_OVERHEAD_BYTES
@@ -236,6 +245,7 @@ class Context:
         """Unregisters a call that was waiting. Logs it if it was slow, at most once per second."""
         host = self.service.host
         now_ms, began_ms = host.now_ms(), self.waiting.pop(call)
+        call.route.client.answered_ms = now_ms
         operation = call.route.endpoint.operation
         if now_ms - began_ms < self._slow_call_ms or operation.is_long:
             return

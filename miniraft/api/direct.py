@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.context import Context
     from miniraft.errors import EtcdError
+    from miniraft.http.exchange import Caller
 
 _MAX_UNREAD_RESPONSES = 16  # with as many unread responses, the operation has to wait
 
@@ -23,9 +24,14 @@ class _DirectCall(Call):
     """The common part of unary and streaming direct calls."""
 
     def _set_up(
-        self, context: Context, path: str, metadata: Mapping[bytes, bytes], timeout: bytes | None
+        self,
+        context: Context,
+        path: str,
+        metadata: Mapping[bytes, bytes],
+        timeout: bytes | None,
+        caller: Caller | None,
     ) -> None:
-        self.route = Route(context, context.endpoints[path], metadata)
+        self.route = Route(context, context.endpoints[path], metadata, caller)
         self.timeout = timeout
 
     def cancel(self) -> None:
@@ -44,13 +50,15 @@ class DirectUnaryCall(_DirectCall, UnaryCall):
         answered: Callable[[bytes, EtcdError | None], None],
         metadata: Mapping[bytes, bytes] | None = None,
         timeout: bytes | None = None,
+        caller: Caller | None = None,
     ) -> None:
         """Calls the operation at `path`; `answered(response, error)` is called once, unless it is cancelled.
 
-        `timeout` is in gRPC's format, such as `500m` or `5S`. Raises KeyError if there is no such operation.
+        `timeout` is in gRPC's format, such as `500m` or `5S`. Calls with the same `caller` object count
+        as those of one connection. Raises KeyError if there is no such operation.
         """
         self._answered = answered
-        self._set_up(context, path, metadata or {}, timeout)
+        self._set_up(context, path, metadata or {}, timeout, caller)
         self.begin(request)
 
     def respond(self, message: bytes) -> None:
@@ -86,7 +94,7 @@ class DirectStreamCall(_DirectCall, StreamCall):
         self._ended = ended
         self._max_unread = max_unread
         self._unread = 0
-        self._set_up(context, path, metadata or {}, timeout)
+        self._set_up(context, path, metadata or {}, timeout, None)
         self._open()
         self.begin()
 

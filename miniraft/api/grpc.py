@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from miniraft.api.call import Call, ClientGone, StreamCall, UnaryCall
 from miniraft.errors import Code, EtcdError
 from miniraft.http.grpc import PREFIX_BYTES, GrpcServerCall
+from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -35,11 +36,34 @@ class _GrpcCall(GrpcServerCall, Call):
     def client_gone(self) -> None:
         self.end(ClientGone())
 
+    def _count_upload(self, *, is_waiting: bool) -> None:
+        """Tells the bound on memory what has arrived. `is_waiting`: for the message that is incomplete."""
+        _, message_bytes = self.incomplete_message if is_waiting else (0, 0)
+        if (
+            self.route.scheduler.memory.receiving(self, self.unconsumed_bytes, message_bytes)
+            and message_bytes
+        ):
+            self.upload_granted()
+
+    def upload_granted(self) -> None:
+        received_bytes, message_bytes = self.incomplete_message
+        self.open_window(message_bytes - received_bytes)
+
+    def refuse_upload(self, error: EtcdError) -> None:
+        self._partial = None
+        self.message_rejected(error)
+
 
 class GrpcUnaryCall(_GrpcCall, UnaryCall):
     """One request, one response."""
 
     _has_begun = False
+
+    def _assemble(self, data: bytes, *, ended: bool) -> None:
+        if not self._has_begun:  # anything after the request is ignored
+            super()._assemble(data, ended=ended)
+        if not self._has_begun:
+            self._count_upload(is_waiting=True)
 
     def message_received(self, message: bytes) -> None:
         """Serves the request at once, without waiting for the end of the client's stream."""
@@ -56,6 +80,7 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
     def message_rejected(self, error: EtcdError) -> None:
         if not self._has_begun:
             self._has_begun = True
+            self.route.scheduler.memory.release(self)
             self.refuse(error)
 
     def respond_in_pieces(self, pieces: list[bytes]) -> None:
@@ -73,6 +98,19 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
 
     message_received = StreamCall.add_request
 
+    def data_received(self, data: bytes, ended: bool) -> None:
+        if self.fault is None:  # later requests are ignored
+            super().data_received(data, ended)
+        if self.unconsumed_bytes >= THROTTLED_WINDOW_BYTES // 2 or self.upload is not None:
+            self._count_requests()
+
+    def _count_requests(self) -> None:
+        """While requests wait to be processed, the client gets no more than its window."""
+        if self.task is None or not (self.requests or self._partial):
+            self.route.scheduler.memory.release(self)
+        else:
+            self._count_upload(is_waiting=not self.requests)
+
     def message_rejected(self, error: EtcdError) -> None:
         self.refuse_request(error)
 
@@ -82,6 +120,8 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
 
     def requests_taken(self, count: int, size_bytes: int) -> None:
         self.connection.body_consumed(self, PREFIX_BYTES * count + size_bytes)
+        if self.upload is not None:
+            self._count_requests()
 
     def write(self, pieces: Sequence[bytes], size_bytes: int) -> None:
         self.send_pieces(pieces, size_bytes)

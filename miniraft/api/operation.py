@@ -62,6 +62,7 @@ class Operation:
     before_ready: bool = False  # also served by a member that has not caught up with a leader since its start
     is_long: bool = False  # may take arbitrarily long: a server that stops does not wait for it
     is_finite: bool = False  # although long, it ends by itself: it needs no connection that may stay
+    is_urgent: bool = False  # does not queue behind the other calls of its connection
     command: Command | None = None  # applied by every member, if the operation is replicated
     quick: Quick | None = None  # tried before `serve`
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from miniraft.api.operation import Operation
 from miniraft.api.services import (
     auth,
@@ -39,9 +41,21 @@ _SERVICE_FILES = (
     reflection_v1alpha_pb2.DESCRIPTOR,
 )
 
+# What keeps leases alive, tells the state of the cluster or repairs it: see `Operation.is_urgent`
+_URGENT = (
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/etcdserverpb.Lease/LeaseRevoke",
+    "/etcdserverpb.KV/Compact",
+    "/etcdserverpb.Maintenance/Alarm",
+    "/etcdserverpb.Maintenance/MoveLeader",
+    "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Cluster/",
+    "/grpc.health.v1.Health/",
+)
+
 OPERATIONS: tuple[Operation, ...] = (
     *(
-        declared
+        replace(declared, is_urgent=True) if declared.path.startswith(_URGENT) else declared
         for service in (
             kv,
             range_stream,

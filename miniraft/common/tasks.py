@@ -115,8 +115,11 @@ class Task:
         if awaited is None:
             self._resume()
         else:
-            self._awaited = awaited
-            awaited.when_done(self._resume)
+            self._await(awaited)
+
+    def _await(self, awaited: Future[Any]) -> None:
+        self._awaited = awaited
+        awaited.when_done(self._resume)
 
     def cancel(self) -> None:
         """Raises Cancelled where the coroutine waits. Does nothing if the coroutine has ended."""
@@ -137,8 +140,7 @@ class Task:
                     self._is_cancelled = False
                     thrown = Cancelled()
                 elif not awaited.is_done:
-                    self._awaited = awaited
-                    awaited.when_done(self._resume)
+                    self._await(awaited)
                     return
         except StopIteration as stop:
             result, error = stop.value, None
@@ -179,6 +181,21 @@ class Signal:
             self._future = None
 
 
+class Turn(Future[None]):
+    """The next step of a long operation. It gets in line once something waits for it."""
+
+    __slots__ = ("_get_in_line",)
+
+    def __init__(self, get_in_line: Callable[[Turn], None]) -> None:
+        super().__init__()
+        self._get_in_line = get_in_line
+
+    def when_done(self, callback: Callable[[], None]) -> None:
+        super().when_done(callback)
+        if not self.is_done:
+            self._get_in_line(self)
+
+
 class Turns:
     """Takes turns between long operations: one step of one operation per turn of the event loop."""
 
@@ -191,11 +208,12 @@ class Turns:
 
     def next(self) -> Future[None]:
         """Returns a future that is resolved when it is the caller's turn."""
-        turn: Future[None] = Future()
+        return Turn(self._get_in_line)
+
+    def _get_in_line(self, turn: Turn) -> None:
         self._waiting.append(turn)
         if len(self._waiting) == 1:
             self._call_soon(self._resolve_next)
-        return turn
 
     def _resolve_next(self) -> None:
         turn = self._waiting.popleft()

@@ -101,6 +101,15 @@ class GrpcStream(Http2Stream):
         if not held:
             self._partial = None
 
+    @property
+    def incomplete_message(self) -> tuple[int, int]:
+        """The bytes received of an incomplete message, and its size, with its prefix. Zeros without one."""
+        held = self._partial
+        if held is None or len(held) < PREFIX_BYTES:
+            return 0, 0
+        length: int = _unpack_prefix(held)[1]  # may not have been checked yet
+        return len(held), PREFIX_BYTES + min(length, self.connection.max_message_bytes)
+
     def _check_prefix(self, flags: int, length: int) -> None:
         if flags > 1:
             raise EtcdError(Code.INTERNAL, f"malformed gRPC frame: flags {flags} instead of 0 or 1")
@@ -234,7 +243,7 @@ class GrpcServerCall(GrpcStream):
             message,
             _pack_end(_END, stream_id, _OK),
         )
-        if self.inbound == ENDED and not self.unconsumed_bytes:
+        if self.inbound == ENDED:
             del connection.streams[stream_id]
         else:
             connection.stream_sent(self)

@@ -229,7 +229,6 @@ def test_a_unary_response(size, longest, end):
     assert answered == body
     assert fields == {b":status": b"200", b"content-type": b"application/grpc", b"grpc-status": b"0"}
     assert not server.connection.streams
-    assert server.connection._unconsumed_bytes == 0
     # The next response uses the fast path.
     server.send(headers(3, [*REQUEST[:2], (b":path", b"/t/unary"), *REQUEST[3:]]))
     assert response(server.send(data(3, framed(b"abc"), END_STREAM))) == (fields, framed(b"abc"))

@@ -57,6 +57,16 @@ def test_too_many_pings():
     assert server.opened[0].closed_with == (None, "too_many_pings")
 
 
+def test_with_tls_only_a_flood_of_pings_ends_the_connection():
+    lenient = Http2Settings(has_tls_ping_gap=False)
+    assert pings(server_with_stream(lenient), 100, 20) == 3, "without TLS"
+    for settings, answered in ((Http2Settings(), 3), (lenient, 20)):
+        server = server_with_stream(settings)
+        server.connection.caller = server.connection.caller._replace(is_secure=True)
+        assert pings(server, 100, 20) == answered
+    assert server.send(PING_FRAME * 2000)[-1] == TOO_MANY
+
+
 def test_goaway_for_too_many_pings():
     server = server_with_stream()
     assert server.send(PING_FRAME * 10)[-1] == TOO_MANY

@@ -154,11 +154,11 @@ class MemoryMember:
 
     is_full = False
 
-    def __init__(self, limits, commands):
+    def __init__(self, limits, commands, clock=time.perf_counter):
         self.cluster_id = CLUSTER_ID
         self.member_id = MEMBER_ID
         self.limits = limits or Limits()
-        self.figures = MemberFigures(time.perf_counter)
+        self.figures = MemberFigures(clock)
         store = MemoryStore()
         self.store = store
         self.authorization = Authorization(store, token_ttl_ms=300_000)
@@ -223,7 +223,9 @@ class MemoryService(Service):
 
     def __init__(self, limits=None, commands=COMMANDS, host=None):
         settings = ServiceSettings(CredentialSettings(bcrypt_cost=4))
-        super().__init__(MemoryMember(limits, commands), host or LoopHost(), settings)
+        # In virtual time, how fast the test runs must not decide whether a request is queued.
+        clock = (lambda: host.now_ms() / 1000) if isinstance(host, VirtualHost) else time.perf_counter
+        super().__init__(MemoryMember(limits, commands, clock), host or LoopHost(), settings)
         self.changes = MemoryChanges(self.member)
         self.member.watches.on_replay_due = self._plan_replay
         self.has_space = True

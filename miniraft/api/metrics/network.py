@@ -15,6 +15,7 @@ from miniraft.errors import Code
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
+    from miniraft.api.admission.scheduler import Scheduler
     from miniraft.api.context import Context, Endpoint
     from miniraft.api.metrics.families import Labels, Metric
     from miniraft.api.metrics.figures import PeerStatistics
@@ -39,6 +40,7 @@ def client_families(apis: Sequence[Context]) -> Iterable[Metric]:
     yield from _stream_failures(apis)
     if apis:
         yield from _response_memory(apis[0].memory)
+        yield from _admission(apis[0].scheduler)
 
 
 def _durations(apis: Sequence[Context]) -> Iterable[Metric]:
@@ -96,6 +98,22 @@ def _response_memory(memory: ResponseMemory) -> Iterable[Metric]:
     yield gauge(prefix + "waiting_calls", "Calls that wait for response memory.", memory.waiting_count)
     yield counter(
         prefix + "cut_off_total", "Responses ended because they were not read.", memory.cut_off_count
+    )
+
+
+def _admission(scheduler: Scheduler) -> Iterable[Metric]:
+    prefix, monitor = "miniraft_admission_", scheduler.monitor
+    yield gauge(prefix + "queued_requests", "Requests that wait for their turn.", scheduler.queued_count)
+    yield histogram(
+        prefix + "wait_seconds",
+        "Waits of requests for their turn. A request that is served at once is not counted.",
+        [({}, monitor.wait_seconds.settle())],
+    )
+    yield counter(prefix + "refused_total", "Requests refused because of overload.", monitor.refused_count)
+    yield gauge(
+        "miniraft_request_memory_bytes",
+        "Memory of the requests being received or served.",
+        scheduler.memory.used_bytes,
     )
 
 

@@ -61,6 +61,7 @@ async def _check_password(call: Call, name: str, password: str) -> Caller:
         raise AuthFailed
     if user.options.no_password:
         raise NoPasswordUser
+    await call.wait_to_hash_password()
     if not await call.service.credentials.is_password(password, user.password):
         raise AuthFailed
     return caller
@@ -74,6 +75,7 @@ async def _new_token(call: Call, caller: Caller) -> str | None:
         return token if caller.auth_revision == service.authorization.users.revision else None
     request = AssignToken(letters=service.credentials.token_letters()).SerializeToString()
     header = ProposalHeader(username=caller.username, auth_revision=caller.auth_revision)
+    await call.wait_to_write()
     try:
         return await service.propose(RequestKind.AUTHENTICATE, request, header.SerializeToString())
     except AuthRevisionOld:
@@ -103,6 +105,7 @@ def disable(state: StateMachine, _request: rpc.AuthDisableRequest) -> None:
 
 # Users ----------------------------------------------------------------------------------------
 async def _hash(call: Call, password: str) -> str:
+    await call.wait_to_hash_password()
     return base64.b64encode(await call.service.credentials.hash_password(password)).decode()
 
 

@@ -64,6 +64,7 @@ class KeyQueue:
         if lease_id:
             return lease_id
         await self._call.require_user()
+        await self._call.wait_to_write()
         header = await self._call.proposal_header()
         granted = await self._service.grant_lease(0, _SESSION_TTL_SECONDS, header)
         return granted.lease_id
@@ -136,8 +137,10 @@ class KeyQueue:
     async def _propose(self, request: TxnRequest) -> Future[TxnResult]:
         await self._call.require_space(txn_cost, request)
         check_txn(request, self._service.member.limits.max_txn_operations)
+        raw = request.SerializeToString()
+        await self._call.wait_to_write(len(raw))
         header = self._proposal_header = await self._call.proposal_header()
-        return self._service.propose(RequestKind.TXN, request.SerializeToString(), header)
+        return self._service.propose(RequestKind.TXN, raw, header)
 
     # Reading ----------------------------------------------------------------------------------
     async def first(self) -> tuple[int, KeyValue | None]:

@@ -20,6 +20,7 @@ from miniraft.api.web.json_codec import JsonError, JsonSplitter, MessageCodec
 from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
+from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 from miniraft.storage.steps import PAUSE, Pace, drain
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.api.context import Context, Endpoint
-    from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
+    from miniraft.http.exchange import Caller, Exchange, Headers
     from miniraft.storage.steps import Steps
 
 PREFIX = "/v3/"
@@ -41,6 +42,7 @@ NO_SNIFF = (b"x-content-type-options", b"nosniff")
 _RESPONSE_HEADERS: Headers = (JSON, (b"grpc-metadata-content-type", b"application/grpc"))
 
 _METADATA_PREFIX = b"grpc-metadata-"
+_UPLOAD_WINDOW_BYTES = 1 << 20
 _PAIR_TEXT_BYTES = 80  # the field names and punctuation of a key-value pair
 
 # A gateway client is not authenticated by its certificate (CVE-2018-16886). The text is etcd's.
@@ -109,7 +111,7 @@ class Gateway:
         head = exchange.head
         known: _JsonRoute | None = head.route
         if known is None:
-            known = head.route = self._route(head, access_headers)
+            known = head.route = self._route(exchange, access_headers)
         if exchange.caller.certificate is not None and self._ignores_certificate(exchange.caller.certificate):
             exchange.respond(400, (*access_headers, PLAIN_TEXT, NO_SNIFF), _CERTIFICATE_IGNORED)
         elif known is None:
@@ -125,7 +127,8 @@ class Gateway:
             exchange.receiver = call
             call.begin()
 
-    def _route(self, head: RequestHead, access_headers: Headers) -> _JsonRoute | None:
+    def _route(self, exchange: Exchange, access_headers: Headers) -> _JsonRoute | None:
+        head = exchange.head
         found = self._endpoints.get(head.path)
         if found is None or head.method != b"POST":
             return None
@@ -136,7 +139,7 @@ class Gateway:
                 metadata[name.removeprefix(_METADATA_PREFIX)] = value
             elif name in (b"authorization", b"user-agent"):
                 metadata[name] = value
-        return _JsonRoute(Route(self._context, endpoint, metadata), codecs, access_headers)
+        return _JsonRoute(Route(self._context, endpoint, metadata, exchange.caller), codecs, access_headers)
 
     def _ignores_certificate(self, certificate: bytes) -> bool:
         """Whether this certificate would identify a user in a gRPC call."""
@@ -153,6 +156,7 @@ class _JsonCall(Call, Receiver):
 
     _conversion: Task | None = None  # of a large response, while it is running
     _converting_bytes = 0  # the estimated size of its text
+    _uncredited_bytes = 0  # of the body: received, but the client may not send as much again yet
 
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         self.exchange = exchange
@@ -163,6 +167,24 @@ class _JsonCall(Call, Receiver):
     def client_gone(self) -> None:
         self._cancel_conversion()
         self.end(ClientGone())
+
+    def _receive_more(self, size_bytes: int) -> None:
+        """Lets the client continue a request of which this much has arrived, once there is memory for it."""
+        max_bytes = self.known.codecs.max_text_bytes
+        declared = self.exchange.head.header(b"content-length") or b""
+        message_bytes = min(int(declared), max_bytes) if declared.isdigit() else max_bytes
+        if self.route.scheduler.memory.receiving(self, size_bytes, message_bytes):
+            self.upload_granted()
+
+    def upload_granted(self) -> None:
+        uncredited_bytes, self._uncredited_bytes = self._uncredited_bytes, 0
+        self.exchange.consumed(uncredited_bytes)
+        if self.upload is not None:
+            missing_bytes = self.upload.message_bytes - self.upload.size_bytes
+            self.exchange.open_window(min(missing_bytes, _UPLOAD_WINDOW_BYTES))
+
+    def throttle_connection(self) -> Callable[[], None]:
+        return self.exchange.throttle_connection()
 
     def memory_for(self, size_bytes: int, pairs: int = 0) -> int:
         return size_bytes * 4 // 3 + pairs * _PAIR_TEXT_BYTES  # base64
@@ -232,9 +254,11 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
             return
         if not ended:
             self._parts.append(data)
-            self.exchange.consumed(len(data))
+            self._uncredited_bytes += len(data)
+            self._receive_more(self._size_bytes)
             return
         text = b"".join((*self._parts, data)) if self._parts else data
+        self._parts.clear()
         try:
             request: Message = codecs.request.decode(text)
         except JsonError as error:
@@ -266,7 +290,10 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
         self.exchange.end()
 
     def refuse(self, error: EtcdError) -> None:
+        self.route.scheduler.memory.release(self)
         respond_error(self.exchange, self.known.access_headers, error)
+
+    refuse_upload = refuse
 
 
 class JsonStreamCall(_JsonCall, StreamCall):
@@ -281,7 +308,6 @@ class JsonStreamCall(_JsonCall, StreamCall):
         self._has_started = False
         self._has_whole_body = False
         self._is_decoding = False  # the splitter may hold complete requests
-        self._uncredited_bytes = 0
 
     # Requests ---------------------------------------------------------------------------------
     def body_received(self, data: bytes, *, ended: bool) -> None:
@@ -325,9 +351,19 @@ class JsonStreamCall(_JsonCall, StreamCall):
         return False
 
     def requests_taken(self, count: int, size_bytes: int) -> None:  # noqa: ARG002 (their text was longer)
-        if not self.requests and not self._is_decoding and self._uncredited_bytes:
-            self.exchange.consumed(self._uncredited_bytes)
-            self._uncredited_bytes = 0
+        memory, buffered_bytes = self.route.scheduler.memory, self._splitter.buffered_bytes
+        if self.requests or self._is_decoding:
+            if self._uncredited_bytes >= THROTTLED_WINDOW_BYTES and self.task is not None:
+                memory.receiving(self, self._uncredited_bytes, 0)
+        elif buffered_bytes >= THROTTLED_WINDOW_BYTES and self.fault is None and self.task is not None:
+            self._receive_more(buffered_bytes)
+        else:
+            memory.release(self)
+            if self._uncredited_bytes:
+                self.upload_granted()
+
+    def refuse_upload(self, error: EtcdError) -> None:
+        self.refuse_request(error)
 
     # Responses --------------------------------------------------------------------------------
     @property

@@ -2,7 +2,8 @@
 
     connection.py   received frames                server.py, client.py   headers, and the roles
     sending.py      flow control and scheduling    stream.py              one request and its response
-    requests.py     parsing and caching headers    frames.py, field_blocks.py, huffman.py   encodings
+    receiving.py    flow control of the other end  requests.py            parsing and caching headers
+    frames.py, field_blocks.py, huffman.py         encodings
 
 `http/grpc.py` implements gRPC on these streams.
 

@@ -1,4 +1,4 @@
-"""The receiving half of a connection, shared by clients and servers (RFC 9113).
+"""The frames that a connection receives, shared by clients and servers (RFC 9113).
 
     waiting for the preface --> open --> closing: no new streams --> over
                                   \\------- connection error -------/
@@ -45,7 +45,7 @@ from miniraft.http.http2.frames import (
     unpack_head,
     window_update,
 )
-from miniraft.http.http2.sending import Sender
+from miniraft.http.http2.receiving import CONNECTION_WINDOW_BYTES, BodyReceiver
 from miniraft.http.http2.stream import ENDED, IGNORED, OPEN, OPEN_WITH_LENGTH
 
 if TYPE_CHECKING:
@@ -54,11 +54,6 @@ if TYPE_CHECKING:
     from miniraft.http.exchange import Caller
     from miniraft.http.http2.stream import Http2Stream
 
-_CONNECTION_WINDOW_BYTES: Final = 16 * 1024 * 1024
-_CONNECTION_UPDATE_BYTES: Final = _CONNECTION_WINDOW_BYTES // 2  # received before a WINDOW_UPDATE is sent
-# A stream's window exceeds the largest message by this much, so that a message is never stuck half-way.
-_WINDOW_MARGIN_BYTES: Final = 64 * 1024
-_MAX_UNCONSUMED_BYTES: Final = 256 * 1024 * 1024  # of bodies, over all streams of a connection
 _MAX_HEADER_FRAMES: Final = 32  # for one field block (CVE-2024-27316 and similar attacks)
 _MAX_RESET_STREAMS: Final = 10_000  # remembered after a reset by this end; up to twice as many
 _MAX_ABUSE: Final = 1000  # between two calls of `advance`
@@ -66,7 +61,6 @@ _MAX_ABUSE: Final = 1000  # between two calls of `advance`
 # each millisecond. Calls that timed out while this process or the network stood still look just the same.
 _FIRST_RESET_TOKENS: Final = 1000
 _MAX_RESET_TOKENS: Final = 100_000
-_PROGRESS_INTERVAL_MS: Final = 500
 _PING: Final = b"miniraft"
 _HEADERS_TIMEOUT_MS: Final = 10_000  # for a complete preface or field block
 _UNUSUAL_HEADERS: Final = END_HEADERS | PADDED | HAS_PRIORITY
@@ -79,12 +73,15 @@ class Http2Settings(NamedTuple):
     max_concurrent_streams: int = 2**32 - 1
     max_header_bytes: int = 64 * 1024  # counted as for SETTINGS_MAX_HEADER_LIST_SIZE
     min_ping_gap_ms: int = 5000  # clients that ping more often are disconnected
+    has_tls_ping_gap: bool = True  # False: with TLS, only a flood of pings is
     ping_interval_ms: int = 7_200_000  # without received data until this end pings; 0: never
     ping_timeout_ms: int = 20_000  # for any data after a ping
     is_viewer: bool = False  # of a client: see Setting.IS_VIEWER
+    # The least and the most that the other end may have on its way, over all streams
+    window_range: tuple[int, int] = (CONNECTION_WINDOW_BYTES, CONNECTION_WINDOW_BYTES)
 
 
-class Http2Connection(Sender):
+class Http2Connection(BodyReceiver):
     """A client or server connection. It parses received bytes and calls its streams; it does no I/O."""
 
     wants_input = True  # flow-control windows already limit the other end
@@ -98,7 +95,7 @@ class Http2Connection(Sender):
         preface: bytes,
     ) -> None:
         """`preface` is what the other end must send before its first frame."""
-        super().__init__(on_output)
+        super().__init__(on_output, max_message_bytes, settings.window_range)
         self.caller = caller
         self.session: Any = None  # for the application, such as the identity of the client
         # Initial values for the constructor of the next stream
@@ -110,10 +107,6 @@ class Http2Connection(Sender):
         self.has_preface = False
         self._buffer = bytearray()  # an incomplete frame or preface
         self._needed_bytes = len(preface) + HEAD_BYTES  # in `_buffer` before it is parsed; 0 when it is empty
-        self._received_bytes = 0  # of bodies, since the last WINDOW_UPDATE for the connection
-        self.max_message_bytes = max(max_message_bytes, DEFAULT_FRAME_BYTES)
-        self._stream_window_bytes = self.max_message_bytes + _WINDOW_MARGIN_BYTES
-        self._unconsumed_bytes = 0  # over all streams
         self._last_stream_id = 0  # the highest that the client has opened
         # Streams that this end has reset; frames for them may still arrive (5.4.2).
         self._reset_streams: set[int] = set()
@@ -123,7 +116,6 @@ class Http2Connection(Sender):
         self._abuse = 0
         self._reset_tokens = _FIRST_RESET_TOKENS
         self._refilled_ms: int | None = None
-        self._progress_due_ms = 0
         # Headers above the limit get an error response; above four times the limit they close the connection.
         self._max_block_bytes = 4 * settings.max_header_bytes
         # Times from `advance`
@@ -136,7 +128,7 @@ class Http2Connection(Sender):
         self._unfinished_since_ms = 0
         self.output += (
             settings_frame(self._own_settings()),
-            window_update(0, _CONNECTION_WINDOW_BYTES - DEFAULT_WINDOW_BYTES),
+            window_update(0, self._connection_window_bytes - DEFAULT_WINDOW_BYTES),
         )
 
     def _own_settings(self) -> dict[Setting, int]:
@@ -164,8 +156,8 @@ class Http2Connection(Sender):
         except ConnectionFault as fault:
             self.fail(fault.code, fault.text)
             return
-        if self._received_bytes >= _CONNECTION_UPDATE_BYTES:
-            self._update_connection_window()
+        if self._received_bytes >= self._update_bytes:
+            self._update_connection_window(is_busy=True)
 
     def lost(self) -> None:
         """The socket was closed."""
@@ -197,17 +189,6 @@ class Http2Connection(Sender):
         if elapsed_ms >= 0:
             self._reset_tokens = min(self._reset_tokens + elapsed_ms, _MAX_RESET_TOKENS)
             self._refilled_ms = now_ms
-
-    def _report_progress(self, now_ms: int) -> None:
-        """Shows the sender of a large body that this end is alive: its pings are queued behind that body."""
-        if (
-            self._received_bytes >= DEFAULT_FRAME_BYTES
-            and now_ms >= self._progress_due_ms
-            and not self.is_over
-        ):
-            self._progress_due_ms = now_ms + _PROGRESS_INTERVAL_MS
-            self._update_connection_window()
-            self.schedule_flush()
 
     def _check_stalled(self, now_ms: int) -> None:
         """Closes a connection whose preface or field block stays incomplete."""
@@ -363,45 +344,6 @@ class Http2Connection(Sender):
         if not is_ignored:
             stream.data_received(body, ended)
 
-    def _count_body(self, stream: Http2Stream, size_bytes: int) -> None:
-        """Counts received body data. Raises StreamFault when it exceeds a window."""
-        stream.unconsumed_bytes += size_bytes
-        self._unconsumed_bytes += size_bytes
-        if stream.unconsumed_bytes + stream.uncredited_bytes > self._stream_window_bytes:  # 6.9.1
-            raise StreamFault(ErrorCode.FLOW_CONTROL_ERROR, "more came than the stream's window allows")
-        if self._unconsumed_bytes > _MAX_UNCONSUMED_BYTES:
-            raise StreamFault(ErrorCode.ENHANCE_YOUR_CALM, "too much unprocessed data on this connection")
-
-    def allow_messages(self, max_message_bytes: int) -> None:
-        """Changes the largest accepted message, for all streams (6.9.2)."""
-        self.max_message_bytes = max_message_bytes
-        self._stream_window_bytes = max_message_bytes + _WINDOW_MARGIN_BYTES
-        self.output.append(settings_frame({Setting.INITIAL_WINDOW_SIZE: self._stream_window_bytes}))
-        self.schedule_flush()
-
-    def body_consumed(self, stream: Http2Stream, size_bytes: int) -> None:
-        """See `Http2Stream.consumed`. Sends WINDOW_UPDATE only after a quarter of the window."""
-        if stream.inbound == ENDED or stream.stream_id not in self.streams:
-            return
-        self._unconsumed_bytes -= size_bytes
-        stream.unconsumed_bytes -= size_bytes
-        stream.uncredited_bytes += size_bytes
-        if stream.uncredited_bytes >= self._stream_window_bytes // 4:
-            self.output.append(window_update(stream.stream_id, stream.uncredited_bytes))
-            stream.uncredited_bytes = 0
-            self.schedule_flush()
-
-    def _update_connection_window(self) -> None:
-        """Reopens the connection's window, even if the application has not consumed the bodies yet.
-
-        Only the stream windows depend on that, so an unread stream does not stall the others.
-        """
-        if self._received_bytes > _CONNECTION_WINDOW_BYTES:  # 6.9.1
-            self.fail(ErrorCode.FLOW_CONTROL_ERROR, "more came than the connection's window allows")
-            return
-        self.output.append(window_update(0, self._received_bytes))
-        self._received_bytes = 0
-
     # Closing streams --------------------------------------------------------------------------
     def reset(self, stream: Http2Stream, code: ErrorCode) -> None:
         """Resets a stream (5.4.2)."""
@@ -412,7 +354,6 @@ class Http2Connection(Sender):
     def forget(self, stream: Http2Stream) -> None:
         """Removes a closed stream."""
         del self.streams[stream.stream_id]
-        self._unconsumed_bytes -= stream.unconsumed_bytes
         if stream.waiting_bytes:
             self.drop_waiting(stream)
 
@@ -493,7 +434,9 @@ class Http2Connection(Sender):
         """SETTINGS (6.5)."""
         if len(payload) % 6 or (flags & ACK and payload):
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid length")
-        if not flags & ACK:
+        if flags & ACK:
+            self._settings_acknowledged()
+        else:
             # A changed window size affects every stream.
             self.count_abuse("SETTINGS came too often", 1 + len(self.streams) // 1000)
             self._apply_settings(read_settings(payload))

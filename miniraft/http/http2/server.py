@@ -137,8 +137,11 @@ class Http2Server(Http2Connection):
         min_gap_ms = self._settings.min_ping_gap_ms if self.streams else _MIN_IDLE_PING_GAP_MS
         if gap_ms < min_gap_ms:
             self.early_pings += 1
-            if self.early_pings > _MAX_EARLY_PINGS:
+            if self.early_pings <= _MAX_EARLY_PINGS:
+                return
+            if self._settings.has_tls_ping_gap or not self.caller.is_secure:
                 raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
+            self.count_abuse("too_many_pings")
 
     # Graceful shutdown ------------------------------------------------------------------------
     def drain(self) -> None:

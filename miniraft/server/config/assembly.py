@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 _TOKEN_TTL_SECONDS = 300  # also what 0 means, as in etcd
 _MAX_APPEND_BYTES = 1024 * 1024
 _MIN_PROGRESS_INTERVAL_MS = 100  # as in etcd
+# Of a connection. What is on its way cannot be throttled, so it is large only while a client uses it.
+_CLIENT_WINDOW_BYTES = (256 * 1024, 4 * 1024 * 1024)
 _MIN_PING_INTERVAL_SECONDS = 1.0  # as in etcd
 
 
@@ -126,8 +128,11 @@ def listener_options(config: ServerConfig, flag: str) -> ListenerOptions:
         http2=Http2Settings(
             max_concurrent_streams=config.max_concurrent_streams,
             min_ping_gap_ms=int(config.grpc_keepalive_min_time_seconds * 1000),
+            # etcd serves a TLS port for both gRPC and HTTP with Go's HTTP/2 server, which allows any pings.
+            has_tls_ping_gap=bool(config.listen_client_http_urls),
             ping_interval_ms=int(interval_seconds * 1000),
             ping_timeout_ms=int(config.grpc_keepalive_timeout_seconds * 1000),
+            window_range=_CLIENT_WINDOW_BYTES,
         ),
         # With the work around them, the handshakes of one turn take about a tenth of the election timeout.
         handshake_turn_seconds=config.election_timeout_ms / 25 / 1000,

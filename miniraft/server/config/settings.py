@@ -156,7 +156,11 @@ class ServerConfig:
     max_concurrent_streams: int = flag(
         COUNT32, 2**32 - 1, "Maximum HTTP/2 streams per client connection.", zero_is_default=True
     )
-    grpc_keepalive_min_time_seconds: float = flag(DURATION, 5.0, "Minimum interval between a client's pings.")
+    grpc_keepalive_min_time_seconds: float = flag(
+        DURATION,
+        5.0,
+        "Minimum interval between a client's pings, except on a TLS port that also serves HTTP.",
+    )
     grpc_keepalive_interval_seconds: float = flag(
         DURATION, 7200.0, "Time between the server's pings; 0: none."
     )

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from miniraft.http.exchange import ServerConnection
+    from miniraft.server.network.input_gate import InputGate
 
 _CHECK_INTERVAL_SECONDS = 1.0
 _LONG_WORK_SECONDS = 0.1  # delays other clients and heartbeats
@@ -32,6 +33,7 @@ class SocketConnection(asyncio.Protocol):
     remote: Caller
     http: ServerConnection | None = None  # None until enough bytes have arrived to know the version
     is_closed_by_peer = False
+    gate: InputGate | None = None  # of a client's connection, once it has `http`
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -74,11 +76,18 @@ class SocketConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         ARRIVALS.count(len(data))
-        began = monotonic()
         if self.http is None:
             data = self.begin(data)
-            if self.http is None:
-                return
+        if self.gate is None or not self.gate.holds(data):
+            self.process(data)
+        elif self.gate.is_full:
+            self._set_reading(False)
+
+    def process(self, data: bytes) -> None:
+        """Passes received bytes to the HTTP connection, and writes its output."""
+        if self.http is None:
+            return
+        began = monotonic()
         if began >= self._refill_at:  # after a pause, input can come before the overdue timer
             self._refill_at = began + _CHECK_INTERVAL_SECONDS
             if isinstance(self.http, Http2Connection):
@@ -94,6 +103,8 @@ class SocketConnection(asyncio.Protocol):
     def eof_received(self) -> bool:
         """See asyncio.Protocol. Writes the last output before the connection is closed."""
         self.is_closed_by_peer = True
+        if self.gate is not None and (held := self.gate.take_all()):
+            self.process(held)
         if self.http is not None:
             self.http.receive(b"")
             self.write_output()
@@ -112,6 +123,9 @@ class SocketConnection(asyncio.Protocol):
         self._is_lost = True
         if self._timer is not None:
             self._timer.cancel()
+        if self.gate is not None:
+            self.gate.take_all()
+            self.gate = None  # breaks the reference cycle
         if self.http is not None:
             self.is_closed_by_peer |= not self.http.is_over
             self.http.lost()
@@ -132,7 +146,7 @@ class SocketConnection(asyncio.Protocol):
         if http.is_over:
             self.transport.close()
         elif http.wants_input is not self._is_reading:
-            self._set_reading(http.wants_input)
+            self._set_reading(http.wants_input and not (self.gate is not None and self.gate.is_full))
 
     def _set_reading(self, is_reading: bool) -> None:
         if is_reading and not self._is_reading:

@@ -24,6 +24,7 @@ from miniraft.http.http2.frames import PREFACE, is_viewer
 from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.network.connections import SocketConnection
 from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
+from miniraft.server.network.input_gate import InputGate
 from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
 from miniraft.server.reporting.causes import tls_cause
 from miniraft.server.tls.context import TlsError
@@ -34,6 +35,7 @@ from miniraft.server.tls.reloading import ReloadingContext
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from miniraft.api.admission.scheduler import Scheduler
     from miniraft.common.urls import Url
     from miniraft.http.exchange import Caller, Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
@@ -106,6 +108,7 @@ class Listener:
                 raise ListenError(str(error)) from None
         # Called with the time in seconds that a request blocked the event loop, and a description of it
         self.on_blocking_request: Callable[[float, str], None] = lambda _seconds, _request: None
+        self.scheduler: Scheduler | None = None  # which the input of clients passes; not that of peers
         # Until `release`, only viewers are answered. Other clients take any answer for a sign that the member
         # works, and would send it requests that another member could serve.
         self.is_holding = False
@@ -409,6 +412,8 @@ class AcceptedConnection(SocketConnection):
             self.http = Http1Connection(self.remote, application.open_exchange, self.schedule_write)
             if data[0] == _TLS_RECORD:  # on a port without TLS: complete the "request", so it is rejected now
                 data += b"\r\n\r\n"
+        if self._listener.scheduler is not None:
+            self.gate = InputGate(self._listener.scheduler, self.remote, self.process)
         if self.is_draining:
             self.http.drain()
         return data

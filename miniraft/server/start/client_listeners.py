@@ -7,6 +7,7 @@ import os
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.application import ClientApi, MonitoringApi
 from miniraft.api.responses.memory import ResponseMemory
 from miniraft.server.config import assembly
@@ -95,6 +96,11 @@ class ClientListeners:
         if has_http:
             serves[self._http] = {"serve_grpc": False}
         memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
+        scheduler = Scheduler(service)
+        for listener in self._listeners:
+            listener.scheduler = scheduler
+            if isinstance(listener.application, MonitoringApi):
+                listener.application.scheduler = scheduler
         for listener, what in serves.items():
             options = replace(
                 assembly.api_options(self._config, **what),
@@ -102,7 +108,7 @@ class ClientListeners:
                 set_log_level=self._set_log_level,
             )
             api = listener.application = self._apis[listener] = ClientApi(
-                service, metrics, options, memory=memory
+                service, metrics, options, memory=memory, scheduler=scheduler
             )
             api.context.log_calls(is_on=log.is_enabled("debug"))
             api.context.is_ready, listener.is_holding = False, True

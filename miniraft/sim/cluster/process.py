@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
+from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
@@ -24,6 +25,7 @@ from miniraft.raft.state import HardState
 from miniraft.sim.clients.credentials import credential_settings
 from miniraft.sim.cluster.defragmentation import SimDefragmenter
 from miniraft.sim.cluster.network import Connections
+from miniraft.sim.cluster.variation import admission_limits
 from miniraft.sim.world import Violation
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
@@ -95,7 +97,8 @@ class Process(Host):
         credentials = credential_settings(self._world.options)
         service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
         member.requests.writes.check_change = self._check_change
-        self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS)
+        limits = admission_limits(self.random) if self._world.options.varies_members else None
+        self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS, scheduler=Scheduler(service, limits))
         member.watches.on_replay_due = self._schedule_replay
         member.watches.max_messages = self.random.choice(_MAX_WATCH_MESSAGES)
         if pause_us := self._world.options.watch_pause_us:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
+from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS, Thresholds
 
 if TYPE_CHECKING:
@@ -37,6 +38,19 @@ def vary(config: MemberConfig, options: Options, random: Random) -> MemberConfig
         token_ttl_ms=random.choice((3_000, config.token_ttl_ms)),
         limits=_limits(config.limits, options, random),
         thresholds=_thresholds(random),
+    )
+
+
+def admission_limits(random: Random) -> AdmissionLimits:
+    """Returns limits under which the few clients of a simulation have to wait in every queue."""
+    if random.random() < _DEFAULT_THRESHOLDS_SHARE:
+        return AdmissionLimits()
+    return AdmissionLimits(
+        slice_seconds=random.choice((0, 1)),
+        min_write_window=random.choice((1, 2, 512)),
+        max_write_window=random.choice((2, 512)),
+        password_hashes=1,
+        max_wait_ms=random.choice((500, 60_000)),
     )
 
 

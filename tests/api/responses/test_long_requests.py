@@ -46,6 +46,8 @@ class Filled:
         self.connection = Http1Connection(Caller("127.0.0.1", 1, False), self.api.open_exchange, self._flush)
         self.output = bytearray()
         self.most_calls = 0  # in one turn
+        assert self.api.context.scheduler.may_run()  # begins a slice, which lasts while the time stands still
+        self.host.pass_time(0)
 
     def _flush(self, _connection=None):
         self.host.call_later(0, lambda: self.output.extend(self.connection.take_output()))

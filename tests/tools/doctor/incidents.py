@@ -424,6 +424,24 @@ def test_clients_list_all_pods_again_and_again_kubernetes_34709(start):
         assert not any(one.done() for one in readers)
 
 
+@follows("overloaded")
+def test_a_controller_floods_a_member_of_miniraft(start):
+    patient = start(1, program=PROGRAMS["miniraft"]())
+    (member,) = patient.members
+    for batch in range(4):
+        puts = [pb.RequestOp(request_put={"key": b"k%d-%d" % (batch, n)}) for n in range(100)]
+        patient.client.call(rpcs.TXN, pb.TxnRequest(success=puts))
+    sorted_list = pb.RangeRequest(key=b"k", range_end=b"l", sort_target="VALUE", sort_order="DESCEND")
+    request, flags = sorted_list.SerializeToString(), ["--sample=3s"]
+    with channel_to(member) as channel:
+        calls = [channel.unary_unary(rpcs.RANGE.path).future(request) for _ in range(30_000)]
+        patient.wait_for("overloaded", flags=flags)
+        assert re.search(r'"heaviest-client": ?"127.0.0.1:', member.log_file.read_text())
+        for call in calls:
+            call.cancel()
+        patient.wait_for(flags=flags)
+
+
 # Files --------------------------------------------------------------------------------------
 def rescue_as_doctor_says(patient):
     """Returns the report of `rescue`, after running its commands."""

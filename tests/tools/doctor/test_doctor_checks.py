@@ -89,6 +89,26 @@ def test_a_disk_is_judged_by_etcds_limits(before, now, expected):
     assert found(cluster(member(2, before, now))) == expected
 
 
+def waits(quick, slow=0, refused=0):
+    name = "miniraft_admission_wait_seconds"
+    histogram = f'{name}_bucket{{le="1.024"}} {quick}\n{name}_count {quick + slow}\n'
+    return f"{histogram}miniraft_admission_refused_total {refused}\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "expected"),
+    [
+        (waits(10**6), waits(10**6 + 100, 100), {"overloaded": True}),
+        (waits(0, 0, 7), waits(0, 0, 8), {"overloaded": True}),
+        (waits(0), waits(10**6, 4), {}),  # busy, but it keeps up
+        (waits(0, 10**6, 7), waits(0, 10**6, 7), {}),  # it is over
+        (waits(0, 10**6, 7), waits(0), {}),  # restarted in between
+    ],
+)
+def test_an_overload_counts_only_while_it_lasts(before, now, expected):
+    assert found(cluster(member(2, before, now))) == expected
+
+
 def test_the_timings_of_a_start_are_no_rule():
     assert found(cluster(member(2, now=syncs(2, 4), uptime_seconds=5))) == {}
 

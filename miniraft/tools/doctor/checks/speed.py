@@ -1,4 +1,4 @@
-"""Checks of disks, peers, elections and open files.
+"""Checks of disks, peers, elections, overload and open files.
 
 etcd's FAQ asks that 99% of the log's syncs take less than 10 ms, and 99% of the commits less than 25 ms. Its
 alerts fire when 1% of the syncs take over 500 ms, of the commits over 250 ms, or of the round trips over
@@ -41,6 +41,8 @@ _COMMITS = ("commits of the database", "etcd_disk_backend_commit_duration_second
 _ASKED = (_Limit(*_SYNCS, 0.016), _Limit(*_COMMITS, 0.032))
 _SLOW = (_Limit(*_SYNCS, 0.064), _Limit(*_COMMITS, 0.256))
 _ALERTS = (_Limit(*_SYNCS, 0.512), _Limit(*_COMMITS, 0.256))
+_QUEUE = _Limit("waits in a queue", "miniraft_admission_wait_seconds", 1.024)
+_REFUSED = "miniraft_admission_refused_total"
 _ROUND_TRIP_SECONDS = 0.2048
 _RARE, _FREQUENT = 0.01, 0.1  # shares of the timings
 # How many slow timings are no accident. A majority needs few, because etcd times two round trips in 30 s.
@@ -169,6 +171,29 @@ def frequent_elections(facts: Facts) -> Results:
             "Unless it was moved on purpose, look for a slow disk, a lossy network or a lack of CPU"
             " time. Failing that, restart the members one by one with a longer --election-timeout.",
         )
+
+
+@check
+def overloaded(facts: Facts) -> Results:
+    """Requests wait long for their turn, or are refused. Only miniraft has these metrics."""
+    for member in facts.answering:
+        if not (member.first.metrics and member.status.leader):  # without a leader, writes wait anyway
+            continue
+        waits = member.metrics.timings(_QUEUE.metric, _QUEUE.seconds)
+        waits = waits.since(member.first.metrics.timings(_QUEUE.metric, _QUEUE.seconds))
+        evidence = [_QUEUE.evidence(member, waits, "just now")] * _exceeds(waits, _FREQUENT, _MIN_JUST_NOW)
+        before, after = (look.metrics.value(_REFUSED) or 0 for look in (member.first, member.last))
+        if after > before:
+            evidence.append(f"{member.name}: refused {after - before:.0f} requests just now")
+        if evidence:
+            yield Finding(
+                "overloaded",
+                True,
+                f"Clients send more than {member.name} can serve, so the heaviest ones have to wait.",
+                tuple(evidence),
+                "Slow down the heaviest client, or give the members more CPU. The member's log names that"
+                " client, in the line 'overloaded', and 'miniraft top' shows what it sends.",
+            )
 
 
 @check

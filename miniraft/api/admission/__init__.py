@@ -1,0 +1,22 @@
+"""Admission control: shares a member fairly between its clients, and leaves time for Raft.
+
+    socket --> input --> start --> wait for an event --> resume --> ... --> response
+                 |         |         |                     |
+                 CPU       CPU       a step of a long      CPU               the queues in which
+                                     read, a write or                        each stage may wait
+                                     a password hash
+
+    scheduler.py    the queues, and the time that clients get in each turn of the event loop
+    fair_queue.py   the order within one queue
+    windows.py      how many writes or password hashes may be in progress
+    task.py         the task of a call, which passes the scheduler each time it resumes
+    memory.py       the bound on the memory of requests
+    monitor.py      metrics and the log line
+    limits.py       the numbers
+
+Nothing waits while the member keeps up. CPU time is measured, not estimated, so no request can be more
+expensive than the scheduler assumes. A client is a connection. Its urgent calls, such as renewals, count as
+a second client, and therefore do not queue behind its other calls.
+
+The same queue orders a flood at a follower, whose window also bounds what it forwards to the leader.
+"""

@@ -1,0 +1,37 @@
+"""What admission control keeps for each connection."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from miniraft.api.admission.fair_queue import EARLY_TURNS, Flow
+
+if TYPE_CHECKING:
+    from miniraft.api.admission.fair_queue import FairQueue
+    from miniraft.http.exchange import Caller
+
+_PAUSE_MS: Final = 100  # longer than a client needs to react to a response
+
+
+class Client:
+    """The urgent calls of one connection, or all its other calls."""
+
+    __slots__ = ("__weakref__", "answered_ms", "caller", "flows", "upload_bytes", "waiting_bytes")
+
+    def __init__(self, caller: Caller) -> None:
+        self.caller = caller
+        self.waiting_bytes = 0  # of its unanswered calls
+        self.upload_bytes = 0  # received, but not yet part of a call
+        self.answered_ms = -inf  # when a call that had waited last ended
+        self.flows: defaultdict[FairQueue, Flow] = defaultdict(Flow)
+
+    def work_arrived(self, now_ms: int) -> None:
+        """Gives the client early turns if it has paused, which a client that floods the member never does."""
+        flows, paused_since_ms = self.flows.values(), now_ms - _PAUSE_MS
+        if self.waiting_bytes or self.answered_ms > paused_since_ms:
+            return
+        if not any(flow.is_listed or flow.served_ms > paused_since_ms for flow in flows):
+            for flow in flows:
+                flow.early_turns = EARLY_TURNS

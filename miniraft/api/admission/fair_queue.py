@@ -1,0 +1,166 @@
+"""A queue in which flows get equal shares of a resource, by what their work costs.
+
+Each flow has a tag: the total cost that it has been charged, on a virtual clock that all flows share. The
+waiting flow with the lowest tag is served next (start-time fair queueing). An idle flow falls behind the
+clock by at most one quantum.
+
+    flow   tag   waiting                       with the clock at 100, and a quantum of 10
+    A      100   1,000 lists that cost 50      served second; its tag becomes 150
+    B      120   gets that cost 1              then 30 of these, until its tag is 150 too
+    C       40   a get that has just arrived   served first; its tag becomes 91
+
+Beside thousands of busy flows, a fair share is too small even for an occasional request. So a flow that is
+new, or whose client has paused, also gets a few early turns, as in fq_codel. These are free of charge, but
+take at most half of the resource while others wait, so they starve nobody.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from heapq import heappop, heappush
+from itertools import takewhile
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from miniraft.common.tasks import Future
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+EARLY_TURNS: Final = 4  # enough for the stages of one request
+
+
+class Flow:
+    """The tickets of one client in one queue. It may have several lines, which take turns."""
+
+    __slots__ = ("early_turns", "is_listed", "lines", "served_ms", "tag")
+
+    def __init__(self) -> None:
+        self.tag = 0.0
+        self.early_turns = EARLY_TURNS
+        self.served_ms = -inf  # set by the owner of the queue
+        self.lines: dict[object, OrderedDict[Ticket, None]] = {}  # the next one first; none is empty
+        self.is_listed = False  # in its queue, or being served
+
+
+class Ticket(Future[None]):
+    """A place in a queue. It is resolved when its turn has come; removing its callback gives it up."""
+
+    __slots__ = ("_line", "_queue", "flow", "since_ms")
+
+    def __init__(self, queue: FairQueue, flow: Flow, line: object, since_ms: int) -> None:
+        Future.__init__(self)
+        self._queue = queue
+        self.flow = flow
+        self._line = line
+        self.since_ms = since_ms
+
+    def remove_callback(self) -> None:
+        super().remove_callback()
+        self.leave()
+
+    def leave(self) -> None:
+        """Removes the ticket from its queue. Idempotent."""
+        lines = self.flow.lines
+        tickets = lines.get(self._line)
+        if tickets is not None and self in tickets:
+            del tickets[self]
+            self._queue.length -= 1
+            if not tickets:
+                del lines[self._line]
+
+
+class FairQueue:
+    """See the module's docstring.
+
+    Invariants: `length` is the number of tickets in all flows; a flow with tickets is listed.
+    """
+
+    def __init__(self, quantum: float) -> None:
+        """`quantum`: the cost for which a flow is served at a time, so that its responses share a write."""
+        self.length = 0
+        self._quantum = quantum
+        self._early: deque[Flow] = deque()  # those with early turns
+        self._early_cost = 0.0  # how much more they have got than the others, while those waited
+        self._by_tag: list[tuple[float, int, Flow]] = []  # a heap; equal tags by arrival
+        self._arrivals = 0
+        self._now = 0.0  # the virtual clock
+
+    def add(self, flow: Flow, now_ms: int = 0, line: object = None) -> Ticket:
+        """Appends a ticket to a line of a flow."""
+        ticket = Ticket(self, flow, line, now_ms)
+        tickets = flow.lines.get(line)
+        if tickets is None:
+            tickets = flow.lines[line] = OrderedDict()
+        tickets[ticket] = None
+        self.length += 1
+        if not flow.is_listed:
+            flow.tag = max(flow.tag, self._now - self._quantum)
+            self._list(flow)
+        return ticket
+
+    def serve_next(self, serve: Callable[[Ticket], float], has_capacity: Callable[[], bool]) -> None:
+        """Serves the next flow for one quantum. `serve` resolves a ticket and returns what that has cost."""
+        flow, is_early = self._take_next()
+        cost, lines = 0.0, flow.lines
+        line = next(iter(lines))
+        tickets = lines[line] = lines.pop(line)
+        try:
+            while True:
+                ticket = tickets.popitem(last=False)[0]
+                self.length -= 1
+                if not tickets:
+                    del lines[line]
+                cost += serve(ticket)
+                if not tickets or cost >= self._quantum or not has_capacity():
+                    break
+        finally:
+            self._charge(flow, cost, is_early=is_early)
+
+    def _take_next(self) -> tuple[Flow, bool]:
+        while True:
+            is_early = bool(self._early) and (self._early_cost < self._quantum or not self._by_tag)
+            flow = self._early.popleft() if is_early else heappop(self._by_tag)[2]
+            if flow.lines:
+                return flow, is_early
+            flow.is_listed = False  # its tickets were given up
+
+    def _charge(self, flow: Flow, cost: float, *, is_early: bool) -> None:
+        if is_early:
+            self._early_cost = self._early_cost + cost if self._by_tag else 0.0
+        else:
+            self._early_cost = max(0.0, self._early_cost - cost)
+            self._now = max(self._now, flow.tag)
+            flow.tag += cost
+        flow.is_listed = False
+        if flow.lines:
+            self._list(flow)
+
+    def _list(self, flow: Flow) -> None:
+        flow.is_listed = True
+        if flow.early_turns:
+            flow.early_turns -= 1
+            self._early.append(flow)
+        else:
+            self._arrivals += 1
+            heappush(self._by_tag, (flow.tag, self._arrivals, flow))
+
+    def _flows(self) -> list[Flow]:
+        return [*self._early, *(flow for _, _, flow in self._by_tag)]
+
+    def older_than(self, since_ms: int) -> list[Ticket]:
+        """Returns the tickets that were added at or before that time."""
+        return [
+            ticket
+            for flow in self._flows()
+            for tickets in flow.lines.values()
+            for ticket in takewhile(lambda ticket: ticket.since_ms <= since_ms, tickets)
+        ]
+
+    def drop_empty_flows(self) -> None:
+        """Frees the flows whose tickets were given up, which otherwise happens only when they are next."""
+        for flow in self._flows():
+            flow.is_listed = bool(flow.lines)
+        self._early = deque(flow for flow in self._early if flow.is_listed)
+        self._by_tag = sorted(entry for entry in self._by_tag if entry[2].is_listed)

@@ -1,0 +1,238 @@
+"""Decides which client's work runs next, and how much of it in one turn of the event loop.
+
+Work runs as soon as it arrives for one slice of time. If the event loop has not had a turn by then, further
+work is queued, and from then on all work is, until the queue is empty. Each turn serves the queues for one
+slice. A turn therefore takes a few slices at most, however much clients send, and Raft's timers and messages
+wait no longer than that.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
+
+from miniraft.api.admission.clients import Client
+from miniraft.api.admission.fair_queue import FairQueue
+from miniraft.api.admission.limits import AdmissionLimits
+from miniraft.api.admission.memory import RequestMemory
+from miniraft.api.admission.monitor import Monitor
+from miniraft.api.admission.windows import Window
+from miniraft.errors import TooManyRequests
+from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
+
+if TYPE_CHECKING:
+    from miniraft.api.admission.fair_queue import Ticket
+    from miniraft.api.call import Call
+    from miniraft.http.exchange import Caller
+    from miniraft.member.service import Service
+
+_CLOSED: Final = -inf
+_QUANTUM_SECONDS: Final = 0.0005
+_MIN_COST_SECONDS: Final = 0.000_002  # so that flows take turns without a clock too, as in the simulator
+# A client must not pay for a garbage collection, or for the time that another process had the CPU.
+_MAX_COST_SECONDS: Final = 4 * _QUANTUM_SECONDS
+_CHECK_MS: Final = 1000
+
+
+class Stage(Enum):
+    """What a client waits for CPU time for. Its stages take turns, so that none can block another."""
+
+    INPUT = auto()  # to parse received bytes
+    START = auto()  # to start a call
+    RESUME = auto()  # to continue a call after the event that it waited for
+
+    __hash__ = object.__hash__  # Enum's is written in Python
+
+
+class Scheduler:
+    """See the module's docstring. One object serves all listeners of a member.
+
+    Invariants: `open_until` is in the past while work waits for CPU time; `_run` is scheduled while a queue
+    can be served; `_check` is scheduled while anything waits.
+    """
+
+    def __init__(self, service: Service, limits: AdmissionLimits | None = None) -> None:
+        self.limits = limits = limits or AdmissionLimits()
+        self._host = host = service.host
+        self.clock = service.member.figures.clock
+        self.open_until = _CLOSED  # until then, work may run without asking `may_run`
+        self.writes = Window(limits.min_write_window, limits.max_write_window, host.now_ms)
+        self.urgent_writes = Window(limits.min_write_window, limits.max_write_window, host.now_ms)
+        self.passwords = Window(limits.password_hashes, limits.password_hashes, host.now_ms)
+        self.monitor = Monitor(service)
+        self.memory = RequestMemory(host, limits, self.monitor, self._schedule_check)
+        self._cpu = FairQueue(_QUANTUM_SECONDS)
+        self._steps = FairQueue(_QUANTUM_SECONDS)
+        self._windows = (self.urgent_writes, self.writes, self.passwords)
+        self._clients: WeakValueDictionary[tuple[int, bool], Client] = WeakValueDictionary()
+        self._has_had_slice = False  # since the event loop's last turn
+        self._is_run_scheduled = False
+        self._is_check_scheduled = False
+
+    def client(self, caller: Caller, *, is_urgent: bool = False) -> Client:
+        """Returns the client of a connection, which is known by the identity of its `caller`."""
+        client = self._clients.get((id(caller), is_urgent))
+        if client is None:
+            client = self._clients[id(caller), is_urgent] = Client(caller)
+        return client
+
+    @property
+    def queued_count(self) -> int:
+        """The number of calls that wait for their turn, and of connections whose input does."""
+        windows = sum(window.queue.length for window in self._windows)
+        return self._cpu.length + windows + self.memory.queued_count
+
+    # CPU time ---------------------------------------------------------------------------------
+    def may_run(self) -> bool:
+        """Whether work may run now although `open_until` has passed. If so, a new slice begins."""
+        if self._has_had_slice or self._cpu.length or self.memory.is_full or not self.limits.slice_seconds:
+            return False
+        self._has_had_slice = True
+        self.open_until = self.clock() + self.limits.slice_seconds
+        self._schedule_run()
+        return True
+
+    def memory_is_short(self, call: Call) -> None:
+        """Called for each call that has to wait while requests take more than `memory.limit_bytes`."""
+        self._schedule_check()
+        if len(call.raw) > THROTTLED_WINDOW_BYTES:
+            self.memory.throttle_if_heavy(call)
+        if self.memory.is_full:
+            self.open_until = _CLOSED  # so that all calls pass `wait_to_start`
+
+    def wait_for_cpu(self, client: Client, stage: Stage) -> Ticket:
+        """Queues work that may not run now."""
+        self.open_until = _CLOSED
+        self._schedule_run()
+        return self._add(self._cpu, client, stage)
+
+    async def wait_to_start(self, client: Client, size_bytes: int = 0) -> None:
+        """Queues a new call. Raises TooManyRequests if its client has too many unanswered ones.
+
+        `size_bytes`: its memory, which counts while it is queued, unless it counts until it is answered.
+        """
+        memory = self.memory
+        if memory.is_full and client.waiting_bytes >= memory.share_bytes:
+            self.monitor.refused_count += 1
+            self._schedule_check()
+            raise TooManyRequests
+        client.waiting_bytes += size_bytes
+        memory.waiting_bytes += size_bytes
+        try:
+            await self.wait_for_cpu(client, Stage.START)
+        finally:
+            client.waiting_bytes -= size_bytes
+            memory.waiting_bytes -= size_bytes
+
+    def wait_for_step(self, client: Client) -> Ticket:
+        """Queues the next step of a long operation. One step runs in each turn of the event loop."""
+        self._schedule_run()
+        return self._steps.add(client.flows[self._steps])
+
+    def start_calls_at_once(self, client: Client) -> None:
+        """Lets the calls in the input that is being served start within its quantum, if none is ahead."""
+        if not (Stage.START in client.flows[self._cpu].lines or self.memory.is_full):
+            self.open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
+
+    # Windows ----------------------------------------------------------------------------------
+    def wait_for_window(self, window: Window, client: Client) -> Ticket:
+        """Queues a call behind a full window. The ticket fails with TooManyRequests after a long wait."""
+        return self._add(window.queue, client)
+
+    def window_opened(self) -> None:
+        """Called when work has ended in a window for which calls wait."""
+        self._schedule_run()
+
+    # Serving the queues -----------------------------------------------------------------------
+    def _add(self, queue: FairQueue, client: Client, stage: Stage | None = None) -> Ticket:
+        self._schedule_check()
+        now_ms = self._host.now_ms()
+        client.work_arrived(now_ms)
+        return queue.add(client.flows[queue], now_ms, stage)
+
+    def _schedule_run(self) -> None:
+        if not self._is_run_scheduled:
+            self._is_run_scheduled = True
+            self._host.call_later(0, self._run)
+
+    def _run(self) -> None:
+        """Serves one step, and the other queues in turn for one slice."""
+        self._has_had_slice = False
+        try:
+            if self._steps.length:
+                self._steps.serve_next(self._serve_timed, _never)
+            slice_end = self.clock() + self.limits.slice_seconds
+            while self._serve_each_queue() and self.clock() < slice_end:
+                pass
+        finally:
+            self._is_run_scheduled = False
+            can_write = any(window.queue.length and window.has_capacity() for window in self._windows)
+            if self._cpu.length or self._steps.length or can_write or self._has_had_slice:
+                self._schedule_run()
+
+    def _serve_each_queue(self) -> bool:
+        """Serves one quantum of each queue that can be served; returns whether there was one."""
+        has_served = self._cpu.length > 0
+        if has_served:
+            self._cpu.serve_next(self._serve_cpu, _always)
+        for window in self._windows:
+            if window.queue.length and window.used < window.size:
+                has_served = True
+                window.queue.serve_next(partial(self._serve_window, window), window.has_capacity)
+        return has_served
+
+    def _serve_timed(self, ticket: Ticket) -> float:
+        began = self.clock()
+        ticket.resolve(None)
+        return min(self.clock() - began + _MIN_COST_SECONDS, _MAX_COST_SECONDS)
+
+    def _serve_cpu(self, ticket: Ticket) -> float:
+        self._count_wait(ticket)
+        seconds = self._serve_timed(ticket)
+        self.open_until = _CLOSED  # see `start_calls_at_once`
+        return seconds
+
+    def _serve_window(self, window: Window, ticket: Ticket) -> float:
+        self._count_wait(ticket)
+        used = window.used
+        ticket.resolve(None)
+        return max(1, window.used - used)
+
+    def _count_wait(self, ticket: Ticket) -> None:
+        now_ms = ticket.flow.served_ms = self._host.now_ms()
+        self.monitor.waited(now_ms - ticket.since_ms)
+
+    # Once a second ----------------------------------------------------------------------------
+    def _schedule_check(self) -> None:
+        if not self._is_check_scheduled:
+            self._is_check_scheduled = True
+            self._host.call_later(_CHECK_MS, self._check)
+
+    def _check(self) -> None:
+        """Refuses the calls that have waited too long, and reports an overload."""
+        self._is_check_scheduled = False
+        now_ms, clients = self._host.now_ms(), list(self._clients.values())
+        for window in self._windows:
+            self._expire(window.queue, now_ms)
+        self.memory.check(clients, now_ms)
+        self.monitor.report(clients, self.queued_count, now_ms)
+        if self.queued_count or self.memory.needs_checks:
+            self._schedule_check()
+
+    def _expire(self, queue: FairQueue, now_ms: int) -> None:
+        for ticket in queue.older_than(now_ms - self.limits.max_wait_ms):
+            ticket.leave()
+            self.monitor.refused_count += 1
+            ticket.fail(TooManyRequests())
+        queue.drop_empty_flows()
+
+
+def _always() -> bool:
+    return True
+
+
+def _never() -> bool:
+    return False

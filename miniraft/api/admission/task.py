@@ -1,0 +1,53 @@
+"""The task of a call. Each time it resumes, it passes the scheduler."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from miniraft.api.admission.fair_queue import Ticket
+from miniraft.api.admission.scheduler import Stage
+from miniraft.common.tasks import Task, Turn
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from miniraft.api.call import Call
+    from miniraft.common.tasks import Future
+
+
+class ScheduledTask(Task):
+    """One event can resume thousands of calls, as a read index does. Those beyond the slice are queued.
+
+    Operations need not know this: to them, the event has only come later.
+    """
+
+    __slots__ = ("_call",)
+
+    def __init__(
+        self,
+        call: Call,
+        coroutine: Coroutine[Future[Any], None, Any],
+        done: Callable[[Any, BaseException | None], None],
+        awaited: Future[Any] | None = None,
+    ) -> None:
+        self._call = call
+        Task.__init__(self, coroutine, done, awaited)
+
+    def _await(self, awaited: Future[Any]) -> None:
+        kind = type(awaited)
+        if kind is Turn:  # the scheduler takes turns between clients instead of between operations
+            awaited.resolve(None)
+            route = self._call.route
+            awaited, kind = route.scheduler.wait_for_step(route.client), Ticket
+        self._awaited = awaited
+        awaited.when_done(self._resume if kind is Ticket else self._event_arrived)
+
+    def _event_arrived(self) -> None:
+        call = self._call
+        if call.window is not None:
+            call.leave_window(is_complete=True)
+        scheduler = call.route.scheduler
+        if scheduler.clock() < scheduler.open_until or scheduler.may_run():
+            self._resume()
+        else:
+            self._await(scheduler.wait_for_cpu(call.route.client, Stage.RESUME))

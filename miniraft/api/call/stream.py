@@ -1,0 +1,202 @@
+"""A call with any number of requests and responses."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from miniraft.api.admission.task import ScheduledTask
+from miniraft.api.call.base import OK, Call, client_error, parse
+from miniraft.common.tasks import Cancelled, Future, Signal, Task
+from miniraft.errors import EtcdError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Sequence
+
+    from google.protobuf.message import Message
+
+    from miniraft.member.commands import Request
+
+
+class StreamCall(Call):
+    """Any number of requests and responses.
+
+    Both directions have flow control: the client is throttled while its requests are not processed, and the
+    operation waits while the client does not read. Memory use is therefore bounded.
+    """
+
+    requests: deque[bytes]  # received but not processed yet
+    requests_have_ended: bool
+    fault: EtcdError | None  # a malformed request after `requests`: no more are accepted
+    incoming: Signal
+    on_incoming: Callable[[], None]  # called when requests begin to queue, after their end, or after a fault
+    room: Signal  # set when the client has read enough for more to be sent
+    background: Task | None  # see `run_in_background`
+    shares_responses = True  # with other streams that send the same bytes
+    pending_bytes: Callable[[], int] | None = None  # of responses that the operation has not written yet
+
+    def _open(self) -> None:
+        """Initialises the stream's state. Must be called once, by the subclass."""
+        self.requests = deque()
+        self.requests_have_ended = False
+        self.fault = None
+        self.incoming = Signal()
+        self.on_incoming = self.incoming.set
+        self.room = Signal()
+        self.background = None
+
+    # Implemented by the subclass
+    def write(self, pieces: Sequence[bytes], size_bytes: int) -> None:
+        """Sends one response, the concatenation of `pieces`. `size_bytes`: their total size."""
+        raise NotImplementedError
+
+    def write_all(self, responses: Sequence[bytes]) -> None:
+        """Sends several responses."""
+        for response in responses:
+            self.write((response,), len(response))
+
+    def finish(self) -> None:
+        """Ends the stream successfully."""
+        raise NotImplementedError
+
+    def requests_taken(self, count: int, size_bytes: int) -> None:
+        """Lets the client send as much again as the operation has just taken."""
+        raise NotImplementedError
+
+    @property
+    def has_room(self) -> bool:
+        """Whether more can be sent now: False while the client does not read."""
+        raise NotImplementedError
+
+    @property
+    def held_bytes(self) -> int:
+        return super().held_bytes + (0 if self.pending_bytes is None else self.pending_bytes())
+
+    # For operations ---------------------------------------------------------------------------
+    async def receive(self, kind: type[Request]) -> Request | None:
+        """Returns the next request, or None after the last one. Raises EtcdError for a malformed request."""
+        found = await self.receive_some(kind, 1)
+        return found[0] if found else None
+
+    async def receive_some(self, kind: type[Request], most: int) -> list[Request]:
+        """Waits for a request; returns up to `most` requests that have arrived, or none after the last one.
+
+        Raises EtcdError for a malformed request.
+        """
+        while not self.requests:
+            if self.fault is not None:
+                raise self.fault
+            if self.requests_have_ended:
+                return []
+            await self.incoming.wait()
+        return [parse(kind, raw) for raw in self.take(min(most, len(self.requests)))]
+
+    def take(self, count: int) -> list[bytes]:
+        """Removes and returns the first `count` requests, still serialized."""
+        requests = self.requests
+        if count == 1:  # nearly always
+            taken = [requests.popleft()]
+            size_bytes = len(taken[0])
+        else:
+            taken = [requests.popleft() for _ in range(count)]
+            size_bytes = sum(map(len, taken))
+        route = self.route
+        route.endpoint.messages_received += count
+        route.context.received_bytes += size_bytes
+        if route.context.tallies:
+            for tally in route.context.tallies:
+                tally.received(self, taken)
+        self.requests_taken(count, size_bytes)
+        return taken
+
+    async def send(self, response: bytes | Message) -> None:
+        """Sends a response, then waits until the client has room for more."""
+        self.send_now((response if isinstance(response, bytes) else response.SerializeToString(),))
+        await self.wait_for_room()
+
+    async def wait_for_room(self) -> None:
+        """Waits until the client has read enough for more to be sent."""
+        while not self.has_room:
+            await self.room.wait()
+
+    def send_now(self, pieces: Sequence[bytes]) -> None:
+        """Sends a response without waiting, in pieces (see `responses/pieces.py`). Check `has_room` first."""
+        size_bytes = sum(map(len, pieces))
+        self.route.endpoint.messages_sent += 1
+        self.route.context.stream_sent(self, size_bytes)
+        self.write(pieces, size_bytes)
+        if self.claim is not None:
+            self.context.memory.written(self)
+
+    def send_all_now(self, responses: Sequence[bytes]) -> None:
+        """Sends several responses at nearly the cost of one, without waiting. Check `has_room` first."""
+        self.route.endpoint.messages_sent += len(responses)
+        self.route.context.stream_sent(self, sum(map(len, responses)))
+        self.write_all(responses)
+
+    async def wait_until_disconnected(self) -> NoReturn:
+        """Waits forever: the call ends when the client disconnects."""
+        while True:
+            await Future()
+
+    def run_in_background(self, work: Coroutine[Any, None, None]) -> None:
+        """Runs `work` concurrently with the operation, and cancels it at the end. Its errors end the call."""
+        self.background = Task(work, self._background_ended)
+
+    def _background_ended(self, _result: None, error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, Cancelled):
+            self.end(client_error(self.route.endpoint, error))
+
+    # Lifecycle --------------------------------------------------------------------------------
+    def begin(self) -> None:
+        """Starts the operation."""
+        try:
+            self.admit()
+        except EtcdError as error:
+            self.failed(error)
+            return
+        if self.route.endpoint.operation.is_urgent:  # renewals are batched, and must never wait for a turn
+            task = Task(self._serve(), self._done)
+        else:
+            task = ScheduledTask(self, self._serve(), self._done)
+        if not task.is_done:
+            self._wait(task)
+
+    async def _serve(self) -> None:
+        scheduler = self.route.scheduler
+        if self.began >= scheduler.open_until and not scheduler.may_run():
+            await self._wait_to_start()
+        await self.route.endpoint.operation.serve(self)
+
+    def add_request(self, request: bytes) -> None:
+        """Queues a serialized request from the client."""
+        if self.fault is None:
+            self.requests.append(request)
+            if len(self.requests) == 1:
+                self.on_incoming()
+
+    def refuse_request(self, fault: EtcdError) -> None:
+        """Reports a malformed request. The call fails once the requests before it are processed."""
+        if self.fault is None:
+            self.fault = fault
+            self.on_incoming()
+
+    def end_requests(self) -> None:
+        """Reports that the client has closed its sending side."""
+        self.requests_have_ended = True
+        self.on_incoming()
+
+    def _done(self, _result: None, error: BaseException | None) -> None:
+        if self.task is not None:
+            self._stopped_waiting()
+        background, self.background = self.background, None
+        if background is not None:
+            background.cancel()
+        if error is None:
+            self.finish()
+            self.route.endpoint.ended(OK, self)
+            if self.claim is not None:
+                self.context.memory.ended(self)
+        else:
+            self.route.endpoint.stream_failed(self, error)
+            self.failed(error)

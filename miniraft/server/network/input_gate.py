@@ -1,0 +1,67 @@
+"""Passes the input of a client's connection through the scheduler, because parsing it takes CPU time too."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.api.admission.scheduler import Stage
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from miniraft.api.admission.fair_queue import Ticket
+    from miniraft.api.admission.scheduler import Scheduler
+    from miniraft.http.exchange import Caller
+
+_PIECE_BYTES = 32 * 1024  # about a thousand of the smallest requests, which take a few milliseconds
+_MAX_HELD_BYTES = 64 * 1024  # from here on, the socket is not read
+
+
+class InputGate:
+    """Holds received bytes until their connection's turn. Invariant: it has a ticket if it holds any."""
+
+    __slots__ = ("_client", "_held", "_process", "_scheduler", "_ticket")
+
+    def __init__(self, scheduler: Scheduler, caller: Caller, process: Callable[[bytes], None]) -> None:
+        self._scheduler = scheduler
+        self._client = scheduler.client(caller)
+        self._process = process
+        self._held = bytearray()
+        self._ticket: Ticket | None = None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether to stop reading from the socket."""
+        return len(self._held) >= _MAX_HELD_BYTES
+
+    def holds(self, data: bytes) -> bool:
+        """Returns False if the caller may process the bytes now. Otherwise `process` gets them later."""
+        scheduler = self._scheduler
+        if self._ticket is None:
+            if scheduler.clock() < scheduler.open_until or scheduler.may_run():
+                return False
+            self._wait()
+        self._held += data
+        return True
+
+    def take_all(self) -> bytes:
+        """Returns what it holds, which is then not processed."""
+        if self._ticket is not None:
+            self._ticket.remove_callback()
+            self._ticket = None
+        data = bytes(self._held)
+        self._held.clear()
+        return data
+
+    def _wait(self) -> None:
+        self._ticket = self._scheduler.wait_for_cpu(self._client, Stage.INPUT)
+        self._ticket.when_done(self._process_piece)
+
+    def _process_piece(self) -> None:
+        piece = bytes(self._held[:_PIECE_BYTES])
+        del self._held[:_PIECE_BYTES]
+        self._ticket = None
+        if self._held:
+            self._wait()
+        self._scheduler.start_calls_at_once(self._client)
+        self._process(piece)
