@@ -190,6 +190,8 @@ ENDS = {
         [own("removed", "no space left on device", "fatal")],
         {"removed": "Problem"},
     ),
+    "a stall": ([READY, own("wal-sync-stalled")], {"disk-hangs": "Problem"}),
+    "a stall and its end": ([READY, own("wal-sync-stalled"), own("wal-sync-stalled", level="info")], {}),
     "a harmless cause": ([READY, own("wal-repaired", "crc mismatch")], {}),
     "a vague cause": ([own("start-failed", "address already in use", "fatal")], {"port-in-use": "Problem"}),
     "an unknown cause": ([READY, own("from-a-later-release")], {"unrecognised-warning": "Cannot tell"}),
@@ -321,6 +323,7 @@ def test_each_cause_in_the_table_is_one_that_miniraft_logs():
     ]
     listed += LINES["harmless_ids"] + LINES["vague_ids"]
     assert [cause for cause in listed if cause not in {*logged, "overloaded"}] == []
+    assert set(LINES["stall_ids"]) <= set(listed)
     assert len(listed) == len(set(listed))
 
 

@@ -159,7 +159,13 @@ def _classify(shape: bytes) -> Kind:
     is_formatted = is_members and bool(_LOG_FORMAT.search(text))
     is_specific = message is not None and _has_any(text, message.phrases)
     is_servers = is_formatted and bool(cause or _MEMBERS_LINE.search(_CLIENTS_TEXT.sub("", text)))
-    is_lasting = bool(cause and cause[1] in LINES["lasting_ids"]) or _has_any(text, LINES["lasting"])
+    is_stall = bool(cause and cause[1] in LINES["stall_ids"])
+    is_lasting = (
+        is_stall or bool(cause and cause[1] in LINES["lasting_ids"]) or _has_any(text, LINES["lasting"])
+    )
+    clears = tuple(dict.fromkeys(_CLEARING.matches(text)))
+    if is_stall and message and _INFO.search(text):
+        message, clears = None, (message,)
     kind = Kind(
         is_fatal=is_fatal,
         is_error=is_members and bool(_ERROR.search(text)),
@@ -168,7 +174,7 @@ def _classify(shape: bytes) -> Kind:
         is_ready=is_ready,
         message=None if is_start else message,
         frame_of=next(iter(_FRAMES.matches(text)), None),
-        clears=tuple(dict.fromkeys(_CLEARING.matches(text))),
+        clears=clears,
     )
     return kind._replace(
         is_routine=kind == Kind(),

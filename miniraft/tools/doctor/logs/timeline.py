@@ -94,7 +94,7 @@ class Timeline:
 
 
 def _writer(file: str, text: str) -> _Writer:
-    found = _PREFIX.match(text)
+    found = None if text.startswith("{") else _PREFIX.match(text)
     if found is None:
         return _Writer(file)
     groups = found.groups("")
