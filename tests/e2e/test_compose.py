@@ -89,6 +89,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
         )
         # On a busy machine, an election has other causes, and its times have other units.
         transcript = re.sub(r"(elected leader of term \d+).*", r"\1…", "".join(block.text for block in three))
+        transcript = re.sub(r"(?m)^(n\d-1) +\|", r"\1 …|", transcript)  # Compose's padding varies
         (clone / "quick-start.md").write_text(f"```console\n{transcript}```\n")
         assert five.text in (clone / "docs/operating/docker.md").read_text()
         type_in(clone, environment, clone / "quick-start.md")
