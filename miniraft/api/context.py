@@ -188,7 +188,7 @@ class Context:
         self.progress_interval_ms = progress_interval_ms
         self.deadlines = Deadlines(service.host)
         self.waiting: dict[Call, int] = {}  # the waiting calls, with the time (ms) since which they wait
-        self._slow_call_ms = slow_call_ms
+        self.slow_call_ms = slow_call_ms
         self._slow_calls = 0
         self.logs_calls = False  # see `log_calls`
         self._quiet_until_ms = 0  # no slow call is logged before this time
@@ -241,18 +241,14 @@ class Context:
             for tally in self.tallies:
                 tally.sent(call, size_bytes)
 
-    def stopped_waiting(self, call: Call, code: Code, response_bytes: int) -> None:
-        """Unregisters a call that was waiting. Logs it if it was slow, at most once per second."""
+    def log_slow_call(self, call: Call, waited_ms: int, code: Code, response_bytes: int) -> None:
+        """Logs a call that took `slow_call_ms` or longer, at most once per second."""
         host = self.service.host
-        now_ms, began_ms = host.now_ms(), self.waiting.pop(call)
-        call.route.client.answered_ms = now_ms
-        operation = call.route.endpoint.operation
-        if now_ms - began_ms < self._slow_call_ms or operation.is_long:
-            return
+        now_ms = host.now_ms()
         self._slow_calls += 1
         if now_ms >= self._quiet_until_ms:
             self._quiet_until_ms = now_ms + _SLOW_CALL_QUIET_MS
-            fields = request_fields(call, (now_ms - began_ms) / 1000, code, response_bytes)
+            fields = request_fields(call, waited_ms / 1000, code, response_bytes)
             host.log("warn", "slow request", cause="slow-request", **fields, since_start=self._slow_calls)
 
     def stop(self) -> None:

@@ -89,7 +89,9 @@ class Future(Generic[Result]):
     def __await__(self) -> Generator[Future[Any], None, Result]:
         if not self.is_done:
             yield self
-        return self.result()
+        if self._error is not None:
+            raise self._error
+        return self._result  # type: ignore[no-any-return]
 
 
 class Task:

@@ -6,13 +6,12 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.api.admission.fair_queue import Ticket
 from miniraft.api.admission.scheduler import Stage
-from miniraft.common.tasks import Task, Turn
+from miniraft.common.tasks import Future, Task, Turn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from miniraft.api.call import Call
-    from miniraft.common.tasks import Future
 
 
 class ScheduledTask(Task):
@@ -30,8 +29,18 @@ class ScheduledTask(Task):
         done: Callable[[Any, BaseException | None], None],
         awaited: Future[Any] | None = None,
     ) -> None:
+        """See Task. Its constructor and `_await` are inlined here, because nearly every request has a task."""
         self._call = call
-        Task.__init__(self, coroutine, done, awaited)
+        self._coroutine = coroutine
+        self._done = done
+        self._awaited = awaited
+        self.is_done = self._is_cancelled = False
+        if awaited is None:
+            self._resume()
+        elif type(awaited) is Future:
+            awaited.when_done(self._event_arrived)
+        else:
+            self._await(awaited)
 
     def _await(self, awaited: Future[Any]) -> None:
         kind = type(awaited)
@@ -44,9 +53,14 @@ class ScheduledTask(Task):
 
     def _event_arrived(self) -> None:
         call = self._call
-        if call.window is not None:
+        window, scheduler = call.window, call.route.scheduler
+        if window is None:
+            pass
+        elif window.timed is call or window.queue.length:
             call.leave_window(is_complete=True)
-        scheduler = call.route.scheduler
+        else:  # all that `leave_window` would do
+            call.window = None
+            window.used -= call.window_cost
         if scheduler.clock() < scheduler.open_until or scheduler.may_run():
             self._resume()
         else:

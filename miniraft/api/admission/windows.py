@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _QUANTUM: Final = 16  # in small puts
-_PUT_BYTES_BITS: Final = 12  # replicating and storing 4 KiB costs about as much as a small put
+PUT_BYTES: Final = 4096  # replicating and storing this much costs about as much as a small put
 _OPERATIONS_PER_PUT: Final = 2  # in a transaction, which has one entry and one response for all of them
 _GOAL_MS: Final = 40
 _LIGHT_SHARE: Final = 8  # with this fraction of the minimum in progress, a write waits for no other
@@ -23,7 +23,7 @@ _LIGHT_SHARE: Final = 8  # with this fraction of the minimum in progress, a writ
 
 def write_cost(size_bytes: int, operations: int = 0) -> int:
     """Returns the estimated cost of replicating and applying a request, in small puts."""
-    return 1 + (size_bytes >> _PUT_BYTES_BITS) + operations // _OPERATIONS_PER_PUT
+    return 1 + size_bytes // PUT_BYTES + operations // _OPERATIONS_PER_PUT
 
 
 class Window:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from miniraft.api.admission.memory import CALL_BYTES
-from miniraft.api.admission.windows import write_cost
+from miniraft.api.admission.windows import PUT_BYTES, write_cost
 from miniraft.api.callers import common_name, token_of
 from miniraft.api.responses.memory import Holder, NoRoomError
 from miniraft.common.tasks import Cancelled, Task
@@ -73,7 +73,7 @@ class Call(Holder):
     end_reason: EtcdError | None = None  # set by `end`
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
     window: Window | None = None  # in which it has work in progress, until the event that it waits for
-    _window_cost = 0
+    window_cost = 0
     upload: Upload | None = None  # only used by calls with large requests: see `admission/memory.py`
     # Only used by calls with large responses: see `responses/memory.py`
     is_read = (
@@ -109,10 +109,12 @@ class Call(Holder):
         """
         route = self.route
         service, window = route.context.service, route.writes
-        if window.used >= window.size or window.queue.length:
-            await route.scheduler.wait_for_window(window, route.client)
-            self._check_deadline()
-        self._enter_window(window, write_cost(len(request), operations))
+        cost = write_cost(len(request), operations) if operations or len(request) >= PUT_BYTES else 1
+        if window.used >= window.size or window.queue.length or window.timed is None or self.window:
+            await self._wait_for_window(window, cost)
+        else:  # all that it would do
+            window.used += cost
+            self.window, self.window_cost = window, cost
         header = await self.proposal_header() if service.authorization.enabled else b""
         proposed = service.propose(kind, request, header)
         try:
@@ -160,15 +162,10 @@ class Call(Holder):
         if not window.has_capacity() or window.queue.length:
             await self.route.scheduler.wait_for_window(window, self.route.client)
             self._check_deadline()
-        self._enter_window(window, cost)
-
-    def _enter_window(self, window: Window, cost: int) -> None:
-        if self.window is not None:
-            self.leave_window()
         if window.timed is None:
             window.start_timing(self)
         window.used += cost
-        self.window, self._window_cost = window, cost
+        self.window, self.window_cost = window, cost
 
     def leave_window(self, *, is_complete: bool = False) -> None:
         """Makes way for other calls, once its work `is_complete` or the call has given up. Idempotent."""
@@ -177,7 +174,7 @@ class Call(Holder):
             self.window = None
             if window.timed is self:
                 window.stop_timing(is_complete=is_complete)
-            window.used -= self._window_cost
+            window.used -= self.window_cost
             if window.queue.length:
                 self.route.scheduler.window_opened()
 
@@ -327,11 +324,15 @@ class Call(Holder):
     def _stopped_waiting(self, code: Code = OK, response_bytes: int = 0) -> None:
         self.task = None
         route = self.route
-        route.context.stopped_waiting(self, code, response_bytes)
+        context, client = route.context, route.client
+        now_ms = client.answered_ms = context.service.host.now_ms()
+        waited_ms = now_ms - context.waiting.pop(self)
         if route.endpoint.is_short:
             size_bytes = len(self.raw) + CALL_BYTES
-            route.client.waiting_bytes -= size_bytes
+            client.waiting_bytes -= size_bytes
             route.scheduler.memory.waiting_bytes -= size_bytes
+            if waited_ms >= context.slow_call_ms:
+                context.log_slow_call(self, waited_ms, code, response_bytes)
         if self.deadline is not None:
             self.deadline.pop(self, None)
 
