@@ -250,6 +250,7 @@ def test_a_slow_request_is_logged(client):
     assert (level, message) == ("warn", "slow request")
     assert fields.pop("response size") > 0
     assert fields == {
+        "cause": "slow-request",
         "time spent": "300ms",
         "remote": "local",
         "response type": PUT,

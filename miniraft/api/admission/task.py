@@ -29,7 +29,7 @@ class ScheduledTask(Task):
         done: Callable[[Any, BaseException | None], None],
         awaited: Future[Any] | None = None,
     ) -> None:
-        """See Task. Its constructor and `_await` are inlined here, because nearly every request has a task."""
+        """See Task. Its constructor is inlined here, because nearly every request has a task."""
         self._call = call
         self._coroutine = coroutine
         self._done = done

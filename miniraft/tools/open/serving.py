@@ -24,6 +24,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.host import Host, PeerUnreachableError
 from miniraft.member.leases.deadlines import LeaseTimes
+from miniraft.member.monitoring.figures import MemberFigures
 from miniraft.member.service import Service
 from miniraft.member.start.bootstrap import FIRST_INDEX, new_cluster, seed_store
 from miniraft.member.start.restore import restore_member
@@ -97,7 +98,8 @@ def frozen_member(
         WalMetadata(first.cluster_id, first.member_id),
         HardState(start.term, NO_MEMBER, start.index),
     )
-    member = restore_member(config, RecoveredLog(owner, state, start, []), store, random, 1, _now_ms())
+    recovered, figures = RecoveredLog(owner, state, start, []), MemberFigures(time.perf_counter)
+    member = restore_member(config, recovered, store, random, 1, _now_ms(), figures)
     while (effects := member.drain()).persist or effects.is_unfinished:
         if effects.persist is not None:
             member.persisted(effects.persist.sequence)
