@@ -146,6 +146,10 @@ ENDS = {
         [*SERVES, *DOWN, BACK, *probes(*range(25, 80, 5))],
         {"peer-unreachable": "Problem"},
     ),
+    "a peer that was only added": (
+        [*SERVES, line("added member", "info", added_peer_id="a" * 16), *DOWN],
+        {"peer-unreachable": "Problem"},
+    ),
     "a peer that has just gone": ([*SERVES, *probes(0)], {"peer-unreachable": "Cannot tell"}),
     "one line with the cause of many": (
         [READY, line("certificate signed by unknown authority"), *[line("tls: bad certificate")] * 3],

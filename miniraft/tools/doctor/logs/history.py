@@ -202,7 +202,7 @@ class Member:
 
     def _clear(self, messages: tuple[Message, ...], peer: str) -> None:
         """One peer's return clears neither the lines about another, nor what the member says of itself."""
-        if peer:
+        if peer and MESSAGES["peer-unreachable"] in messages:
             self._returned_seconds.pop(peer, None)
             self._returned_seconds[peer] = self.clock.seconds
             if len(self._returned_seconds) > _MAX_SIGHTINGS:

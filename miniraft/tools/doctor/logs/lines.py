@@ -165,7 +165,8 @@ def _classify(shape: bytes) -> Kind:
     )
     clears = tuple(dict.fromkeys(_CLEARING.matches(text)))
     if is_stall and message and _INFO.search(text):
-        message, clears = None, (message,)
+        clears = (message,)
+        message = None
     kind = Kind(
         is_fatal=is_fatal,
         is_error=is_members and bool(_ERROR.search(text)),
