@@ -14,5 +14,5 @@ class AdmissionLimits:
     max_write_window: int = 16_384
     password_hashes: int = 4  # in progress; twice the number of threads, so that none is idle
     request_bytes: int = 32 << 20  # from here on, large requests are received in turn
-    max_waiting_bytes: int = 96 << 20  # more than that; with so much unanswered, heavy clients are refused
+    max_waiting_bytes: int = 128 << 20  # more than that; with so much unanswered, heavy clients are refused
     max_wait_ms: int = 60_000  # in one queue

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call
     from miniraft.member.host import Host
 
-CALL_BYTES: Final = 2048  # the objects of a waiting call
+CALL_BYTES: Final = 4096  # the objects of a waiting call
 _ALLOWANCE_SHARE: Final = 256  # of the bound: what a connection may hold without being throttled
 _GRANT_SHARE: Final = 32  # of the bound: a connection that is still sending this much gets no further grant
 _QUANTUM_BYTES: Final = 64 * 1024

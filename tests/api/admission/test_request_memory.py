@@ -33,7 +33,7 @@ def throttled(member):
 
 
 @pytest.mark.parametrize("transport", ["send", "send_json"])
-@pytest.mark.parametrize(("connections", "in_flight", "size_kib"), [(1, 40, 300), (8, 8, 200), (4, 150, 14)])
+@pytest.mark.parametrize(("connections", "in_flight", "size_kib"), [(1, 40, 300), (8, 8, 200), (4, 70, 30)])
 def test_memory_is_bounded_and_every_request_gets_through(
     member, transport, connections, in_flight, size_kib
 ):
