@@ -35,7 +35,7 @@ class RenewalStream:
     """A keep-alive stream. Its unanswered renewals are `taken`, and the requests that are queued in it."""
 
     call: StreamCall
-    taken: Sequence[int] = ()
+    taken: Sequence[int] = ()  # these were authorized, and will be answered even if the rules change
     has_ended: bool = False
 
 
@@ -100,6 +100,7 @@ class DelayedRenewals:
 
     def _permitted_ids(self, stream: RenewalStream) -> Iterator[int]:
         """Yields the leases of a stream's unanswered renewals, up to the one at which it will fail."""
+        yield from stream.taken
         authorization = self._service.authorization
         caller = _known_caller(stream.call)
         if caller is None:
@@ -107,7 +108,7 @@ class DelayedRenewals:
         queued = (LeaseKeepAliveRequest.FromString(request).ID for request in [*stream.call.requests])
         with suppress(DecodeError, EtcdError):
             authorization.check_user(caller)
-            for lease_id in chain(stream.taken, queued):
+            for lease_id in queued:
                 authorization.check_lease_write(caller, lease_id)
                 yield lease_id
 

@@ -109,20 +109,21 @@ async def keep_alive(call: StreamCall) -> None:
             requests = await call.receive_some(rpc.LeaseKeepAliveRequest, MAX_BATCH)
             if not requests:
                 return
-            recorded.taken = [request.ID for request in requests]
-            await _renew(call, recorded.taken)
+            lease_ids = [request.ID for request in requests]
+            await _authorize_renewals(call, lease_ids)
+            header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
+            recorded.taken = lease_ids
+            call.send_all_now(renewals(header, lease_ids, await call.service.renew_leases(lease_ids)))
             recorded.taken = ()
 
 
-async def _renew(call: StreamCall, lease_ids: Sequence[int]) -> None:
+async def _authorize_renewals(call: StreamCall, lease_ids: Sequence[int]) -> None:
     authorization = call.service.authorization
     if authorization.enabled:
         caller = await call.caller()
         authorization.check_user(caller)
         for lease_id in lease_ids:
             authorization.check_lease_write(caller, lease_id)
-    header = call.header_field()  # with the revision before the renewal, as in `SharedRenewals`
-    call.send_all_now(renewals(header, lease_ids, await call.service.renew_leases(lease_ids)))
 
 
 @unary(_LEASE + "LeaseTimeToLive", json=("lease/timetolive", "kv/lease/timetolive"))

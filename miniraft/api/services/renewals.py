@@ -78,6 +78,8 @@ class SharedRenewals:
         self._served: dict[StreamCall, Future[None]] = {}  # resolved to resume the stream's coroutine
         self._ready: dict[StreamCall, None] = {}  # streams on which something has arrived
         self._is_asking = False  # a batch is in progress or scheduled
+        self._renewing: Task | None = None  # the last batch
+        service.at_each_tick.append(self._tick)
 
     async def serve(self, call: StreamCall) -> None:
         """Answers a stream's requests until there is one that its coroutine has to handle."""
@@ -96,6 +98,12 @@ class SharedRenewals:
     @property
     def _can_share(self) -> bool:
         return bool(self._service.member.raft.leader) and not self._service.authorization.enabled
+
+    def _tick(self) -> None:
+        """Gives up a batch once authentication is on: its clients have to log in before their leases end."""
+        if self._renewing is not None and self._service.authorization.enabled:
+            self._renewing.cancel()
+            self._renewing = None
 
     def _incoming(self, call: StreamCall) -> None:
         self._ready[call] = None
@@ -135,7 +143,7 @@ class SharedRenewals:
         if asked:
             batch = _Batch(header, lease_ids)
             renewing = self._service.renew_leases_at_once(lease_ids, batch.responses)
-            Task(renewing, partial(self._answer, asked, batch))
+            self._renewing = Task(renewing, partial(self._answer, asked, batch))
         else:
             self._schedule_batch()
 

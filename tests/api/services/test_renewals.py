@@ -161,8 +161,19 @@ def test_a_waiting_renewal_extends_no_lease_without_permission(lessor, context):
     assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1, 2]]
     authorization.tokens.drop_user("ann")
     for metadata in ({}, {b"token": b"wrong.1"}):
-        Client(context, 1, metadata=metadata)
-    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], []]
+        Client(context, 4, metadata=metadata)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[1], [1]]  # only the one that was authorized
+
+
+def test_waiting_renewals_are_refused_at_once_when_authentication_is_enabled(lessor, context):
+    clients = [Client(context, 1)]
+    lessor.take(lessor.shared)
+    clients.append(Client(context, 2))  # behind that batch
+    lessor.authorization.users.add_user("root", b"", no_password=True)
+    lessor.authorization.users.grant_role("root", "root")
+    lessor.authorization.enable()
+    assert lessor.extended_at_a_tick() == []
+    assert [error.code for client in clients for error in client.ends] == [Code.INVALID_ARGUMENT] * 2
 
 
 def test_a_lease_that_has_to_wait_blocks_only_its_stream(lessor, context):
