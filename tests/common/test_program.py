@@ -1,6 +1,7 @@
 """A program whose standard output is full or closed prints at most one error line, and no traceback."""
 
 import os
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -39,7 +40,8 @@ def test_a_full_disk_a_broken_pipe_and_a_closed_stdout(name):
 
     reader, writer = os.pipe()
     os.close(reader)
-    assert run(PROGRAMS[name], writer) == (1, "")
+    code = -signal.SIGPIPE if name.startswith("etcd") else 1  # scripts know that from etcd's tools
+    assert run(PROGRAMS[name], writer) == (code, "")
     os.close(writer)
 
     with_closed_output = ["sh", "-c", 'exec "$@" >&-', "sh", sys.executable, "-m", *PROGRAMS[name]]
