@@ -326,7 +326,7 @@ def test_each_cause_in_the_table_is_one_that_miniraft_logs():
         cause for message in MESSAGES.values() if message.ids != [message.name] for cause in message.ids
     ]
     listed += LINES["harmless_ids"] + LINES["vague_ids"]
-    assert [cause for cause in listed if cause not in {*logged, "overloaded"}] == []
+    assert [cause for cause in listed if cause not in logged] == []
     assert set(LINES["stall_ids"]) <= set(listed)
     assert len(listed) == len(set(listed))
 
