@@ -59,6 +59,7 @@ class Endpoint:
         "is_observed",
         "is_short",
         "is_unary",
+        "may_write",
         "messages_received",
         "messages_sent",
         "operation",
@@ -73,6 +74,7 @@ class Endpoint:
     def __init__(self, operation: Operation) -> None:
         self.operation = operation
         self.is_unary = operation.is_unary
+        self.may_write = operation.command is not None
         self.is_short = not operation.is_long
         self.serve = operation.serve
         self.quick = operation.quick

@@ -30,7 +30,7 @@ class Client:
     def work_arrived(self, now_ms: int) -> None:
         """Gives the client early turns if it has paused, which a client that floods the member never does."""
         flows, paused_since_ms = self.flows.values(), now_ms - _PAUSE_MS
-        if self.waiting_bytes or self.answered_ms > paused_since_ms:
+        if self.waiting_bytes or self.upload_bytes or self.answered_ms > paused_since_ms:
             return
         if not any(flow.is_listed or flow.served_ms > paused_since_ms for flow in flows):
             for flow in flows:

@@ -87,13 +87,15 @@ class FairQueue:
         self._arrivals = 0
         self._now = 0.0  # the virtual clock
 
-    def add(self, flow: Flow, now_ms: int = 0, line: object = None) -> Ticket:
-        """Appends a ticket to a line of a flow."""
+    def add(self, flow: Flow, now_ms: int = 0, line: object = None, *, is_first: bool = False) -> Ticket:
+        """Adds a ticket to a line of a flow, at its end unless it `is_first`."""
         ticket = Ticket(self, flow, line, now_ms)
         tickets = flow.lines.get(line)
         if tickets is None:
             tickets = flow.lines[line] = OrderedDict()
         tickets[ticket] = None
+        if is_first:
+            tickets.move_to_end(ticket, last=False)
         self.length += 1
         if not flow.is_listed:
             flow.tag = max(flow.tag, self._now - self._quantum)

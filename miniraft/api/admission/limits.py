@@ -10,7 +10,7 @@ class AdmissionLimits:
     """None of these changes the result of a request that is served."""
 
     slice_seconds: float = 0.01  # of work for clients, before the event loop runs timers and reads sockets
-    min_write_window: int = 512  # in small puts: see `write_cost`
+    write_window: int = 512  # in small puts: see `write_cost`
     max_write_window: int = 16_384
     password_hashes: int = 4  # in progress; twice the number of threads, so that none is idle
     request_bytes: int = 32 << 20  # from here on, large requests are received in turn

@@ -19,7 +19,7 @@ from miniraft.api.admission.fair_queue import FairQueue
 from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.memory import RequestMemory
 from miniraft.api.admission.monitor import Monitor
-from miniraft.api.admission.windows import Window
+from miniraft.api.admission.windows import PUT_BYTES, Window, WriteWindow
 from miniraft.errors import TooManyRequests
 from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 
@@ -34,6 +34,7 @@ _QUANTUM_SECONDS: Final = 0.0005
 _MIN_COST_SECONDS: Final = 0.000_002  # so that flows take turns without a clock too, as in the simulator
 # A client must not pay for a garbage collection, or for the time that another process had the CPU.
 _MAX_COST_SECONDS: Final = 4 * _QUANTUM_SECONDS
+_STEPS_IN_A_ROW: Final = 32
 _CHECK_MS: Final = 1000
 
 
@@ -59,9 +60,10 @@ class Scheduler:
         self._host = host = service.host
         self.clock = service.member.figures.clock
         self.open_until = _CLOSED  # until then, work may run without asking `may_run`
-        self.writes = Window(limits.min_write_window, limits.max_write_window, host.now_ms)
-        self.urgent_writes = Window(limits.min_write_window, limits.max_write_window, host.now_ms)
-        self.passwords = Window(limits.password_hashes, limits.password_hashes, host.now_ms)
+        sizes, applies = (limits.write_window, limits.max_write_window), service.member.figures.applies
+        self.writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
+        self.urgent_writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
+        self.passwords = Window(limits.password_hashes)
         self.monitor = Monitor(service)
         self.memory = RequestMemory(host, limits, self.monitor, self._schedule_check)
         self._cpu = FairQueue(_QUANTUM_SECONDS)
@@ -107,7 +109,7 @@ class Scheduler:
         """Queues work that may not run now."""
         self.open_until = _CLOSED
         self._schedule_run()
-        return self._add(self._cpu, client, stage)
+        return self._cpu.add(client.flows[self._cpu], self._work_arrived(client), stage)
 
     async def wait_to_start(self, client: Client, size_bytes: int = 0) -> None:
         """Queues a new call. Raises TooManyRequests if its client has too many unanswered ones.
@@ -127,10 +129,14 @@ class Scheduler:
             client.waiting_bytes -= size_bytes
             memory.waiting_bytes -= size_bytes
 
-    def wait_for_step(self, client: Client) -> Ticket:
-        """Queues the next step of a long operation. One step runs in each turn of the event loop."""
+    def wait_for_step(self, client: Client, steps_done: int) -> Ticket:
+        """Queues the next step of a long operation. One step runs in each turn of the event loop.
+
+        An operation gets many steps before its client's next one. If 1,000 lists took turns step by step,
+        all would hold their memory until the end, and all would be answered late.
+        """
         self._schedule_run()
-        return self._steps.add(client.flows[self._steps])
+        return self._steps.add(client.flows[self._steps], is_first=steps_done % _STEPS_IN_A_ROW > 0)
 
     def start_calls_at_once(self, client: Client) -> None:
         """Lets the calls in the input that is being served start within its quantum, if none is ahead."""
@@ -138,20 +144,24 @@ class Scheduler:
             self.open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
 
     # Windows ----------------------------------------------------------------------------------
-    def wait_for_window(self, window: Window, client: Client) -> Ticket:
+    def wait_for_window(self, window: Window, client: Client, size_bytes: int) -> Ticket:
         """Queues a call behind a full window. The ticket fails with TooManyRequests after a long wait."""
-        return self._add(window.queue, client)
+        now_ms, flow = self._work_arrived(client), client.flows[window.queue]
+        if size_bytes > PUT_BYTES:  # early turns are for cheap work, or light clients would wait for them
+            flow.early_turns = 0
+        return window.queue.add(flow, now_ms)
 
     def window_opened(self) -> None:
         """Called when work has ended in a window for which calls wait."""
         self._schedule_run()
 
     # Serving the queues -----------------------------------------------------------------------
-    def _add(self, queue: FairQueue, client: Client, stage: Stage | None = None) -> Ticket:
+    def _work_arrived(self, client: Client) -> int:
+        """Returns the time."""
         self._schedule_check()
         now_ms = self._host.now_ms()
         client.work_arrived(now_ms)
-        return queue.add(client.flows[queue], now_ms, stage)
+        return now_ms
 
     def _schedule_run(self) -> None:
         if not self._is_run_scheduled:

@@ -46,8 +46,10 @@ class ScheduledTask(Task):
         kind = type(awaited)
         if kind is Turn:  # the scheduler takes turns between clients instead of between operations
             awaited.resolve(None)
-            route = self._call.route
-            awaited, kind = route.scheduler.wait_for_step(route.client), Ticket
+            call = self._call
+            route = call.route
+            awaited, kind = route.scheduler.wait_for_step(route.client, call.steps_done), Ticket
+            call.steps_done += 1
         self._awaited = awaited
         awaited.when_done(self._resume if kind is Ticket else self._event_arrived)
 

@@ -17,8 +17,9 @@ if TYPE_CHECKING:
 _QUANTUM: Final = 16  # in small puts
 PUT_BYTES: Final = 4096  # replicating and storing this much costs about as much as a small put
 _OPERATIONS_PER_PUT: Final = 2  # in a transaction, which has one entry and one response for all of them
-_GOAL_MS: Final = 40
-_LIGHT_SHARE: Final = 8  # with this fraction of the minimum in progress, a write waits for no other
+_LATENCY_GOAL_MS: Final = 40
+_APPLY_GOAL_MS: Final = 15
+_SMALL_SHARE: Final = 8  # of the usual size: with so little in progress, a write waits for no other
 
 
 def write_cost(size_bytes: int, operations: int = 0) -> int:
@@ -30,32 +31,15 @@ class Window:
     """The cost of the work in progress, and the calls that wait to begin theirs.
 
     Work begins while `used` is below `size`, so that work which costs more than the whole window begins too.
-    Its size grows where latency, not CPU time, limits the throughput: see `_resize`.
     """
 
-    __slots__ = (
-        "_base_ms",
-        "_clock_ms",
-        "_max_size",
-        "_min_size",
-        "_timed_ms",
-        "_was_light",
-        "queue",
-        "size",
-        "timed",
-        "used",
-    )
+    __slots__ = ("queue", "size", "timed", "used")
 
-    def __init__(self, min_size: int, max_size: int, clock_ms: Callable[[], int]) -> None:
-        self.queue = FairQueue(min(_QUANTUM, max(1, min_size // _QUANTUM)))
-        self.size = self._min_size = min_size
+    def __init__(self, size: int) -> None:
+        self.queue = FairQueue(min(_QUANTUM, max(1, size // _QUANTUM)))
+        self.size = size
         self.used = 0
         self.timed: object = None  # one call at a time is timed
-        self._max_size = max(min_size, max_size)
-        self._clock_ms = clock_ms
-        self._timed_ms = 0
-        self._was_light = True
-        self._base_ms = 0  # the latency of work that waits for no other
 
     def has_capacity(self) -> bool:
         """Whether more work may begin."""
@@ -63,24 +47,57 @@ class Window:
 
     def start_timing(self, call: object) -> None:
         """Times the work that this call is about to add."""
-        self.timed, self._timed_ms = call, self._clock_ms()
-        self._was_light = self.used <= self._min_size // _LIGHT_SHARE
+        self.timed = call
 
-    def stop_timing(self, *, is_complete: bool) -> None:
+    def stop_timing(self, *, is_complete: bool) -> None:  # noqa: ARG002 (its size is fixed)
         """Called when the timed call leaves the window."""
         self.timed = None
-        if is_complete:
-            self._resize(max(1, self._clock_ms() - self._timed_ms))
 
-    def _resize(self, latency_ms: int) -> None:
-        """Aims at twice the base latency.
 
-        With 150 ms between the members, 512 puts at a time would be 3,400 a second. They take no longer than
-        a single put, so the window doubles. It stops growing once they take 300 ms.
-        """
-        self._base_ms = latency_ms if self._was_light else min(self._base_ms, latency_ms)
+class WriteWindow(Window):
+    """A window whose size follows the time that its writes take, while others wait for it.
+
+    It grows until they take twice as long as a single write. With 150 ms between the members, 512 puts at a
+    time would be only 3,400 a second. They take no longer than one put, so the window doubles.
+
+    It shrinks below its usual size only if applying them takes long, as on a slow CPU or with many watchers.
+    A long latency alone may be that of a disk, on which a smaller window would only waste syncs.
+    """
+
+    __slots__ = ("_apply_seconds", "_base_ms", "_clock_ms", "_max_size", "_started", "_usual_size")
+
+    def __init__(
+        self, size: int, max_size: int, clock_ms: Callable[[], int], apply_seconds: Callable[[], float]
+    ) -> None:
+        """`apply_seconds` returns the total time for which the member has applied entries."""
+        super().__init__(size)
+        self._usual_size = size
+        self._max_size = max(size, max_size)
+        self._clock_ms = clock_ms
+        self._apply_seconds = apply_seconds
+        self._started = (0, 0.0, 0)  # both clocks and `used`, when the timed write began
+        self._base_ms = 0  # the latency of a write that waits for no other; 0: not known
+
+    def start_timing(self, call: object) -> None:
+        self.timed = call
+        self._started = self._clock_ms(), self._apply_seconds(), self.used
+
+    def stop_timing(self, *, is_complete: bool) -> None:
+        self.timed = None
+        if not is_complete:
+            return
+        started_ms, apply_seconds, used = self._started
+        latency_ms = max(1, self._clock_ms() - started_ms)
+        was_alone = not self.queue.length and used <= self._usual_size // _SMALL_SHARE
+        if was_alone or not 0 < self._base_ms < latency_ms:
+            self._base_ms = latency_ms
         if self.queue.length:
-            size = int(self.size * min(max(_GOAL_MS, 2 * self._base_ms) / latency_ms, 2))
+            self._resize(latency_ms, max(1, (self._apply_seconds() - apply_seconds) * 1000))
         else:  # a window that is not used says nothing about the latency of one that is
-            size = min(self.size, 2 * self.used)
-        self.size = min(max(size, self._min_size), self._max_size)
+            self.size = max(self._usual_size, min(self.size, 2 * self.used))
+
+    def _resize(self, latency_ms: int, apply_ms: float) -> None:
+        by_latency = self.size * max(_LATENCY_GOAL_MS, 2 * self._base_ms) / latency_ms
+        by_apply = self.size * max(_APPLY_GOAL_MS, self._base_ms / 2) / apply_ms
+        size = min(max(by_latency, self._usual_size), by_apply, 2 * self.size, self._max_size)
+        self.size = max(int(size), self._usual_size // _SMALL_SHARE, 1)

@@ -74,6 +74,7 @@ class Call(Holder):
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
     window: Window | None = None  # in which it has work in progress, until the event that it waits for
     window_cost = 0
+    steps_done = 0  # of a long operation
     upload: Upload | None = None  # only used by calls with large requests: see `admission/memory.py`
     # Only used by calls with large responses: see `responses/memory.py`
     is_read = (
@@ -158,14 +159,25 @@ class Call(Holder):
         await self._wait_for_window(self.route.scheduler.passwords, 1)
 
     async def _wait_for_window(self, window: Window, cost: int) -> None:
+        has_turn = self.window is window  # see `_wait_behind_own_writes`
         self.leave_window()
-        if not window.has_capacity() or window.queue.length:
-            await self.route.scheduler.wait_for_window(window, self.route.client)
+        if not has_turn and (not window.has_capacity() or window.queue.length):
+            await self.route.scheduler.wait_for_window(window, self.route.client, len(self.raw))
             self._check_deadline()
         if window.timed is None:
             window.start_timing(self)
         window.used += cost
         self.window, self.window_cost = window, cost
+
+    async def _wait_behind_own_writes(self) -> None:
+        """If its client has writes queued, waits for its turn now, before it is decoded and validated."""
+        route = self.route
+        window = route.writes
+        if route.client.flows[window.queue].lines:
+            await route.scheduler.wait_for_window(window, route.client, len(self.raw))
+            self._check_deadline()
+            window.used += 1
+            self.window, self.window_cost = window, 1
 
     def leave_window(self, *, is_complete: bool = False) -> None:
         """Makes way for other calls, once its work `is_complete` or the call has given up. Idempotent."""

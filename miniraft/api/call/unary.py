@@ -38,7 +38,10 @@ class UnaryCall(Call):
             endpoint.messages_received += 1
             context.received_bytes += len(raw)
             if self.began >= route.scheduler.open_until and not route.scheduler.may_run():
-                self._start_later()
+                self._start_later(needs_cpu=True)
+                return
+            if endpoint.may_write and route.writes.queue.length:
+                self._start_later(needs_cpu=False)
                 return
             served = None if endpoint.quick is None else endpoint.quick(self, raw)
             if served is not None:
@@ -57,12 +60,15 @@ class UnaryCall(Call):
             if not task.is_done:
                 self._wait(task)
 
-    def _start_later(self) -> None:
+    def _start_later(self, *, needs_cpu: bool) -> None:
         """Queues the call without decoding its request."""
         endpoint = self.route.endpoint
 
         async def serve() -> Any:
-            await self._wait_to_start()
+            if needs_cpu:
+                await self._wait_to_start()
+            if endpoint.may_write:
+                await self._wait_behind_own_writes()
             served = None if endpoint.quick is None else endpoint.quick(self, self.raw)
             return served or await endpoint.serve(self, parse(endpoint.operation.request, self.raw))
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 # As in etcd, each stream's interval of progress notices is up to a tenth longer, to spread them over time.
 _MAX_JITTER = 0.1
+_REQUEST_KEYS = 5  # a request takes at least as long as reading so many keys
 
 
 @stream("/etcdserverpb.Watch/Watch", json="watch")
@@ -39,7 +40,7 @@ async def watch(call: StreamCall) -> None:
         while (request := await call.receive(WatchRequest)) is not None:
             if await _is_authorized(call, watches, request):
                 _handle(sender, request, planner)
-            if pace.ends_step(1 + len(watches.watchers) if request.HasField("progress_request") else 1):
+            if pace.ends_step(_REQUEST_KEYS + len(watches.watchers) * request.HasField("progress_request")):
                 await call.service.turns.next()
             while watches.has_many_notices:  # the client sends requests faster than it reads responses
                 await sender.has_sent.wait()

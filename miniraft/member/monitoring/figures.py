@@ -60,6 +60,10 @@ class ApplyFigures:
         """Starts timing the next request."""
         self._started = self.clock()
 
+    def total_seconds(self) -> float:
+        """Returns the time for which requests have been applied successfully."""
+        return sum([histogram.sum for histogram in self.succeeded.values()])
+
     def applied(self, command: str, error: EtcdError | None, count: int = 1) -> None:
         """Records that `count` requests have been applied together, and starts timing the next one."""
         now = self.clock()

@@ -47,7 +47,7 @@ def admission_limits(random: Random) -> AdmissionLimits:
         return AdmissionLimits()
     return AdmissionLimits(
         slice_seconds=random.choice((0, 1)),
-        min_write_window=random.choice((1, 2, 512)),
+        write_window=random.choice((1, 2, 512)),
         max_write_window=random.choice((2, 512)),
         password_hashes=1,
         max_wait_ms=random.choice((500, 60_000)),

@@ -4,6 +4,7 @@ import pytest
 
 from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.metrics.network import client_families
+from miniraft.api.services import kv
 from miniraft.api.web.pages import Monitoring
 from miniraft.errors import TooManyRequests
 from miniraft.pb import rpc_pb2 as rpc
@@ -64,7 +65,7 @@ URGENT = [
 @pytest.mark.parametrize("urgent", URGENT, ids=lambda urgent: urgent[0])
 @pytest.mark.parametrize("flood", [SERIALIZABLE, put()], ids=["reads", "writes"])
 def test_urgent_calls_pass_the_flood_on_their_own_connection(urgent, flood):
-    member = Member(min_write_window=4, max_write_window=4)
+    member = Member(write_window=4, max_write_window=4)
     member.service.delay_ms = 2
     member.keyspace.leases.grant(7, 60)
     connection = Connection(member).flood(flood, 1000)
@@ -105,14 +106,16 @@ def test_steps_of_long_reads_are_shared_between_clients_not_between_reads():
         helpers.put(member.keyspace, b"1%04d" % number, b"value")
     long_list = "KV/Range", rpc.RangeRequest(key=b"1", range_end=b"2", keys_only=True, serializable=True)
     alone = member.finish(Connection(member).send(*long_list))
-    Connection(member).flood(long_list, 50)
+    flood = Connection(member).flood(long_list, 50)
     member.run(10)
     assert member.finish(Connection(member).send(*long_list)) <= 3 * alone
+    member.run(3 * alone)
+    assert flood.completed >= 3, "its lists are finished one after the other"
 
 
 # Writes -----------------------------------------------------------------------------------------
 def test_writes_wait_outside_the_log_and_another_client_goes_first():
-    member = Member(min_write_window=8, max_write_window=8)
+    member = Member(write_window=8, max_write_window=8)
     member.service.hold_writes = True
     flood = Connection(member)
     for _ in range(500):
@@ -140,7 +143,7 @@ def test_writes_wait_outside_the_log_and_another_client_goes_first():
     ids=["small", "medium", "large", "transaction", "grant", "compaction"],
 )
 def test_the_window_counts_what_writes_cost(write, count):
-    member = Member(min_write_window=100)
+    member = Member(write_window=100)
     member.service.hold_writes = True
     connection = Connection(member)
     for _ in range(count + 3):
@@ -150,20 +153,35 @@ def test_the_window_counts_what_writes_cost(write, count):
 
 
 def test_reads_do_not_wait_for_writes_that_are_stuck():
-    member = Member(min_write_window=1)
+    member = Member(write_window=1)
     member.service.hold_writes = True
     connection = Connection(member).flood(put(), 100)
-    reads = [connection.send(*get(10)), connection.send("KV/Txn", rpc.TxnRequest())]
+    reads = [connection.send(*get(10)), Connection(member).send("KV/Txn", rpc.TxnRequest())]
     assert member.finish(*reads) <= 3
 
 
+def test_writes_behind_those_of_their_connection_are_not_validated_early_and_keep_their_order(monkeypatch):
+    member, checked = Member(write_window=4, max_write_window=4), []
+    monkeypatch.setattr(kv, "check_put", lambda request: checked.append(request.key))
+    member.service.delay_ms = 20
+    connection, keys = Connection(member), [b"%d" % number for number in range(50)]
+    calls = [connection.send(*put(key)) for key in keys]
+    member.run(10)
+    assert checked == keys[:5]
+    member.finish(*calls)
+    assert [rpc.PutResponse.FromString(call.responses[0]).header.revision for call in calls] == [
+        *range(2, 52)
+    ]
+    member.assert_idle()
+
+
 def test_the_window_grows_on_a_slow_link_but_not_behind_a_backlog():
-    far = Member(min_write_window=16)
+    far = Member(write_window=16)
     far.service.delay_ms = 150
     Connection(far).flood(put(), 200)
     far.run(1200)
     assert far.scheduler.queued_count == 0
-    busy = Member(min_write_window=16)
+    busy = Member(write_window=16)
     propose = busy.service.propose
 
     def propose_behind_others(*arguments):
@@ -189,7 +207,7 @@ def test_password_hashes_wait_outside_the_threads():
 @pytest.mark.parametrize("ending", ["deadline", "cancel", "disconnect"])
 @pytest.mark.parametrize("request_", [SERIALIZABLE, LINEARIZABLE, put()], ids=["start", "resume", "write"])
 def test_a_queued_request_that_nobody_waits_for_is_not_executed(request_, ending):
-    member = Member(min_write_window=1, max_write_window=1)
+    member = Member(write_window=1, max_write_window=1)
     member.service.delay_ms = 5
     connection = Connection(member)
     calls = [connection.send(*request_, timeout_ms=50 if ending == "deadline" else None) for _ in range(500)]
@@ -205,9 +223,7 @@ def test_a_queued_request_that_nobody_waits_for_is_not_executed(request_, ending
 
 
 def test_beyond_the_bound_the_heavy_client_is_refused_and_nothing_of_that_is_applied():
-    member = Member(
-        request_bytes=1, max_waiting_bytes=100 * CALL_BYTES, min_write_window=4, max_write_window=4
-    )
+    member = Member(request_bytes=1, max_waiting_bytes=100 * CALL_BYTES, write_window=4, max_write_window=4)
     member.service.delay_ms = 20
     flood = Connection(member)
     calls = {b"%d" % number: flood.send(*put(b"%d" % number)) for number in range(300)}
@@ -223,7 +239,7 @@ def test_beyond_the_bound_the_heavy_client_is_refused_and_nothing_of_that_is_app
 
 
 def test_a_write_waits_for_a_minute_at_most():
-    member = Member(min_write_window=1)
+    member = Member(write_window=1)
     member.service.hold_writes = True
     connection = Connection(member)
     _, queued = connection.send(*put()), connection.send(*put())

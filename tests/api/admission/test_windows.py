@@ -1,0 +1,59 @@
+"""The size to which a window of writes settles."""
+
+import pytest
+
+from miniraft.api.admission.fair_queue import Flow
+from miniraft.api.admission.windows import WriteWindow
+
+
+class Writes:
+    def __init__(self):
+        self.now_ms = self.apply_ms = 0
+        self.window = WriteWindow(512, 16_384, lambda: self.now_ms, lambda: self.apply_ms / 1000)
+
+    def batch(self, count, latency_ms, apply_ms=0.0, *, is_complete=True):
+        self.window.start_timing(self)
+        self.window.used = count
+        self.now_ms += latency_ms + count * apply_ms
+        self.apply_ms += count * apply_ms
+        self.window.stop_timing(is_complete=is_complete)
+        self.window.used = 0
+
+    def flood(self, latency_ms, apply_ms):
+        ticket = self.window.queue.add(Flow())
+        for _ in range(20):
+            self.batch(self.window.size, latency_ms, apply_ms)
+        ticket.leave()
+        return self.window.size
+
+
+@pytest.mark.parametrize(
+    ("alone_ms", "flooded_ms", "apply_ms", "size"),
+    [
+        (2, 2, 0.02, 750),  # as many as are applied in 15 ms
+        (2, 2, 0.15, 100),
+        (2, 2, 50, 64),  # never less than an eighth
+        (2, 100, 0.02, 512),  # a disk that slows down under load
+        (150, 150, 0.02, 3750),  # a slow link
+        (150, 150, 0, 16_384),
+    ],
+)
+def test_the_size_in_a_flood(alone_ms, flooded_ms, apply_ms, size):
+    writes = Writes()
+    writes.batch(1, alone_ms)
+    assert writes.flood(flooded_ms, apply_ms) == pytest.approx(size, rel=0.02)
+    writes.batch(1, alone_ms)
+    assert writes.window.size == 512, "the next flood may be of another kind"
+
+
+def test_one_slow_write_before_a_flood_does_not_count_as_a_slow_link():
+    writes = Writes()
+    writes.batch(1, 1500)
+    assert writes.flood(2, 0.02) < 1000
+
+
+def test_a_write_that_was_given_up_says_nothing():
+    writes = Writes()
+    writes.window.queue.add(Flow())
+    writes.batch(512, 1, is_complete=False)
+    assert (writes.window.size, writes.window.timed) == (512, None)
