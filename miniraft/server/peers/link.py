@@ -55,6 +55,7 @@ from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, des
 from miniraft.server.peers.outbox import OpenStream, Outbox
 from miniraft.server.peers.questions import ask
 from miniraft.server.reporting import log
+from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
 from miniraft.server.tls.handshake import describe_tls_error
 
 if TYPE_CHECKING:
@@ -136,6 +137,7 @@ class PeerLink:
         self._dialled = asyncio.Event()
         self._reason = "no connection has been attempted yet"  # why there is no connection
         self._logged_at = self._diagnosed_at = -math.inf
+        self._tls_causes: set[str] = set()  # those explained since the last connection
         self._warned_at: dict[str, float] = {}  # by cause
         self._working_url = ""  # of the last stream
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-{peer.id:x}")
@@ -364,6 +366,7 @@ class PeerLink:
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
         self._logged_at, self._working_url = -math.inf, route.url
+        self._tls_causes.clear()
         found = {} if route.is_by_name else {"found_at": route.connection.remote.host}
         self._log("info", "connected to peer", route.url, **found)
         self.flush()
@@ -505,7 +508,7 @@ class PeerLink:
                 self._events.on_removed(self.peer.id, failure.message)
         elif was_connected:
             self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
-        elif time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS:
+        elif self._is_diagnosis_due(failure):
             is_first = not self._working_url and self._diagnosed_at == -math.inf
             if is_first and isinstance(failure, ConnectionRefusedError):
                 # Members that start together do not listen at the same instant. The next diagnosis warns.
@@ -516,6 +519,14 @@ class PeerLink:
             self._log(
                 "warn", "cannot connect to peer, retrying", url, cause="peer-unreachable", error=explanation
             )
+
+    def _is_diagnosis_due(self, failure: Exception) -> bool:
+        """A new mistake in TLS is explained at once: the last line may only have said the peer is down."""
+        cause = tls_cause(failure)
+        if cause != UNEXPLAINED_HANDSHAKE and cause not in self._tls_causes:
+            self._tls_causes.add(cause)
+            return True
+        return time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS
 
     def _believes_earlier_release(self, url: str) -> bool:
         """Whether a peer without an introduction has this member's history: it knows no lineages."""

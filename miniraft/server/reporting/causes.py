@@ -7,6 +7,7 @@ import ssl
 
 from miniraft.common.advice import Advice, Cause, split
 
+UNEXPLAINED_HANDSHAKE = "tls-handshake"
 _BY_ERRNO = {
     **dict.fromkeys((errno.ENOSPC, errno.EDQUOT), "disk-full"),
     **dict.fromkeys((errno.EIO, errno.EROFS), "disk-error"),
@@ -50,6 +51,8 @@ def with_system_cause(message: str, error: BaseException | None) -> str:
 def tls_cause(error: Exception) -> str:
     """Returns the `cause` with which to log this error."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return _BY_VERIFY_CODE.get(error.verify_code, "tls-handshake")
+        return _BY_VERIFY_CODE.get(getattr(error, "verify_code", 0), UNEXPLAINED_HANDSHAKE)
     reason = str(getattr(error, "reason", ""))
-    return next((cause for end, cause in _BY_END_OF_REASON.items() if reason.endswith(end)), "tls-handshake")
+    return next(
+        (cause for end, cause in _BY_END_OF_REASON.items() if reason.endswith(end)), UNEXPLAINED_HANDSHAKE
+    )

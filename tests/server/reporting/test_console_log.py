@@ -118,6 +118,30 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
     asyncio.run(scenario())
 
 
+def test_a_mistake_in_tls_is_explained_at_once_and_only_once(tmp_path, lines, monkeypatch):
+    monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 3600)
+    failure = ssl.SSLError("no TLS there")
+    failure.reason = "WRONG_VERSION_NUMBER"
+    explained = []
+
+    async def explain(_url, failure, *_, **__):
+        explained.append(failure)
+        return "explained"
+
+    async def scenario():
+        async with TestCluster(tmp_path, 2) as cluster:
+            await eventually(lambda: "connected to m2" in lines())
+            await cluster.stop("m2")
+            await eventually(lambda: any(line.startswith("lost connection to m2") for line in lines()))
+            monkeypatch.setattr(link, "explain_failure", explain)
+            (to_m2,) = cluster.servers["m1"].node.transport._links.values()
+            for error in (ConnectionRefusedError(), failure, failure):
+                await to_m2._handle_failure(cluster.peer_urls["m2"], error, was_connected=False)
+
+    asyncio.run(scenario())
+    assert explained == [failure]
+
+
 def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lines, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, allow_partitions=True) as cluster:

@@ -174,9 +174,6 @@ def wrong_certificates(folder, program):
         with started_with(victim, *other_ca):
             wait_until_named("unknown-ca", *others)
         with started_with(victim, f"--listen-peer-urls={victim.peer_url.replace('https', 'http')}"):
-            until(lambda: is_listening(victim.peer_url), "the peer port")
-            others[0].kill()  # miniraft looks into a lost connection only after half a minute
-            others[0].start()
             wait_until_named("tls-scheme", *others)
         issue_again(good, "n3-peer", "peer-ca", days_left=-1)
         with started_with(victim):
@@ -215,11 +212,6 @@ def one_member(folder, program):
             overwrite(member.data / "member/snap/db", 0, bytes(8192))
             assert failed_start(member) == {"database-damaged"}
     return patient.members
-
-
-def is_listening(url):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", int(url.rpartition(":")[2]))) == 0
 
 
 def is_refused(patient):
