@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from miniraft.http.http2.connection import Http2Connection, Http2Settings
-from miniraft.http.http2.field_blocks import FieldTable
+from miniraft.http.http2.field_blocks import FieldTable, Malformed, check_fields, declared_length
 from miniraft.http.http2.frames import END_STREAM, MAX_STREAM_ID, PREFACE, ConnectionFault, ErrorCode, Setting
-from miniraft.http.http2.requests import Malformed, check_fields, declared_length
 from miniraft.http.http2.stream import ENDED, OPEN_WITH_LENGTH
 
 if TYPE_CHECKING:

@@ -6,9 +6,10 @@ equal fields always have the same encoding, which can be precomputed.
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from miniraft.http.http2.frames import ConnectionFault, ErrorCode
+from miniraft.http.http2.frames import ConnectionFault, ErrorCode, StreamFault
 from miniraft.http.http2.huffman import HuffmanError, decode_huffman
 
 if TYPE_CHECKING:
@@ -202,3 +203,49 @@ def _integer(value: int, pattern: int, mask: int) -> bytes:
         value >>= 7
     written.append(value)
     return bytes(written)
+
+
+# The rules for fields of requests and responses (RFC 9113) -------------------------------------
+# 8.2.1: valid names, and what values must not contain.
+_NAME: Final = re.compile(rb"[!-9;-@\[-~]+").fullmatch
+_BAD_VALUE: Final = re.compile(rb"[\0\r\n]|^[ \t]|[ \t]$").search
+_CONNECTION_FIELDS: Final = frozenset(  # 8.2.2
+    (b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade")
+)
+
+
+class Malformed(StreamFault):
+    """A malformed request or response (8.1.1)."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(ErrorCode.PROTOCOL_ERROR, text)
+
+
+def check_fields(fields: Iterable[Field], pseudo: frozenset[bytes] = frozenset()) -> None:
+    """Raises Malformed for invalid fields. `pseudo` has the allowed pseudo-header fields."""
+    seen: set[bytes] = set()
+    may_be_pseudo = True
+    for name, value in fields:
+        if name[:1] == b":":
+            if not may_be_pseudo or name in seen or name not in pseudo:  # 8.3
+                raise Malformed(f"pseudo-header field {name!r} is unknown, repeated, or after other fields")
+            seen.add(name)
+        else:
+            may_be_pseudo = False
+            if not _NAME(name):
+                raise Malformed(f"{name!r} is not a valid field name; names are in lower case")
+            if name in _CONNECTION_FIELDS or (name == b"te" and value.lower() != b"trailers"):
+                raise Malformed(f"{name!r} is not allowed in HTTP/2")
+        if _BAD_VALUE(value):
+            raise Malformed(f"the value of {name!r} has a line break, NUL, or surrounding white space")
+
+
+def declared_length(fields: Iterable[Field]) -> int | None:
+    """Returns the content-length, or None. Raises Malformed."""
+    declared = {value for name, value in fields if name == b"content-length"}
+    if not declared:
+        return None
+    value = declared.pop()
+    if declared or not value.isdigit():
+        raise Malformed("the content-length is not a number, or is repeated")
+    return int(value)

@@ -8,17 +8,24 @@ it to the table, which changes the indexes of all other entries, so no two block
 
 from __future__ import annotations
 
-import re
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from miniraft.http.exchange import RequestHead
-from miniraft.http.http2.field_blocks import ENTRY_BYTES, FIRST_DYNAMIC, RESIZE, FieldTable
+from miniraft.http.http2.field_blocks import (
+    ENTRY_BYTES,
+    FIRST_DYNAMIC,
+    RESIZE,
+    FieldTable,
+    Malformed,
+    check_fields,
+    declared_length,
+)
 from miniraft.http.http2.frames import ErrorCode, StreamFault
 from miniraft.http.http2.huffman import HuffmanError, decode_huffman
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
     from miniraft.http.http2.field_blocks import Field
 
@@ -29,20 +36,7 @@ _TIMEOUT: Final = b"grpc-timeout"
 _MAX_CACHED: Final = 64  # cached requests of one connection, in each of its caches
 _MAX_CACHED_BYTES: Final = 8192  # of the headers of one cached request
 
-# 8.2.1: valid names, and what values must not contain.
-_NAME: Final = re.compile(rb"[!-9;-@\[-~]+").fullmatch
-_BAD_VALUE: Final = re.compile(rb"[\0\r\n]|^[ \t]|[ \t]$").search
-_CONNECTION_FIELDS: Final = frozenset(  # 8.2.2
-    (b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade")
-)
 _REQUEST_PSEUDO_FIELDS: Final = frozenset((b":method", b":scheme", b":authority", b":path"))  # 8.3.1
-
-
-class Malformed(StreamFault):
-    """A malformed request or response (8.1.1)."""
-
-    def __init__(self, text: str) -> None:
-        super().__init__(ErrorCode.PROTOCOL_ERROR, text)
 
 
 class FieldsTooLarge(StreamFault):
@@ -51,36 +45,6 @@ class FieldsTooLarge(StreamFault):
     def __init__(self, size_bytes: int, limit_bytes: int) -> None:
         text = f"the header fields take {size_bytes} bytes; the limit is {limit_bytes}"
         super().__init__(ErrorCode.PROTOCOL_ERROR, text)
-
-
-def check_fields(fields: Iterable[Field], pseudo: frozenset[bytes] = frozenset()) -> None:
-    """Raises Malformed for invalid fields. `pseudo` has the allowed pseudo-header fields."""
-    seen: set[bytes] = set()
-    may_be_pseudo = True
-    for name, value in fields:
-        if name[:1] == b":":
-            if not may_be_pseudo or name in seen or name not in pseudo:  # 8.3
-                raise Malformed(f"pseudo-header field {name!r} is unknown, repeated, or after other fields")
-            seen.add(name)
-        else:
-            may_be_pseudo = False
-            if not _NAME(name):
-                raise Malformed(f"{name!r} is not a valid field name; names are in lower case")
-            if name in _CONNECTION_FIELDS or (name == b"te" and value.lower() != b"trailers"):
-                raise Malformed(f"{name!r} is not allowed in HTTP/2")
-        if _BAD_VALUE(value):
-            raise Malformed(f"the value of {name!r} has a line break, NUL, or surrounding white space")
-
-
-def declared_length(fields: Iterable[Field]) -> int | None:
-    """Returns the content-length, or None. Raises Malformed."""
-    declared = {value for name, value in fields if name == b"content-length"}
-    if not declared:
-        return None
-    value = declared.pop()
-    if declared or not value.isdigit():
-        raise Malformed("the content-length is not a number, or is repeated")
-    return int(value)
 
 
 def parse_request(fields: Sequence[Field]) -> tuple[RequestHead, int | None]:
