@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 # As in etcd, each stream's interval of progress notices is up to a tenth longer, to spread them over time.
 _MAX_JITTER = 0.1
-_REQUEST_KEYS = 5  # a request takes at least as long as reading so many keys
+_REQUEST_KEYS = 4  # a request takes at least as long as reading so many keys
 
 
 @stream("/etcdserverpb.Watch/Watch", json="watch")
