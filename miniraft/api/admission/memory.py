@@ -239,6 +239,7 @@ class RequestMemory:
         """Ends the uploads that have stalled or waited too long, and the throttling once memory is free."""
         busy_clients = sum(client.waiting_bytes > 0 for client in clients)
         self.share_bytes = self._limits.max_waiting_bytes // max(2, busy_clients)
+        self._refuse_excess()
         is_contended = self._queue.length > 0 and not self._has_capacity()
         is_relieved = self.used_bytes <= self.limit_bytes // 2 and not self.queued_count
         for sender in list(self._senders.values()):
@@ -252,6 +253,15 @@ class RequestMemory:
                 sender.end_throttling = None
             if not sender.uploads and sender.end_throttling is None:
                 del self._senders[sender.client]
+
+    def _refuse_excess(self) -> None:
+        """Bounds the uploads in line like waiting calls: refuses the newest beyond an equal share."""
+        max_count = self._limits.max_waiting_bytes // CALL_BYTES
+        if self.queued_count > max_count:
+            lines = [sender.line for sender in self._senders.values() if sender.line]
+            for line in lines:
+                while len(line) > max(1, max_count // len(lines)):
+                    self._refuse(next(reversed(line)), TooManyRequests())
 
     def _check_progress(self, upload: Upload, now_ms: int, *, is_contended: bool) -> None:
         if not is_contended or upload.size_bytes - upload.since_bytes >= upload.granted_bytes // _PARTS:

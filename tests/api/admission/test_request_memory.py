@@ -145,6 +145,21 @@ def test_an_upload_waits_for_a_minute_at_most(member):
     assert len(member.service.held) == 1
 
 
+def test_the_number_of_waiting_uploads_is_bounded():
+    member = Member(request_bytes=64 * KIB, max_waiting_bytes=100 * CALL_BYTES)
+    member.service.hold_writes = True
+    heavy, light = Connection(member), Connection(member)
+    heavy.send(*put(size_bytes=300 * KIB))  # gets the only grant, and keeps it
+    member.run(20)
+    many = [heavy.send(*put(size_bytes=8 * KIB)) for _ in range(200)]
+    few = [light.send(*put(size_bytes=200 * KIB)) for _ in range(5)]
+    member.skip(2)
+    assert [call.status and call.status.message for call in many] == [None] * 50 + [
+        TooManyRequests.message
+    ] * 150
+    assert not any(call.status for call in few)
+
+
 def test_a_lost_connection_frees_its_uploads(member):
     connection = throttled(member)
     member.connections.clear()
