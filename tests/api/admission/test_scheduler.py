@@ -6,9 +6,11 @@ from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.metrics.network import client_families
 from miniraft.api.services import kv
 from miniraft.api.web.pages import Monitoring
-from miniraft.errors import TooManyRequests
+from miniraft.errors import Code, TooManyRequests
+from miniraft.http.exchange import Caller
 from miniraft.pb import rpc_pb2 as rpc
-from tests.api.admission.rig import Call, Connection, JsonCall, Member, get, put
+from miniraft.server.network.input_gate import InputGate
+from tests.api.admission.rig import KIB, Call, Connection, JsonCall, Member, get, put
 from tests.storage.keyspace import helpers
 
 LINEARIZABLE, SERIALIZABLE = get(1000), get(1000, serializable=True)
@@ -40,6 +42,35 @@ def test_a_flood_leaves_time_for_timers_and_for_another_client(read, connections
         member.run(150)
     assert member.longest_turn_ms <= MAX_TURN_MS
     assert member.reads > 0.85 * member.host.now_ms(), "the member must stay busy"
+
+
+def test_a_client_that_pauses_goes_first_although_it_uses_more_than_an_equal_share():
+    member = Member()
+    for _ in range(100):
+        Connection(member).flood(get(500, serializable=True), 2)
+    member.run(500)
+    other = Connection(member)
+    for _ in range(6):
+        assert member.finish(other.send(*get(2000))) <= 4
+        member.run(110)
+
+
+def test_parsing_input_is_scheduled_and_a_full_gate_stops_reading():
+    member, parsed = Member(), []
+
+    def parse(data):
+        parsed.append(data)
+        member.host.spend(5)
+
+    gate = InputGate(member.scheduler, Caller("10.0.0.1", 1, is_secure=False), parse)
+    pieces = [bytes([number]) * 32 * KIB for number in range(20)]
+    for piece in pieces:
+        if not gate.holds(piece):
+            parse(piece)
+    assert (len(parsed), gate.is_full) == (2, True)
+    member.run(200)
+    assert (parsed, gate.is_full) == (pieces, False)
+    assert member.longest_turn_ms <= MAX_TURN_MS
 
 
 def test_clients_share_by_cost_not_by_requests_or_by_calls_in_flight():
@@ -220,6 +251,18 @@ def test_a_queued_request_that_nobody_waits_for_is_not_executed(request_, ending
     member.run(1000)
     assert 0 < member.reads + member.keyspace.revision - 1 < 100
     member.assert_idle()
+
+
+def test_a_write_whose_deadline_has_passed_is_not_proposed_although_its_timer_is_late():
+    member = Member(write_window=1)
+    member.service.hold_writes = True
+    connection = Connection(member)
+    _, late = connection.send(*put()), connection.send(*put(), timeout_ms=4100)  # its timer: at 4,224 ms
+    member.run(3)
+    member.host.spend(4110)
+    member.service.held.pop().fail(TooManyRequests())
+    member.finish(late)
+    assert (late.status.code, member.service.held) == (Code.DEADLINE_EXCEEDED, [])
 
 
 def test_beyond_the_bound_the_heavy_client_is_refused_and_nothing_of_that_is_applied():
