@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from miniraft.http.http2.connection import Http2Connection, Http2Settings
-from miniraft.http.http2.field_blocks import write_fields
+from miniraft.http.http2.field_blocks import Malformed, check_fields, write_fields
 from miniraft.http.http2.frames import (
     END_STREAM,
     MAX_STREAM_ID,
@@ -16,7 +16,7 @@ from miniraft.http.http2.frames import (
     StreamFault,
     goaway,
 )
-from miniraft.http.http2.requests import FieldsTooLarge, Malformed, RequestReader, check_fields
+from miniraft.http.http2.requests import FieldsTooLarge, RequestReader
 from miniraft.http.http2.stream import ENDED, OPEN, OPEN_WITH_LENGTH
 
 if TYPE_CHECKING:
