@@ -9,7 +9,10 @@ from dataclasses import dataclass
 class AdmissionLimits:
     """None of these changes the result of a request that is served."""
 
-    slice_seconds: float = 0.01  # of work for clients, before the event loop runs timers and reads sockets
+    # Queueing a request costs up to a quarter as much as serving it, so a burst is served without.
+    burst_seconds: float = 0.05  # of work in one turn of the event loop, before further work is queued
+    write_burst: int = 640  # beyond the window, before further writes are queued
+    slice_seconds: float = 0.01  # of queued work, before the event loop runs timers and reads sockets
     write_window: int = 512  # in small puts: see `write_cost`
     max_write_window: int = 16_384
     password_hashes: int = 4  # in progress; twice the number of threads, so that none is idle

@@ -1,9 +1,9 @@
 """Decides which client's work runs next, and how much of it in one turn of the event loop.
 
-Work runs as soon as it arrives for one slice of time. If the event loop has not had a turn by then, further
+Work runs as soon as it arrives, for one burst of time. If the event loop has not had a turn by then, further
 work is queued, and from then on all work is, until the queue is empty. Each turn serves the queues for one
-slice. A turn therefore takes a few slices at most, however much clients send, and Raft's timers and messages
-wait no longer than that.
+shorter slice, or empties them in one burst. A turn therefore takes three bursts at most, however much
+clients send, and Raft's timers and messages wait no longer than that.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ _QUANTUM_SECONDS: Final = 0.0005
 _MIN_COST_SECONDS: Final = 0.000_002  # so that flows take turns without a clock too, as in the simulator
 # A client must not pay for a garbage collection, or for the time that another process had the CPU.
 _MAX_COST_SECONDS: Final = 4 * _QUANTUM_SECONDS
+_AVERAGED_TICKETS: Final = 64
 _STEPS_IN_A_ROW: Final = 32
 _CHECK_MS: Final = 1000
 
@@ -60,7 +61,10 @@ class Scheduler:
         self._host = host = service.host
         self.clock = service.member.figures.clock
         self.open_until = _CLOSED  # until then, work may run without asking `may_run`
-        sizes, applies = (limits.write_window, limits.max_write_window), service.member.figures.applies
+        sizes, applies = (
+            (limits.write_window, limits.max_write_window, limits.write_burst),
+            service.member.figures.applies,
+        )
         self.writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
         self.urgent_writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
         self.passwords = Window(limits.password_hashes)
@@ -70,7 +74,8 @@ class Scheduler:
         self._steps = FairQueue(_QUANTUM_SECONDS)
         self._windows = (self.urgent_writes, self.writes, self.passwords)
         self._clients: WeakValueDictionary[tuple[int, bool], Client] = WeakValueDictionary()
-        self._has_had_slice = False  # since the event loop's last turn
+        self._has_had_burst = False  # since the event loop's last turn
+        self._ticket_seconds = _QUANTUM_SECONDS  # what queued work has cost lately
         self._is_run_scheduled = False
         self._is_check_scheduled = False
 
@@ -89,11 +94,11 @@ class Scheduler:
 
     # CPU time ---------------------------------------------------------------------------------
     def may_run(self) -> bool:
-        """Whether work may run now although `open_until` has passed. If so, a new slice begins."""
-        if self._has_had_slice or self._cpu.length or self.memory.is_full or not self.limits.slice_seconds:
+        """Whether work may run now although `open_until` has passed. If so, a new burst begins."""
+        if self._has_had_burst or self._cpu.length or self.memory.is_full or not self.limits.burst_seconds:
             return False
-        self._has_had_slice = True
-        self.open_until = self.clock() + self.limits.slice_seconds
+        self._has_had_burst = True
+        self.open_until = self.clock() + self.limits.burst_seconds
         self._schedule_run()
         return True
 
@@ -170,17 +175,19 @@ class Scheduler:
 
     def _run(self) -> None:
         """Serves one step, and the other queues in turn for one slice."""
-        self._has_had_slice = False
+        self._has_had_burst = False
         try:
             if self._steps.length:
                 self._steps.serve_next(self._serve_timed, _never)
-            slice_end = self.clock() + self.limits.slice_seconds
+            # Otherwise clients that send their next request at once would keep the queue from emptying.
+            is_burst = self._cpu.length * self._ticket_seconds < self.limits.burst_seconds
+            slice_end = self.clock() + (self.limits.burst_seconds if is_burst else self.limits.slice_seconds)
             while self._serve_each_queue() and self.clock() < slice_end:
                 pass
         finally:
             self._is_run_scheduled = False
             can_write = any(window.queue.length and window.has_capacity() for window in self._windows)
-            if self._cpu.length or self._steps.length or can_write or self._has_had_slice:
+            if self._cpu.length or self._steps.length or can_write or self._has_had_burst:
                 self._schedule_run()
 
     def _serve_each_queue(self) -> bool:
@@ -189,7 +196,7 @@ class Scheduler:
         if has_served:
             self._cpu.serve_next(self._serve_cpu, _always)
         for window in self._windows:
-            if window.queue.length and window.used < window.size:
+            if window.queue.length and window.has_capacity():
                 has_served = True
                 window.queue.serve_next(partial(self._serve_window, window), window.has_capacity)
         return has_served
@@ -202,6 +209,7 @@ class Scheduler:
     def _serve_cpu(self, ticket: Ticket) -> float:
         self._count_wait(ticket)
         seconds = self._serve_timed(ticket)
+        self._ticket_seconds += (seconds - self._ticket_seconds) / _AVERAGED_TICKETS
         self.open_until = _CLOSED  # see `start_calls_at_once`
         return seconds
 

@@ -33,17 +33,20 @@ class Window:
     Work begins while `used` is below `size`, so that work which costs more than the whole window begins too.
     """
 
-    __slots__ = ("queue", "size", "timed", "used")
+    __slots__ = ("burst_size", "last_cost", "queue", "size", "timed", "used")
 
-    def __init__(self, size: int) -> None:
+    def __init__(self, size: int, burst: int = 0) -> None:
+        """`burst`: how much more may begin while no call waits."""
+        self.burst_size = size + burst
         self.queue = FairQueue(min(_QUANTUM, max(1, size // _QUANTUM)))
         self.size = size
         self.used = 0
+        self.last_cost = 1  # stands for that of the calls in the queue, which is not known yet
         self.timed: object = None  # one call at a time is timed
 
     def has_capacity(self) -> bool:
-        """Whether more work may begin."""
-        return self.used < self.size
+        """Whether more work may begin. All of it may if it is only a burst, which ends the queueing."""
+        return self.used < self.size or self.used + self.queue.length * self.last_cost < self.burst_size
 
     def start_timing(self, call: object) -> None:
         """Times the work that this call is about to add."""
@@ -67,10 +70,15 @@ class WriteWindow(Window):
     __slots__ = ("_apply_seconds", "_base_ms", "_clock_ms", "_max_size", "_started", "_usual_size")
 
     def __init__(
-        self, size: int, max_size: int, clock_ms: Callable[[], int], apply_seconds: Callable[[], float]
+        self,
+        size: int,
+        max_size: int,
+        burst: int,
+        clock_ms: Callable[[], int],
+        apply_seconds: Callable[[], float],
     ) -> None:
         """`apply_seconds` returns the total time for which the member has applied entries."""
-        super().__init__(size)
+        super().__init__(size, burst)
         self._usual_size = size
         self._max_size = max(size, max_size)
         self._clock_ms = clock_ms

@@ -111,7 +111,7 @@ class Call(Holder):
         route = self.route
         service, window = route.context.service, route.writes
         cost = write_cost(len(request), operations) if operations or len(request) >= PUT_BYTES else 1
-        if window.used >= window.size or window.queue.length or window.timed is None or self.window:
+        if window.used >= window.burst_size or window.queue.length or window.timed is None or self.window:
             await self._wait_for_window(window, cost)
         else:  # all that it would do
             window.used += cost
@@ -161,11 +161,12 @@ class Call(Holder):
     async def _wait_for_window(self, window: Window, cost: int) -> None:
         has_turn = self.window is window  # see `_wait_behind_own_writes`
         self.leave_window()
-        if not has_turn and (not window.has_capacity() or window.queue.length):
+        if not has_turn and (window.queue.length or not window.has_capacity()):
             await self.route.scheduler.wait_for_window(window, self.route.client, len(self.raw))
             self._check_deadline()
         if window.timed is None:
             window.start_timing(self)
+        window.last_cost = cost
         window.used += cost
         self.window, self.window_cost = window, cost
 

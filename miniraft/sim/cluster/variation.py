@@ -46,7 +46,9 @@ def admission_limits(random: Random) -> AdmissionLimits:
     if random.random() < _DEFAULT_THRESHOLDS_SHARE:
         return AdmissionLimits()
     return AdmissionLimits(
-        slice_seconds=random.choice((0, 1)),
+        burst_seconds=(seconds := random.choice((0, 1))),
+        slice_seconds=seconds,
+        write_burst=0,
         write_window=random.choice((1, 2, 512)),
         max_write_window=random.choice((2, 512)),
         password_hashes=1,

@@ -24,6 +24,7 @@ from tests.support.memory_service import MemoryService, VirtualHost
 
 KIB, MIB = 1 << 10, 1 << 20
 WINDOW_BYTES = 128 * KIB
+SMALL_BURSTS = AdmissionLimits(burst_seconds=0.01, write_burst=0)  # so that few requests are a flood
 
 
 def get(cost_us, **options):
@@ -60,7 +61,7 @@ class Member:
         self.host = TurnHost()
         self.service = MemoryService(host=self.host)
         self.keyspace = self.service.member.keyspace
-        self.scheduler = Scheduler(self.service, replace(AdmissionLimits(), **limits))
+        self.scheduler = Scheduler(self.service, replace(SMALL_BURSTS, **limits))
         self.memory = self.scheduler.memory
         self.api = ClientApi(self.service, Metrics(), scheduler=self.scheduler)
         self.connections = []

@@ -1,7 +1,10 @@
 """Floods of requests, in virtual time: turns stay short, clients get equal shares, no work is wasted."""
 
+from dataclasses import asdict
+
 import pytest
 
+from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.metrics.network import client_families
 from miniraft.api.services import kv
@@ -25,6 +28,32 @@ def test_nothing_waits_without_overload():
     member.run(100)
     assert all(connection.completed > 500 for connection in member.connections)
     assert member.scheduler.monitor.wait_seconds.settle().count == 0
+
+
+def test_a_burst_is_served_at_once_but_a_flood_in_short_slices():
+    member = Member(**asdict(AdmissionLimits()))
+    member.service.delay_ms = 2
+    connection = Connection(member)
+    member.finish(*(connection.send(*request) for request in [put()] * 1000 + [SERIALIZABLE] * 40))
+    assert member.scheduler.monitor.wait_seconds.settle().count == 0
+    connection.flood(SERIALIZABLE, 500)
+    member.run(200)
+    assert member.longest_turn_ms <= 2 * 50 + MAX_TURN_MS
+    member.longest_turn_ms = 0
+    member.run(300)
+    assert member.longest_turn_ms <= 12
+
+
+@pytest.mark.parametrize(("request_", "spike"), [(get(30), [get(1000)] * 100), (put(), [put()] * 600)])
+def test_queueing_ends_after_a_spike_although_the_clients_stay_busy(request_, spike):
+    member = Member(**asdict(AdmissionLimits()))
+    member.service.delay_ms = 30
+    connections = [Connection(member).flood(request_, 80) for _ in range(10)]
+    member.finish(*(connections[0].send(*request) for request in spike))
+    member.run(100)
+    waits = member.scheduler.monitor.wait_seconds.settle().count
+    member.run(60)
+    assert 0 < waits == member.scheduler.monitor.wait_seconds.settle().count
 
 
 @pytest.mark.parametrize("read", [LINEARIZABLE, SERIALIZABLE])
@@ -294,7 +323,7 @@ def test_a_write_waits_for_a_minute_at_most():
 
 
 def test_a_watch_that_is_cancelled_while_it_is_queued_never_opens():
-    member = Member(slice_seconds=0)
+    member = Member(burst_seconds=0, slice_seconds=0)
     connection = Connection(member)
     calls = [Call(connection.client, "Watch/Watch") for _ in range(50)]
     for call in calls:

@@ -9,7 +9,7 @@ from miniraft.api.admission.windows import WriteWindow
 class Writes:
     def __init__(self):
         self.now_ms = self.apply_ms = 0
-        self.window = WriteWindow(512, 16_384, lambda: self.now_ms, lambda: self.apply_ms / 1000)
+        self.window = WriteWindow(512, 16_384, 0, lambda: self.now_ms, lambda: self.apply_ms / 1000)
 
     def batch(self, count, latency_ms, apply_ms=0.0, *, is_complete=True):
         self.window.start_timing(self)
