@@ -204,12 +204,13 @@ class Scheduler:
     def _serve_timed(self, ticket: Ticket) -> float:
         began = self.clock()
         ticket.resolve(None)
-        return min(self.clock() - began + _MIN_COST_SECONDS, _MAX_COST_SECONDS)
+        seconds = self.clock() - began + _MIN_COST_SECONDS
+        self._ticket_seconds += (seconds - self._ticket_seconds) / _AVERAGED_TICKETS
+        return min(seconds, _MAX_COST_SECONDS)
 
     def _serve_cpu(self, ticket: Ticket) -> float:
         self._count_wait(ticket)
         seconds = self._serve_timed(ticket)
-        self._ticket_seconds += (seconds - self._ticket_seconds) / _AVERAGED_TICKETS
         self.open_until = _CLOSED  # see `start_calls_at_once`
         return seconds
 
