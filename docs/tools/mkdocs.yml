@@ -30,7 +30,6 @@ nav:
       - Your first cluster: learning/first-cluster.md
       - The playground: learning/playground.md
       - Open the playground: playground/index.html
-      - Quorum and cluster size: learning/majority.md
       - Everyday commands: learning/guide.md
       - Kubernetes high availability: learning/kubernetes.md
       - Drills for the CKA exam: learning/drills.md
@@ -53,12 +52,9 @@ nav:
       - Helm chart: operating/helm.md
       - Migrating from Bitnami's chart: operating/from-bitnami.md
       - Clustering and reconfiguration: operating/members.md
-      - Running under systemd or kubeadm: operating/in-etcds-place.md
       - Migrating from etcd: operating/from-etcd.md
       - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
-      - Load by client and prefix: operating/top.md
-      - Automatic defragmentation: operating/defragment.md
       - Upgrading miniraft: operating/upgrade.md
   - Reference:
       - Glossary: reference/glossary.md
@@ -69,7 +65,6 @@ nav:
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
       - Performance benchmarks: reference/measurements.md
-      - Compatibility: reference/what-was-run.md
       - Client API: reference/client.md
       - Commands: reference/commands/index.md
       - Server flags: reference/commands/flags.md

@@ -53,12 +53,12 @@ _USED_IN = {
     "open": "operating/open.md",
     "rescue": "operating/does-not-start.md",
     "certs": "operating/certificates.md",
-    "top": "operating/top.md",
+    "top": "operating/monitoring.md#load-by-client-and-prefix",
     "gateway": "operating/members.md#gateway",
     "embed": "programming/embed.md",
 }
 _EXPLAINED_IN = {
-    "auto-defragment": "operating/defragment.md",
+    "auto-defragment": "reference/limits.md#automatic-defragmentation",
     "force-new-cluster": "operating/recovery.md#recover-from-quorum-loss",
     "quota-backend-bytes": "reference/limits.md",
     "self-heal": "reference/membership.md#self-healing",

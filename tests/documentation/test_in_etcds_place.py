@@ -24,7 +24,7 @@ from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
-BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/operating/in-etcds-place.md").read_text())}
+BLOCKS = {block.kind: block.text for block in blocks((ROOT / "docs/operating/from-etcd.md").read_text())}
 PROGRAMS = Path(sys.executable).parent
 
 

@@ -38,7 +38,7 @@ def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
     recipes = (tmp_path / "site" / "programming" / "client.html").read_text()
     assert 'href="../reference/client.html">API reference' in recipes
 
-    (tmp_path / "docs" / "learning" / "majority.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
+    (tmp_path / "docs" / "learning" / "guide.md").write_text("# Why\n\n[nowhere](nothing.md)\n")
     done = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--config-file", tmp_path / "mkdocs.yml"],
         capture_output=True,
