@@ -76,12 +76,12 @@ def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]
     if problem := missing(etcd, alone=options.no_etcd):
         raise SystemExit(problem)
     interrupt_on_signals()
-    with tempfile.TemporaryDirectory(prefix="benchmark-programs-") as folder:
-        certificate = make_certificate(Path(folder))
+    with tempfile.TemporaryDirectory(prefix="benchmark-programs-") as directory:
+        certificate = make_certificate(Path(directory))
         make = systems(etcd, certificate, shared_ports=options.shared_ports)
         if options.against is not None:
             try:
-                name, command = unpack(options.against, Path(folder) / "earlier")
+                name, command = unpack(options.against, Path(directory) / "earlier")
             except ValueError as error:
                 raise SystemExit(f"--against: {error}") from error
             # First, so that today's code is measured right beside each of the others.

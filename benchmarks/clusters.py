@@ -37,11 +37,11 @@ class Ports(NamedTuple):
     peer: int
 
 
-def make_certificate(folder: Path) -> Path:
+def make_certificate(directory: Path) -> Path:
     """Creates one certificate for all members of both systems; returns its path without the suffix."""
-    command = [sys.executable, "-m", "miniraft.certs", f"--out={folder}", "--member=every", "--quiet"]
+    command = [sys.executable, "-m", "miniraft.certs", f"--out={directory}", "--member=every", "--quiet"]
     subprocess.run(command, check=True, cwd=REPOSITORY)
-    return folder / "every-server"
+    return directory / "every-server"
 
 
 def calls_by_status(metrics: str) -> Counter[str]:
@@ -80,7 +80,7 @@ class Cluster:
         Only a `size` of three has members to fail over to, restart or replace.
         """
         self.name = name
-        self.folder = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
+        self.directory = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
         self._command = command
         self._certificate = certificate
         self._shared_ports = shared_ports
@@ -118,7 +118,7 @@ class Cluster:
         ports = self.ports[number]
         clients = f"http://127.0.0.1:{ports.grpc},https://127.0.0.1:{ports.tls}"
         name = f"m{number}"
-        peers = {f"m{n}": f"http://127.0.0.1:{one.peer}" for n, one in enumerate(self.ports)}
+        peers = {f"m{n}": f"http://127.0.0.1:{ports.peer}" for n, ports in enumerate(self.ports)}
         flags = {
             "cert-file": self._certificate.with_suffix(".crt"),
             "key-file": self._certificate.with_suffix(".key"),
@@ -129,18 +129,18 @@ class Cluster:
             flags["listen-client-http-urls"] = f"http://127.0.0.1:{ports.json}"
         command = [
             *self._command,
-            *member_flags(name, self.folder / name, clients, peers[name], cluster=peers),
+            *member_flags(name, self.directory / name, clients, peers[name], cluster=peers),
             *(f"--{flag}={value}" for flag, value in flags.items()),
             *self._flags,
             *more_flags,
         ]
-        with (self.folder / f"m{number}.log").open("ab") as log:
+        with (self.directory / f"m{number}.log").open("ab") as log:
             return spawn(command, stdout=log, stderr=log)
 
     def _check_alive(self) -> None:
         for number, process in enumerate(self.processes):
             if process.poll() is not None:
-                log = (self.folder / f"m{number}.log").read_text(errors="replace")
+                log = (self.directory / f"m{number}.log").read_text(errors="replace")
                 raise RuntimeError(f"{self.name} m{number} ended with {process.returncode}:\n{log[-2000:]}")
 
     def post(
@@ -247,7 +247,7 @@ class Cluster:
         follower = (leader + 1) % 3
         self.processes[follower].kill()
         self.processes[follower].wait()
-        shutil.rmtree(self.folder / f"m{follower}")
+        shutil.rmtree(self.directory / f"m{follower}")
         members = self.post(leader, "/v3/cluster/member/list", {})["members"]
         (dead,) = [member for member in members if member["name"] == f"m{follower}"]
         self.post(leader, "/v3/cluster/member/remove", {"ID": dead["ID"]})
@@ -284,4 +284,4 @@ class Cluster:
         """Kills all members and deletes their data."""
         self.kill()
         self._held.close()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)

@@ -65,7 +65,7 @@ class Round(NamedTuple):
 
     keys: int
     seconds: float
-    processor_seconds: float
+    cpu_seconds: float
     member_seconds: float  # of the member that is read, with its work for the writer
     peak_mb: float
     before_ms: float
@@ -133,8 +133,8 @@ def main() -> None:
     if problem := missing(etcd, alone=False, tools=False):
         raise SystemExit(problem)
     print(f"{'keys':>18}", *(f"{name:>10}" for name in _COLUMNS))
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        for make in systems(etcd, make_certificate(Path(folder))).values():
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        for make in systems(etcd, make_certificate(Path(directory))).values():
             with make() as cluster:
                 measure(cluster, arguments.keys, arguments.rounds)
 

@@ -68,7 +68,7 @@ def systems(
     }
 
 
-def unpack(commit: str, folder: Path) -> tuple[str, list[str]]:
+def unpack(commit: str, directory: Path) -> tuple[str, list[str]]:
     """Copies a commit of miniraft into a folder; returns its short hash and the command that runs it.
 
     Raises ValueError if the repository has no such commit.
@@ -82,10 +82,10 @@ def unpack(commit: str, folder: Path) -> tuple[str, list[str]]:
     )
     if archive is None or archive.returncode:
         raise ValueError(f"{REPOSITORY} has no commit {commit!r} with the package miniraft; see `git log`")
-    folder.mkdir()
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
+    directory.mkdir()
+    subprocess.run(["tar", "-x", "-C", str(directory)], input=archive.stdout, check=True)
     # `python -m` prefers the package in its working folder, or with PYTHONSAFEPATH that on PYTHONPATH.
-    return name, ["env", "-C", str(folder), f"PYTHONPATH={folder}", sys.executable, "-m", "miniraft"]
+    return name, ["env", "-C", str(directory), f"PYTHONPATH={directory}", sys.executable, "-m", "miniraft"]
 
 
 def about(etcd: Path | None, extent: str, *, is_one_member: bool = False) -> str:

@@ -133,7 +133,9 @@ class Ranges(Generator):
     def start(self) -> None:
         """See Generator."""
         blocks = DeadlineBlocks(self.port, self.path)
-        self._blocks: dict[Connection, Iterator[bytes]] = {one: iter(blocks) for one in self.connections}
+        self._blocks: dict[Connection, Iterator[bytes]] = {
+            connection: iter(blocks) for connection in self.connections
+        }
         self._range = framed(RangeRequest(key=KEY, serializable=True).SerializeToString())
         self._clients: dict[Stream, int] = {}  # each has one call in flight
         for client, connection in enumerate(self.connections * self.streams):
@@ -163,7 +165,7 @@ class Transactions(Ranges):
     """
 
     path = "/etcdserverpb.KV/Txn"
-    folder, value, lease = b"/registry/leases", OBJECT, 0
+    directory, value, lease = b"/registry/leases", OBJECT, 0
 
     def start(self) -> None:
         """See Generator."""
@@ -171,7 +173,7 @@ class Transactions(Ranges):
         super().start()
 
     def _request(self, client: int) -> bytes:
-        key = b"%b/node-%d" % (self.folder, client)
+        key = b"%b/node-%d" % (self.directory, client)
         seen = Compare(target=Compare.MOD, key=key, mod_revision=self._revisions[client])
         get = RequestOp(request_range=RangeRequest(key=key))
         change = self._change(key, self._revisions[client])
@@ -199,19 +201,19 @@ class Transactions(Ranges):
 class LargeUpdates(Transactions):
     """Updates of objects of the size of a pod."""
 
-    folder, value = b"/registry/pods", objects.value(0, 6000)
+    directory, value = b"/registry/pods", objects.value(0, 6000)
 
 
 class LeasedUpdates(Transactions):
     """Updates of objects that expire, such as events."""
 
-    folder, lease = b"/registry/events", LEASE
+    directory, lease = b"/registry/events", LEASE
 
 
 class Deletes(Transactions):
     """Creates and deletes an object in turn."""
 
-    folder = b"/registry/secrets"
+    directory = b"/registry/secrets"
 
     def _change(self, key: bytes, revision: int) -> RequestOp:
         return RequestOp(request_delete_range={"key": key}) if revision else super()._change(key, revision)

@@ -35,7 +35,7 @@ class Answers:
         if ended:
             self._exchange.respond(200, HEADERS, ANSWER)
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         """See Receiver."""
 
     def client_gone(self) -> None:

@@ -79,8 +79,8 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--value-bytes", type=int, default=256)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        store = LmdbStore(Path(folder) / "db", unsafe_no_fsync=True)
+    with tempfile.TemporaryDirectory() as directory:
+        store = LmdbStore(Path(directory) / "db", unsafe_no_fsync=True)
         measure(store, Keyspace(store), options.keys, objects.value(0, options.value_bytes))
         store.close()
 

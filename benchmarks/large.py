@@ -57,14 +57,14 @@ ANY_SIZE = (("grpc.max_receive_message_length", -1),)
 class Data:
     """Keys with values of equal size. The names sort in the order of their numbers."""
 
-    folder: bytes
+    directory: bytes
     keys: int
     value_bytes: int
     keys_in_transaction: int
 
     def key(self, number: int) -> bytes:
         """Returns the key with this number."""
-        return b"/%s/%08d" % (self.folder, number)
+        return b"/%s/%08d" % (self.directory, number)
 
     def transactions(self) -> Iterator[bytes]:
         """Yields serialized transactions that write all keys."""
@@ -204,16 +204,18 @@ def run(rounds: int, share: float, results: Results) -> None:
         raise SystemExit(problem)
     results.about = about(etcd, f"{objects.keys:,} keys of 1 KB and {small.keys:,} of 16 bytes")
     with ExitStack() as running:
-        folder = running.enter_context(tempfile.TemporaryDirectory(prefix="benchmark-certificate-"))
-        make = systems(etcd, make_certificate(Path(folder)), flags=FLAGS)
-        clusters = {system: running.enter_context(one()) for system, one in make.items()}
+        directory = running.enter_context(tempfile.TemporaryDirectory(prefix="benchmark-certificate-"))
+        make = systems(etcd, make_certificate(Path(directory)), flags=FLAGS)
+        clusters = {system: running.enter_context(start()) for system, start in make.items()}
         for cluster in clusters.values():
             cluster.start()
 
         def compare(name: str, action: Callable[[Client], float]) -> None:
             values = {}
             for system, cluster in clusters.items():
-                wait_until_quiet([member for one in clusters.values() for member in one.process_ids()])
+                wait_until_quiet(
+                    [member for cluster in clusters.values() for member in cluster.process_ids()]
+                )
                 with closing(Client(cluster)) as client:
                     values[system] = action(client)
             print_progress(f"  {name}: {' / '.join(map(short, values.values()))}")

@@ -57,7 +57,7 @@ class Run(NamedTuple):
     """The output of a finished run."""
 
     output: str  # of the load generator
-    folder: Path  # as passed to Load.command
+    directory: Path  # as passed to Load.command
     calls: Counter[str]  # answered by the server during the run, by gRPC status
 
 
@@ -78,8 +78,8 @@ class Load(ABC):
     ends: str = ""
 
     @abstractmethod
-    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:
-        """Returns the command to run. It may create files in `folder`."""
+    def command(self, ports: Ports, seconds: float, directory: Path) -> list[str]:
+        """Returns the command to run. It may create files in `directory`."""
 
     @abstractmethod
     def outcome(self, run: Run) -> Outcome:
@@ -96,15 +96,15 @@ class H2load(Load):
     begins: str = "Main benchmark duration is started"
     ends: str = "Main benchmark duration is over"
 
-    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:
+    def command(self, ports: Ports, seconds: float, directory: Path) -> list[str]:
         """See Load."""
         warm_up = max(warm_up_seconds(seconds), self.tls * self.connections * _HANDSHAKE_SECONDS)
         times = f"-D{round(seconds * 1000)}ms", f"--warm-up-time={round(warm_up * 1000)}ms"
-        return ["h2load", *times, *self.arguments(ports, folder)]
+        return ["h2load", *times, *self.arguments(ports, directory)]
 
-    def arguments(self, ports: Ports, folder: Path) -> list[str]:
+    def arguments(self, ports: Ports, directory: Path) -> list[str]:
         """Returns all arguments of h2load but those that say when to stop."""
-        body = folder / "body"
+        body = directory / "body"
         body.write_bytes(b"\0" + len(self.message).to_bytes(4, "big") + self.message)
         origin = f"https://127.0.0.1:{ports.tls}" if self.tls else f"http://127.0.0.1:{ports.grpc}"
         return [
@@ -114,7 +114,7 @@ class H2load(Load):
             "-Hcontent-type: application/grpc",
             "-Hte: trailers",
             *(f"-H{name}: {value}" for name, value in self.metadata.items()),
-            f"--log-file={folder / 'log'}",
+            f"--log-file={directory / 'log'}",
             origin + self.path,
         ]
 
@@ -124,7 +124,7 @@ class H2load(Load):
         succeeded, failed = int(counts[1]), int(counts[2])
         per_second = float(_find(r"finished in .*?, ([\d.]+) req/s", run.output)[1])
         elapsed_us = sorted(
-            int(line.split("\t")[2]) for line in (run.folder / "log").read_text().splitlines()
+            int(line.split("\t")[2]) for line in (run.directory / "log").read_text().splitlines()
         )
         p50, p99 = percentile(elapsed_us, 0.50) / 1000, percentile(elapsed_us, 0.99) / 1000
         # At the end, h2load cancels the calls in flight. These are no errors, but etcd counts them as
@@ -142,9 +142,9 @@ class Wrk(Load):
     path: str
     body: dict[str, str]
 
-    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:
+    def command(self, ports: Ports, seconds: float, directory: Path) -> list[str]:
         """See Load."""
-        script = folder / "request.lua"
+        script = directory / "request.lua"
         script.write_text(
             'wrk.method = "POST"\n'
             'wrk.headers["Content-Type"] = "application/json"\n'
@@ -178,7 +178,7 @@ class Generated(Load):
     begins: str = "begin"
     ends: str = "end"
 
-    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:  # noqa: ARG002
+    def command(self, ports: Ports, seconds: float, directory: Path) -> list[str]:  # noqa: ARG002
         """See Load."""
         sizes = (self.connections, self.streams, seconds, warm_up_seconds(seconds))
         return [
@@ -201,7 +201,7 @@ class Bursts(Generated):
 
     workload: str = "bursts"
 
-    def command(self, ports: Ports, seconds: float, folder: Path) -> list[str]:  # noqa: ARG002
+    def command(self, ports: Ports, seconds: float, directory: Path) -> list[str]:  # noqa: ARG002
         """See Load."""
         return [sys.executable, "-m", "benchmarks.bursts", str(ports.grpc), str(seconds)]
 

@@ -81,7 +81,7 @@ class Contenders(Generator):
 
     def start(self) -> None:
         """See Generator."""
-        self._leases = {one: FIRST_SESSION + n for n, one in enumerate(self.connections)}
+        self._leases = {connection: FIRST_SESSION + n for n, connection in enumerate(self.connections)}
         self._flows: dict[Connection, Flow] = {}
         self._responses: dict[Connection, bytes] = {}  # of unary calls, until their status arrives
         self._yet_to_hold = set(self._leases.values())

@@ -76,7 +76,7 @@ class LongRequests:
         yield "the largest value", range_(every(limit=1, sort_order="DESCEND", sort_target="VALUE"))
         for page in range(0, data.keys, max(1, data.keys // 20)):
             yield "a page of 500 at an old revision", range_(data.request(page, limit=500, revision=old))
-        election = LeaderRequest(name=b"/" + data.folder)
+        election = LeaderRequest(name=b"/" + data.directory)
         yield "the leader of an election among all keys", partial(self._post, "election/leader", election)
         yield "the hash of the keyspace", self._call("Maintenance/HashKV", rpc.HashKVRequest())
 
@@ -194,8 +194,8 @@ def filled_cluster(options: argparse.Namespace) -> Iterator[tuple[Cluster, Data]
     if problem := missing(etcd, alone=not options.etcd, tools=False):
         raise SystemExit(problem)
     data = Data(b"small", options.keys, 16, KEYS_IN_TRANSACTION)
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        make = systems(etcd, make_certificate(Path(folder)), flags=FLAGS)
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        make = systems(etcd, make_certificate(Path(directory)), flags=FLAGS)
         with make[ETCD if options.etcd else MINIRAFT]() as cluster:
             cluster.start()
             print_progress(f"writing {data.keys:,} keys")

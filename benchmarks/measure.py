@@ -46,13 +46,13 @@ def measure(load: Load, cluster: Cluster, members: Sequence[int], idle: float, s
     leader = cluster.leader()
     member = (leader + 1) % 3 if load.through_follower else leader
     with tempfile.TemporaryDirectory(prefix="benchmark-load-") as name:
-        folder = Path(name)
+        directory = Path(name)
         revision = cluster.revision()
         with load.needs(cluster, member) as metadata:
-            command = replace(load, metadata=metadata).command(cluster.ports[member], seconds, folder)
+            command = replace(load, metadata=metadata).command(cluster.ports[member], seconds, directory)
             calls = cluster.calls(member)
             output, usage, client = _observe(load, command, members, seconds)
-            outcome = load.outcome(Run(output, folder, cluster.calls(member) - calls))
+            outcome = load.outcome(Run(output, directory, cluster.calls(member) - calls))
     if load.raises_revision:
         outcome = outcome.without(outcome.succeeded - (cluster.revision() - revision))
     cpu = sum(usage.processes[member] for member in cluster.process_ids()) - idle * usage.elapsed_seconds

@@ -40,7 +40,7 @@ def value(number: int, size_bytes: int) -> bytes:
 
 @cache
 def _template(size_bytes: int) -> bytes:
-    texture = min(TEXTURES, key=lambda one: abs(one.size_bytes - size_bytes))
+    texture = min(TEXTURES, key=lambda candidate: abs(candidate.size_bytes - size_bytes))
     chance, content = random.Random(0), bytearray()
     while len(content) < size_bytes:
         content += bytes(chance.choices(range(texture.letters), k=chance.randint(1, texture.longest_run)))

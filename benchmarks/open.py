@@ -50,11 +50,11 @@ def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
             process.terminate()
 
 
-def make_snapshot(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
+def make_snapshot(etcd: Path, directory: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
     """Returns a snapshot of at least that size, and its number of keys."""
-    value, file, count = Random(1).randbytes(value_bytes), folder / "snapshot.db", 0
+    value, file, count = Random(1).randbytes(value_bytes), directory / "snapshot.db", 0
     at_once = max(1, min(_TXN_PUTS, _TXN_BYTES // value_bytes))
-    with running_etcd(etcd, folder / "source") as url, Client(url, timeout=120) as client:
+    with running_etcd(etcd, directory / "source") as url, Client(url, timeout=120) as client:
         while client.maintenance.status().db_size < size_bytes:
             client.transaction(
                 then=[put(f"/registry/{count + number:09}", value) for number in range(at_once)]
@@ -65,7 +65,7 @@ def make_snapshot(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -
     return file, count
 
 
-def make_log(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
+def make_log(etcd: Path, directory: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
     """Returns a data directory whose log has about that size, and its number of puts."""
     value, count = Random(1).randbytes(value_bytes), size_bytes // (value_bytes + _ENTRY_BYTES)
     numbers = iter(range(count))
@@ -78,16 +78,16 @@ def make_log(etcd: Path, folder: Path, size_bytes: int, value_bytes: int) -> tup
         async with AsyncClient(url, timeout=120) as client:
             await asyncio.gather(*(write(client) for _ in range(_WRITERS)))
 
-    with running_etcd(etcd, folder / "member") as url:
+    with running_etcd(etcd, directory / "member") as url:
         asyncio.run(write_all(url))
-    return folder / "member", count
+    return directory / "member", count
 
 
-def measure(folder: Path, *words: str) -> str:
+def measure(directory: Path, *words: str) -> str:
     """Opens the files; returns the cells of a row."""
     command = [sys.executable, "-m", "miniraft", "open", "--listen-client-urls=http://127.0.0.1:0"]
     began, lines, peak_bytes = time.monotonic(), list[str](), 0
-    with spawn([*command, f"--scratch-dir={folder}", *words], stdout=subprocess.PIPE) as process:
+    with spawn([*command, f"--scratch-dir={directory}", *words], stdout=subprocess.PIPE) as process:
         output = process.stdout or ()
         reader = threading.Thread(target=lambda: lines.extend(output), daemon=True)
         reader.start()
@@ -99,14 +99,14 @@ def measure(folder: Path, *words: str) -> str:
                 peak_bytes = max(peak_bytes, bytes_of("RssAnon", status))
                 time.sleep(_SAMPLE_SECONDS)
             seconds = time.monotonic() - began
-            processor_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
+            cpu_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
         finally:
             process.terminate()
         reader.join()
     print_progress("".join(lines))
     mapped_bytes = bytes_of("VmHWM", status)
     memory = f"{peak_bytes / 1e6:.0f} MB | {mapped_bytes / 1e6:.0f} MB"
-    return f"{processor_seconds:.1f} s | {seconds:.1f} s | {memory}"
+    return f"{cpu_seconds:.1f} s | {seconds:.1f} s | {memory}"
 
 
 def bytes_of(name: str, status: str) -> int:
@@ -137,10 +137,10 @@ def main() -> int:
     )
     for make, megabytes, name, flags in cases:
         for value_bytes in arguments.value_bytes if megabytes else ():
-            with tempfile.TemporaryDirectory(prefix="benchmark-open-") as folder:
+            with tempfile.TemporaryDirectory(prefix="benchmark-open-") as directory:
                 print_progress(f"etcd writes {megabytes} MB in values of {value_bytes} bytes")
-                path, count = make(etcd, Path(folder), megabytes * 1_000_000, value_bytes)
-                cells = measure(Path(folder), *flags, str(path))
+                path, count = make(etcd, Path(directory), megabytes * 1_000_000, value_bytes)
+                cells = measure(Path(directory), *flags, str(path))
             rows.append(f"| {name.format(megabytes, count)} | {value_bytes:,} bytes | {cells} |")
     print("\n".join(rows))
     return 0

@@ -99,7 +99,7 @@ FLOODS = {
 
 def start_h2load(cluster: Cluster, member: int, flood: Flood, seconds: float) -> subprocess.Popen[str]:
     """Starts the load, which stops by itself."""
-    body, ports = cluster.folder / "request", cluster.ports[member]
+    body, ports = cluster.directory / "request", cluster.ports[member]
     if flood.transport == "JSON":
         body.write_text(MessageToJson(flood.requests[0]))
         options = ["--h1", f"http://127.0.0.1:{ports.json}/v3/{flood.method.lower()}"]

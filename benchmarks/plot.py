@@ -112,10 +112,10 @@ class Scale:
 
 
 def _draw(row: Row, top: float, scale: Scale) -> Iterator[str]:
-    middle, one, end = top + ROW / 2, scale(1), scale(row.speed.median)
-    side = "more" if end > one else "less"
+    middle, parity, end = top + ROW / 2, scale(1), scale(row.speed.median)
+    side = "more" if end > parity else "less"
     yield f'<text class="quiet" x="{LEFT - 12}" y="{top + 13}" text-anchor="end">{escape(row.size)}</text>'
-    yield f'<path class="{side}" d="M{one} {middle - 5}H{end}v10H{one}z"/>'
+    yield f'<path class="{side}" d="M{parity} {middle - 5}H{end}v10H{parity}z"/>'
     yield f'<path class="range" d="M{scale(row.speed.low)} {middle}H{scale(row.speed.high)}"/>'
     yield f'<circle class="efficiency" cx="{scale(row.efficiency.median)}" cy="{middle}" r="3.5"/>'
     yield f'<text x="{WIDTH - MARGIN}" y="{top + 13}" text-anchor="end">{row.speed.median:.2f}</text>'

@@ -35,7 +35,7 @@ _PAUSE_SECONDS = 0.02  # between two puts
 
 def start_readers(cluster: Cluster, member: int, protocol: str, count: int) -> subprocess.Popen[str]:
     """Starts h2load, which discards the responses and so needs little memory itself."""
-    body, ports = cluster.folder / "request", cluster.ports[member]
+    body, ports = cluster.directory / "request", cluster.ports[member]
     if protocol == "JSON":
         body.write_text(MessageToJson(_LIST))
         options = ["--h1", f"http://127.0.0.1:{ports.json}/v3/kv/range"]
@@ -109,8 +109,8 @@ def main() -> int:
         raise SystemExit(problem)
     print(f"{'':14}   answered   MB before  MB peak  seconds   failed puts  slowest put, s")
     has_failed = False
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        for name, make in systems(etcd, make_certificate(Path(folder))).items():
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        for name, make in systems(etcd, make_certificate(Path(directory))).items():
             for protocol in ("gRPC", "JSON"):
                 with make() as cluster:
                     count = options.etcd_readers if name == ETCD else options.readers

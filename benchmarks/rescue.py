@@ -25,17 +25,17 @@ _SAMPLE_SECONDS = 0.02
 _VERDICTS = {0: "complete", 3: "may be incomplete"}
 
 
-def measure(folder: Path) -> str:
+def measure(directory: Path) -> str:
     """Rescues the directory; returns the cells of a row."""
-    output, report = folder / "rescued.db", folder / "report"
-    words = ["rescue", str(folder / "source"), f"--scratch-dir={folder}", f"--output={output}"]
-    began, peak_bytes, mapped_bytes, processor_seconds = time.monotonic(), 0, 0, 0.0
+    output, report = directory / "rescued.db", directory / "report"
+    words = ["rescue", str(directory / "source"), f"--scratch-dir={directory}", f"--output={output}"]
+    began, peak_bytes, mapped_bytes, cpu_seconds = time.monotonic(), 0, 0, 0.0
     with report.open("w") as file, spawn([sys.executable, "-m", "miniraft", *words], stdout=file) as process:
         while process.poll() is None:
             status = Path(f"/proc/{process.pid}/status").read_text()
             peak_bytes = max(peak_bytes, bytes_of("RssAnon", status))
             mapped_bytes = max(mapped_bytes, bytes_of("VmHWM", status))
-            processor_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
+            cpu_seconds = process_seconds(Path(f"/proc/{process.pid}/stat").read_text())
             time.sleep(_SAMPLE_SECONDS)
     if process.returncode not in _VERDICTS:
         raise subprocess.CalledProcessError(process.returncode, words)
@@ -43,7 +43,7 @@ def measure(folder: Path) -> str:
     print_progress(report.read_text()[:1500])
     output.unlink()
     memory = f"{peak_bytes / 1e6:.0f} MB | {mapped_bytes / 1e6:.0f} MB"
-    return f"{_VERDICTS[process.returncode]} | {processor_seconds:.0f} s | {seconds:.0f} s | {memory}"
+    return f"{_VERDICTS[process.returncode]} | {cpu_seconds:.0f} s | {seconds:.0f} s | {memory}"
 
 
 def purge(data: Path) -> None:
@@ -75,14 +75,16 @@ def main() -> int:
     print("| directory | result | processor time | wall time | peak memory | with mapped files |")
     print("|---" * 6 + "|")
     with tempfile.TemporaryDirectory(prefix="benchmark-rescue-") as name:
-        folder = Path(name)
-        snapshot, count = make_snapshot(etcd, folder, arguments.megabytes * 1_000_000, arguments.value_bytes)
+        directory = Path(name)
+        snapshot, count = make_snapshot(
+            etcd, directory, arguments.megabytes * 1_000_000, arguments.value_bytes
+        )
         snapshot.unlink()
-        print(f"| {count:,} keys, with the whole log | {measure(folder)} |", flush=True)
-        purge(folder / "source")
-        print(f"| with the last five files of the log | {measure(folder)} |", flush=True)
-        damage(folder / "source")
-        print(f"| and with both meta pages and {_DAMAGED_PAGES} others zeroed | {measure(folder)} |")
+        print(f"| {count:,} keys, with the whole log | {measure(directory)} |", flush=True)
+        purge(directory / "source")
+        print(f"| with the last five files of the log | {measure(directory)} |", flush=True)
+        damage(directory / "source")
+        print(f"| and with both meta pages and {_DAMAGED_PAGES} others zeroed | {measure(directory)} |")
     return 0
 
 

@@ -32,13 +32,13 @@ class Results:
     def others(self) -> list[str]:
         """The systems that miniraft was compared with: etcd, an earlier commit, or both in this order."""
         rows: list[Sequence[Iterable[str]]] = [*self.loads.values(), *self.costs.values()]
-        systems = {system for rounds in rows for one in rounds for system in one} - {MINIRAFT}
+        systems = {system for rounds in rows for samples in rounds for system in samples} - {MINIRAFT}
         return sorted(systems, key=lambda system: (system != ETCD, system))
 
     def to_json(self) -> str:
         """Returns all values as JSON."""
         loads = {
-            name: [{system: sample._asdict() for system, sample in one.items()} for one in rounds]
+            name: [{system: sample._asdict() for system, sample in samples.items()} for samples in rounds]
             for name, rounds in self.loads.items()
         }
         return json.dumps({**asdict(self), "loads": loads}, indent=1, ensure_ascii=False) + "\n"
@@ -49,7 +49,7 @@ class Results:
         try:
             found = json.loads(text)
             loads = {
-                name: [{system: Sample(**sample) for system, sample in one.items()} for one in rounds]
+                name: [{system: Sample(**sample) for system, sample in samples.items()} for samples in rounds]
                 for name, rounds in found["loads"].items()
             }
             return cls(found["about"], loads, found["costs"])
@@ -88,7 +88,11 @@ def spread(values: Sequence[float]) -> Spread:
 
 def ratios(rounds: Iterable[Round[T]], value: Callable[[T], float], other: str = ETCD) -> list[float]:
     """Returns the ratio of miniraft to the other system for each round that has both."""
-    pairs = [(value(one[MINIRAFT]), value(one[other])) for one in rounds if MINIRAFT in one and other in one]
+    pairs = [
+        (value(samples[MINIRAFT]), value(samples[other]))
+        for samples in rounds
+        if MINIRAFT in samples and other in samples
+    ]
     return [ours / theirs for ours, theirs in pairs if ours > 0 and theirs > 0]
 
 

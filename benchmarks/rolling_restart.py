@@ -126,11 +126,11 @@ def manifests(system: str, image: str, namespace: str, options: argparse.Namespa
 def create_certificate(namespace: str) -> None:
     """Creates the Secret with one peer certificate for all members of both systems."""
     hosts = ",".join(f"*.{domain(system, namespace)}" for system in (MINIRAFT, ETCD))
-    with tempfile.TemporaryDirectory() as folder:
-        maker = [sys.executable, "-m", "miniraft.certs", f"--out={folder}", f"--member=every={hosts}"]
+    with tempfile.TemporaryDirectory() as directory:
+        maker = [sys.executable, "-m", "miniraft.certs", f"--out={directory}", f"--member=every={hosts}"]
         subprocess.run([*maker, "--quiet"], check=True)
         names = ("every-peer.crt", "every-peer.key", "peer-ca.crt")
-        files = [f"--from-file={Path(folder, name)}" for name in names]
+        files = [f"--from-file={Path(directory, name)}" for name in names]
         kubectl(namespace, "create", "secret", "generic", "certs", *files)
 
 

@@ -42,7 +42,8 @@ def database_bytes(cluster: Cluster, value_bytes: int, count: int) -> int:
         for first in range(0, count, at_once):
             numbers = range(first, min(first + at_once, count))
             puts = [
-                PutRequest(key=b"/room/%08d" % one, value=random.randbytes(value_bytes)) for one in numbers
+                PutRequest(key=b"/room/%08d" % number, value=random.randbytes(value_bytes))
+                for number in numbers
             ]
             request = TxnRequest(success=[RequestOp(request_put=put) for put in puts])
             txn(request.SerializeToString(), timeout=_TIMEOUT_SECONDS)
@@ -66,8 +67,8 @@ def main() -> int:
     interrupt_on_signals()
     print(about(etcd, f"{options.megabytes} MB of random values for each size"), end="\n\n")
     print("| value, bytes | values | miniraft, MB | etcd, MB | etcd / miniraft |\n|--:|--:|--:|--:|--:|")
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        makers = systems(etcd, make_certificate(Path(folder)))
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        makers = systems(etcd, make_certificate(Path(directory)))
         for value_bytes in options.value_bytes:
             count, sizes = round(options.megabytes * 10**6 / (value_bytes + _PAIR_BYTES)), []
             for make in makers.values():

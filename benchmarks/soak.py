@@ -58,8 +58,8 @@ def usage_of(process_id: int, directory: Path) -> Usage:
     """Measures one member."""
     process = Path(f"/proc/{process_id}")
 
-    def megabytes(folder: str) -> float:
-        listed = subprocess.run(["du", "-sk", directory / "member" / folder], capture_output=True, text=True)
+    def megabytes(name: str) -> float:
+        listed = subprocess.run(["du", "-sk", directory / "member" / name], capture_output=True, text=True)
         return int(listed.stdout.split()[0]) * 1024 / 1e6
 
     return Usage(
@@ -89,7 +89,7 @@ def _interval(cluster: Cluster, subject: Subject, schedule: Schedule, random: Ra
     for _ in range(_EXPIRING_LEASES):
         cluster.post(member, "/v3/lease/grant", {"TTL": random.randint(2, 2 * _INTERVAL_SECONDS)}, 60)
     flags = f"--endpoints=http://127.0.0.1:{cluster.ports[member].grpc}", "--dial-timeout=60s"
-    command = [sys.executable, "-m", "etcdctl_py", *flags, "snapshot", "save", f"{cluster.folder}/backup"]
+    command = [sys.executable, "-m", "etcdctl_py", *flags, "snapshot", "save", f"{cluster.directory}/backup"]
     with spawn(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as backup:
         subject.run(schedule.take(_INTERVAL_SECONDS), is_paced=True)
         output, _ = backup.communicate(timeout=600)
@@ -108,7 +108,7 @@ def soak(cluster: Cluster, size: Size, minutes: int, random: Random) -> int:
             number += 1
             _interval(cluster, subject, schedule, random)
             for member, process_id in enumerate(cluster.process_ids()):
-                samples[member].append(usage_of(process_id, cluster.folder / f"m{member}"))
+                samples[member].append(usage_of(process_id, cluster.directory / f"m{member}"))
             minute = int(time.monotonic() - began) // 60
             print(f"minute {minute} of {minutes}: m0 has {_described([samples[0][-1]])}", flush=True)
             if number % _RESTART_EVERY == 0:
@@ -137,8 +137,8 @@ def main() -> int:
         parser.error("--minutes must be at least 1, and --scale from 0.001 to 1")
     size = Size(options.scale, _INTERVAL_SECONDS)
     interrupt_on_signals()
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        make = systems(None, make_certificate(Path(folder)), flags=_FLAGS)[MINIRAFT]
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        make = systems(None, make_certificate(Path(directory)), flags=_FLAGS)[MINIRAFT]
         try:
             with make() as cluster:
                 return soak(cluster, size, options.minutes, Random(options.seed))

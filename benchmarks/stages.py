@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from benchmarks import objects
 from benchmarks.http2_client import framed, header_block
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS
 from miniraft.http.exchange import Caller
 from miniraft.http.http2 import Http2Settings
@@ -109,14 +109,14 @@ class Trio:
 
     def __init__(self) -> None:
         members = [Member(name, number) for number, name in enumerate(NAMES, 1)]
-        self.members = {one.member.member_id: one for one in members}
+        self.members = {node.member.member_id: node for node in members}
         self.leader = members[0]
         self.times = Times()
         self.leader.member.raft.campaign()
         self._settle()
         for _ in range(3):
-            for one in members:
-                one.member.tick(0)
+            for started in members:
+                started.member.tick(0)
             self._settle()
         self._connect()
 
@@ -151,16 +151,16 @@ class Trio:
         is_busy = True
         while is_busy:
             is_busy = False
-            for one in self.members.values():
-                is_busy |= self._drain(one)
+            for node in self.members.values():
+                is_busy |= self._drain(node)
 
-    def _drain(self, one: Member) -> bool:
-        who = "leader" if one is self.leader else "follower"
+    def _drain(self, node: Member) -> bool:
+        who = "leader" if node is self.leader else "follower"
         end = self.times.end
-        due, one.due = one.due, []
+        due, node.due = node.due, []
         for callback in due:
             callback()
-        effects = one.member.drain()
+        effects = node.member.drain()
         end(f"{who}: Raft and the state machine")
         for reply in effects.replies:
             reply.deliver()
@@ -170,19 +170,19 @@ class Trio:
             if effects.persist.entries:
                 encode_record(RecordKind.ENTRIES, encode_entries(effects.persist.entries), 0, 0, 0)
             end(f"{who}: log record")
-            effects.messages += one.member.persisted(effects.persist.sequence)
-        self._send(one, effects, who)
-        return bool(effects.persist or effects.messages or effects.replies or one.due)
+            effects.messages += node.member.persisted(effects.persist.sequence)
+        self._send(node, effects, who)
+        return bool(effects.persist or effects.messages or effects.replies or node.due)
 
-    def _send(self, one: Member, effects: Effects, who: str) -> None:
+    def _send(self, sender: Member, effects: Effects, who: str) -> None:
         pieces: dict[int, list[bytes]] = {}
         for message in effects.messages:
-            one.encoder.append(pieces.setdefault(message.receiver, []), message)
+            sender.encoder.append(pieces.setdefault(message.receiver, []), message)
         batches = {receiver: b"".join(batch) for receiver, batch in pieces.items()}
         self.times.end(f"{who}: messages out")
         for receiver, batch in batches.items():
             other = self.members[receiver]
-            other.member.receive(decode_batch(batch, one.member.member_id, receiver)[0])
+            other.member.receive(decode_batch(batch, sender.member.member_id, receiver)[0])
             who = "leader" if other is self.leader else "follower"
             self.times.end(f"{who}: messages in")
 

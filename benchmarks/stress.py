@@ -119,7 +119,9 @@ def stress(cluster: Cluster, data: Data, seconds: float) -> bool:
     print("  slowest long-running requests, by member:")
     for name in dict.fromkeys(name for member in members for name in member.slowest_seconds):
         taken = (member.slowest_seconds.get(name) for member in members)
-        print("   ", name, "-", ", ".join("–" if one is None else f"{one:.2f} s" for one in taken))
+        print(
+            "   ", name, "-", ", ".join("–" if seconds is None else f"{seconds:.2f} s" for seconds in taken)
+        )
     return not writes.errors and not changes
 
 

@@ -55,7 +55,7 @@ def _costs(results: Results, other: str) -> list[str]:
         [
             name,
             pair_cell(rounds, float, other=other),
-            ratio_cell([1 / one for one in ratios(rounds, float, other)]),
+            ratio_cell([1 / ratio for ratio in ratios(rounds, float, other)]),
         ]
         for name, rounds in results.costs.items()
     ]
@@ -74,7 +74,9 @@ def pair_cell(
     other: str = ETCD,
 ) -> str:
     """Returns a summary of the rounds for miniraft and for the other system."""
-    values = ([value(one[system]) for one in rounds if system in one] for system in (MINIRAFT, other))
+    values = (
+        [value(samples[system]) for samples in rounds if system in samples] for system in (MINIRAFT, other)
+    )
     return " / ".join(short(summary(some)) for some in values if some)
 
 
@@ -103,7 +105,8 @@ def _notes(results: Results, others: Sequence[str]) -> Iterator[str]:
     else:
         yield "- One round gives only a rough idea."
     samples = {
-        name: [sample for one in rounds for sample in one.values()] for name, rounds in results.loads.items()
+        name: [sample for samples in rounds for sample in samples.values()]
+        for name, rounds in results.loads.items()
     }
     other_load = [sample.other_load for some in samples.values() for sample in some]
     if not other_load:
@@ -114,7 +117,7 @@ def _notes(results: Results, others: Sequence[str]) -> Iterator[str]:
         + (" That is a lot: trust processor time, not requests per second." if usual > MAX_OTHER_LOAD else "")
     )
     if bound := [
-        name for name, some in samples.items() if any(one.client_busy > CLIENT_BOUND for one in some)
+        name for name, some in samples.items() if any(sample.client_busy > CLIENT_BOUND for sample in some)
     ]:
         yield f"- The load generator was the bottleneck, not the servers: {'; '.join(bound)}."
     limits = [

@@ -150,9 +150,9 @@ def _start(loaded: Loaded, words: list[str]) -> int:
     from miniraft.datadir.layout import is_etcds_directory
 
     if is_etcds_directory(Path(config.data_directory)):
-        from miniraft.tools.migrate.takeover.start import take_over_at_start
+        from miniraft.tools.migrate.in_place.start import migrate_at_start
 
-        if not take_over_at_start(config):
+        if not migrate_at_start(config):
             return 1
 
     import uvloop

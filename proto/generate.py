@@ -48,8 +48,8 @@ def adapt(source: str) -> str:
 def main() -> None:
     """Generates, or with `--check` compares."""
     check = "--check" in sys.argv[1:]
-    with tempfile.TemporaryDirectory() as folder:
-        modules = generate(Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        modules = generate(Path(directory))
         stale = []
         for module in modules:
             target = PACKAGE / module.name

@@ -29,10 +29,14 @@ UNCHECKED = {
 
 def checked_files():
     """The files that tsconfig.json includes, without the unchecked ones."""
-    folders = [
-        one for one in ROOT.iterdir() if one.name[0] != "." and one.name not in ("build", "cluster-data")
+    directories = [
+        entry
+        for entry in ROOT.iterdir()
+        if entry.name[0] != "." and entry.name not in ("build", "cluster-data")
     ]
-    found = (file for folder in folders for kind in ("*.js", "*.mjs") for file in folder.rglob(kind))
+    found = (
+        file for directory in directories for kind in ("*.js", "*.mjs") for file in directory.rglob(kind)
+    )
     return sorted({file.relative_to(ROOT).as_posix() for file in found} - UNCHECKED)
 
 
@@ -43,11 +47,11 @@ def type_errors():
     result = subprocess.run(
         ["tsc", "--pretty", "false"], cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True
     )
-    errors, wanted = [], True
+    errors, is_checked = [], True
     for line in result.stdout.splitlines():
         if not line.startswith(" "):  # an indented line continues the one before
-            wanted = line.partition("(")[0] not in UNCHECKED
-        if wanted:
+            is_checked = line.partition("(")[0] not in UNCHECKED
+        if is_checked:
             errors.append(line)
     return errors if result.stdout or result.returncode == 0 else [f"tsc ended with {result.returncode}"]
 

@@ -68,8 +68,8 @@ def pytest_sessionstart(session):
     worker = getattr(session.config, "workerinput", None)
     if worker is None:
         return
-    folders = [Path(argument.partition("::")[0]).absolute() for argument in session.config.args]
-    files = sorted(file for folder in folders for file in folder.rglob("test_*.py"))
+    directories = [Path(argument.partition("::")[0]).absolute() for argument in session.config.args]
+    files = sorted(file for directory in directories for file in directory.rglob("test_*.py"))
     begin = len(files) * int(worker["workerid"].removeprefix("gw")) // worker["workercount"]
     for file in files[begin:] + files[:begin]:
         with contextlib.suppress(Exception):  # pytest reports it when it collects the file
@@ -84,7 +84,7 @@ def other_programs():
 def pytest_itemcollected(item):
     """Adds the marker `programs` where a fixture or a parameter implies it."""
     parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
-    names = {one for one in parameters if isinstance(one, str)}
+    names = {value for value in parameters if isinstance(value, str)}
     if "other_programs" in item.fixturenames or not names.isdisjoint(requirements.REAL_PROGRAMS):
         item.add_marker(pytest.mark.programs)
 

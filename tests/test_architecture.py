@@ -122,11 +122,11 @@ def wrong_imports(package):
                 yield f"{path.relative_to(ROOT)}:{line} imports {module}"
 
 
-def test_every_folder_is_in_the_table():
-    folders = {path.parent.name for path in MINIRAFT.glob("*/*.py")} - {"learn"}
+def test_every_directory_is_in_the_table():
+    directories = {path.parent.name for path in MINIRAFT.glob("*/*.py")} - {"learn"}
     for group in ("learn", "tools"):
-        folders |= {f"{group}/{path.parent.name}" for path in MINIRAFT.glob(f"{group}/*/*.py")}
-    assert folders == set(ALLOWED)
+        directories |= {f"{group}/{path.parent.name}" for path in MINIRAFT.glob(f"{group}/*/*.py")}
+    assert directories == set(ALLOWED)
 
 
 def test_the_tree_has_at_most_25_entries():
@@ -136,13 +136,13 @@ def test_the_tree_has_at_most_25_entries():
 @pytest.mark.parametrize(
     "package", ["member", "api", "server", "client", "sim", "etcd_files", "tools", "learn"]
 )
-def test_a_large_package_lists_its_folders(package):
+def test_a_large_package_lists_its_directories(package):
     contents = ast.get_docstring(ast.parse((MINIRAFT / package / "__init__.py").read_text()))
-    folders = {path.parent.name for path in (MINIRAFT / package).glob("*/*.py")}
-    assert set(re.findall(r"^    (\w+)/ ", contents, re.MULTILINE)) == folders
+    directories = {path.parent.name for path in (MINIRAFT / package).glob("*/*.py")}
+    assert set(re.findall(r"^    (\w+)/ ", contents, re.MULTILINE)) == directories
 
 
-def test_the_folders_of_the_server_import_only_those_below_them():
+def test_the_directories_of_the_server_import_only_those_below_them():
     listed = re.findall(r"^    (\w+)/ ", (MINIRAFT / "server" / "__init__.py").read_text(), re.MULTILINE)
     top, *below = listed
     order = ["image", "gateway", "server", "signals", top, "node", "timers", *below, "bridge", "process"]
@@ -165,9 +165,9 @@ def test_only_etcd_files_knows_the_names_in_etcds_files():
     }
 
 
-def test_no_folder_has_more_than_20_modules_side_by_side():
+def test_no_directory_has_more_than_20_modules_side_by_side():
     counts = collections.Counter(path.parent for path in all_sources() if path.name != "__init__.py")
-    assert [str(folder.relative_to(ROOT)) for folder, count in counts.items() if count > 20] == []
+    assert [str(directory.relative_to(ROOT)) for directory, count in counts.items() if count > 20] == []
 
 
 @pytest.mark.parametrize("package", ALLOWED)
@@ -211,14 +211,14 @@ def test_the_view_only_observes():
     without_io = {f"miniraft.local.{name}" for name in ("state", "membership", "partitions")}
     for module in without_io:  # the playground needs them in a browser
         imported = [
-            one
-            for one, _, for_types in read(ROOT / f"{module.replace('.', '/')}.py").imports
+            name
+            for name, _, for_types in read(ROOT / f"{module.replace('.', '/')}.py").imports
             if not for_types
         ]
-        assert [one for one in imported if one.split(".")[0] in IO_MODULES] == []
-        assert {one for one in imported if one.startswith("miniraft.local")} <= without_io
+        assert [name for name in imported if name.split(".")[0] in IO_MODULES] == []
+        assert {name for name in imported if name.startswith("miniraft.local")} <= without_io
     imported = {module for path in sources("view") for module, *_ in read(path).imports}
-    assert {one for one in imported if one.startswith("miniraft.local")} <= without_io
+    assert {name for name in imported if name.startswith("miniraft.local")} <= without_io
     heirs = re.compile(r"^class \w+\(.*\b(Source|LiveSource|Model)\b", re.MULTILINE)
     front_ends = sources("learn")
     assert [path for path in front_ends if heirs.search(path.read_text())] == []

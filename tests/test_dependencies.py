@@ -28,12 +28,16 @@ def test_no_library_has_fallen_back_to_pure_python():
 
 def needed(system, machine):
     markers = {"sys_platform": system, "platform_machine": machine}
-    return [one for one in map(Requirement, DECLARED) if not one.marker or one.marker.evaluate(markers)]
+    return [
+        requirement
+        for requirement in map(Requirement, DECLARED)
+        if not requirement.marker or requirement.marker.evaluate(markers)
+    ]
 
 
 def test_windows_installs_without_the_servers_event_loop_and_on_arm_without_grpcio():
     def names(*where):
-        return {one.name for one in needed(*where)}
+        return {requirement.name for requirement in needed(*where)}
 
     assert names("linux", "aarch64") == names("darwin", "arm64") == names("darwin", "x86_64")
     assert names("linux", "x86_64") - names("win32", "AMD64") == {"lmdb", "lz4", "uvloop"}
@@ -43,8 +47,12 @@ def test_windows_installs_without_the_servers_event_loop_and_on_arm_without_grpc
 def test_only_an_intel_mac_is_kept_from_the_versions_that_have_no_wheel_there():
     def refused(*where):
         first_without = {"bcrypt": "5.1.0", "cryptography": "49.0.0"}
-        chosen = [one for one in needed(*where) if one.name in first_without]
-        return {one.name for one in chosen if first_without[one.name] not in one.specifier}
+        chosen = [requirement for requirement in needed(*where) if requirement.name in first_without]
+        return {
+            requirement.name
+            for requirement in chosen
+            if first_without[requirement.name] not in requirement.specifier
+        }
 
     assert refused("darwin", "x86_64") == {"bcrypt", "cryptography"}
     assert refused("darwin", "arm64") == refused("linux", "x86_64") == set()

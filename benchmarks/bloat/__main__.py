@@ -57,15 +57,15 @@ def report(results: Sequence[Aged], worst: int) -> str:
         "| peak: etcd / miniraft | MB | defragmented: etcd / miniraft | MB | seed | workload |",
         "|--:|--:|--:|--:|---|---|",
     ]
-    for one in dict.fromkeys([*by_peak[:worst], *by_defragmented[:worst]]):
-        peak = f"{one.peak_ratio:.2f} | {one.etcd.peak / 1e6:.1f} / {one.ours.peak / 1e6:.1f}"
-        sizes = f"{one.etcd.defragmented / 1e6:.1f} / {one.ours.defragmented / 1e6:.1f}"
-        cells = f"{peak} | {one.defragmented_ratio:.2f} | {sizes} | {one.workload.name} | {one.workload.text}"
+    for result in dict.fromkeys([*by_peak[:worst], *by_defragmented[:worst]]):
+        peak = f"{result.peak_ratio:.2f} | {result.etcd.peak / 1e6:.1f} / {result.ours.peak / 1e6:.1f}"
+        sizes = f"{result.etcd.defragmented / 1e6:.1f} / {result.ours.defragmented / 1e6:.1f}"
+        cells = f"{peak} | {result.defragmented_ratio:.2f} | {sizes} | {result.workload.name} | {result.workload.text}"
         lines.append(f"| {cells} |")
-    estimates = [one.ours.in_use / one.ours.defragmented for one in results]
+    estimates = [result.ours.in_use / result.ours.defragmented for result in results]
     lines += [
-        f"\nThe peak: {_spread([one.peak_ratio for one in results])}",
-        f"Defragmented: {_spread([one.defragmented_ratio for one in results])}",
+        f"\nThe peak: {_spread([result.peak_ratio for result in results])}",
+        f"Defragmented: {_spread([result.defragmented_ratio for result in results])}",
         f"miniraft's size in use was {min(estimates):.2f} to {max(estimates):.2f} of its defragmented size.",
     ]
     return "\n".join(lines)
@@ -87,14 +87,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     interrupt_on_signals()
     names = options.only or [*map(str, range(options.seed, options.seed + options.workloads))]
     results: list[Aged] = []
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        makers = systems(etcd, make_certificate(Path(folder)), size=1)
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        makers = systems(etcd, make_certificate(Path(directory)), size=1)
         for name in names:
             try:
-                results.append(one := age(NAMED.get(name) or draw(int(name), options.megabytes), makers))
+                results.append(result := age(NAMED.get(name) or draw(int(name), options.megabytes), makers))
             except (LoadError, OSError) as error:
                 raise SystemExit(f"workload {name}: {error}") from error
-            ratios = f"peak {one.peak_ratio:.2f}, defragmented {one.defragmented_ratio:.2f}"
+            ratios = f"peak {result.peak_ratio:.2f}, defragmented {result.defragmented_ratio:.2f}"
             print_progress(f"  {len(results)} of {len(names)}: {ratios}, workload {name}")
     print(about(etcd, "the size of the database", is_one_member=True), end="\n\n")
     print(report(results, options.worst))

@@ -47,7 +47,9 @@ def fill(cluster: Cluster, quota_bytes: int) -> None:
             for start in range(first, first + _TXN_PUTS * _ROUND_TXNS, _TXN_PUTS):
                 is_new = start < keys
                 numbers = range(start, start + _TXN_PUTS) if is_new else random.sample(range(keys), _TXN_PUTS)
-                puts = [PutRequest(key=_KEY % one, value=random.randbytes(_VALUE_BYTES)) for one in numbers]
+                puts = [
+                    PutRequest(key=_KEY % number, value=random.randbytes(_VALUE_BYTES)) for number in numbers
+                ]
                 requests.append(TxnRequest(success=[RequestOp(request_put=put) for put in puts]))
             try:
                 sender.repeat([requests], 0)
@@ -82,11 +84,14 @@ def peaks_until(cluster: Cluster, is_over: Event) -> tuple[int, int]:
     while not is_over.wait(_SAMPLE_SECONDS):
         for number, process in enumerate(cluster.process_ids()):
             with suppress(OSError):  # a file or a child has just gone
-                files = (cluster.folder / f"m{number}").rglob("*")
+                files = (cluster.directory / f"m{number}").rglob("*")
                 disk_bytes = max(disk_bytes, sum(file.stat().st_blocks * 512 for file in files))
                 lists = Path(f"/proc/{process}/task").glob("*/children")
-                family = [str(process), *(child for one in lists for child in one.read_text().split())]
-                statuses = [Path(f"/proc/{one}/status").read_text() for one in family]
+                family = [
+                    str(process),
+                    *(child for listing in lists for child in listing.read_text().split()),
+                ]
+                statuses = [Path(f"/proc/{pid}/status").read_text() for pid in family]
                 memory_bytes = max(memory_bytes, sum(bytes_of("RssAnon", status) for status in statuses))
     return disk_bytes, memory_bytes
 
@@ -100,7 +105,7 @@ def recover(cluster: Cluster, etcdctl: Path) -> str:
         "put recovered yes",
     )
     # Not `defrag --cluster`, which would visit each member at both of its client URLs.
-    command = [str(etcdctl), "--endpoints=" + ",".join(f"127.0.0.1:{one.grpc}" for one in cluster.ports)]
+    command = [str(etcdctl), "--endpoints=" + ",".join(f"127.0.0.1:{ports.grpc}" for ports in cluster.ports)]
     before_bytes, is_over = file_bytes(cluster), Event()
     with ThreadPoolExecutor(4) as threads:
         readers = [threads.submit(read_until, cluster, member, is_over) for member in range(3)]
@@ -132,8 +137,10 @@ def main() -> int:
     print(about(etcd, "from NOSPACE to the next put"), end="\n\n")
     print("| system | time | slowest read | file before | file after | most disk | most memory |")
     print("|---" * 7 + "|")
-    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as folder:
-        makers = systems(etcd, make_certificate(Path(folder)), flags=[f"--quota-backend-bytes={quota_bytes}"])
+    with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
+        makers = systems(
+            etcd, make_certificate(Path(directory)), flags=[f"--quota-backend-bytes={quota_bytes}"]
+        )
         if options.no_etcd:
             del makers[ETCD]
         for name, make in makers.items():

@@ -72,16 +72,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if problem := missing(etcd, tools=False):
         raise SystemExit(problem)
     interrupt_on_signals()
-    folders = [folder for folder in FOLDERS if folder.keys <= options.max_keys]
+    directories = [directory for directory in FOLDERS if directory.keys <= options.max_keys]
     with ExitStack() as stack:
         certificate = make_certificate(Path(stack.enter_context(tempfile.TemporaryDirectory())))
         clusters = {name: stack.enter_context(make()) for name, make in systems(etcd, certificate).items()}
         for name, cluster in clusters.items():
-            print_progress(f"{name}: writing {sum(folder.keys for folder in folders):,} keys")
+            print_progress(f"{name}: writing {sum(directory.keys for directory in directories):,} keys")
             cluster.start()
-        filled = {fill(cluster, folders) for cluster in clusters.values()}
+        filled = {fill(cluster, directories) for cluster in clusters.values()}
         seeds = options.only or range(options.seed, options.seed + options.shapes)
-        shapes = [draw(seed, folders, min(filled)) for seed in seeds]
+        shapes = [draw(seed, directories, min(filled)) for seed in seeds]
         search = Search(clusters)
         try:
             first = search.measure(shapes, options.seconds, 1)

@@ -87,15 +87,17 @@ def changes(folders: Sequence[Folder]) -> Iterator[TxnRequest]:
     for folder in folders:
         numbers = chance.sample(range(folder.keys), folder.keys // _CHANGED)
         for part in _parts(folder, numbers[::4]):
-            yield TxnRequest(success=[{"request_delete_range": {"key": folder.key(one)}} for one in part])
+            yield TxnRequest(
+                success=[{"request_delete_range": {"key": folder.key(number)}} for number in part]
+            )
         yield from _puts(chance, folder, numbers)
 
 
 def _puts(chance: random.Random, folder: Folder, numbers: Sequence[int]) -> Iterator[TxnRequest]:
     for part in _parts(folder, numbers):
         puts = [
-            PutRequest(key=folder.key(one), value=value(chance, folder.value_bytes), lease=folder.lease)
-            for one in part
+            PutRequest(key=folder.key(number), value=value(chance, folder.value_bytes), lease=folder.lease)
+            for number in part
         ]
         yield TxnRequest(success=[{"request_put": put} for put in puts])
 

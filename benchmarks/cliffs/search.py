@@ -40,12 +40,12 @@ class Cost(NamedTuple):
         return self.etcd_us / self.ours_us
 
 
-def fill(cluster: Cluster, folders: Sequence[keyspace.Folder]) -> keyspace.Revisions:
+def fill(cluster: Cluster, directories: Sequence[keyspace.Folder]) -> keyspace.Revisions:
     """Writes the keyspace. One request follows the other, so that every system gets the same revisions."""
     with closing(Sender(cluster.ports[cluster.leader()].grpc, 1)) as sender:
-        sender.repeat([keyspace.leases(folders)], 0)
+        sender.repeat([keyspace.leases(directories)], 0)
         revisions = []
-        for transactions in keyspace.creations(folders), keyspace.changes(folders):
+        for transactions in keyspace.creations(directories), keyspace.changes(directories):
             sender.repeat([list(transactions)], 0)
             revisions.append(TxnResponse.FromString(sender.last_response).header.revision)
     return keyspace.Revisions(*revisions)

@@ -55,7 +55,7 @@ class Sender:
         Returns the number of responses.
         """
         self._calls = {
-            connection: [(self._block(type(one)), framed(one.SerializeToString())) for one in own]
+            connection: [(self._block(type(request)), framed(request.SerializeToString())) for request in own]
             for connection, own in zip(self._connections, requests, strict=False)
         }
         self._answered, self._until, self._busy = 0, time.monotonic() + seconds, set(self._calls)

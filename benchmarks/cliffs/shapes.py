@@ -132,7 +132,9 @@ class _Drawing:
         for flag, probability in ("keys_only", 0.25), ("count_only", 0.08), ("serializable", 0.3):
             if self.maybe(probability):
                 options[flag] = True
-        shown = "".join(f" {name}" if one is True else f" {name}={one}" for name, one in options.items())
+        shown = "".join(
+            f" {name}" if value is True else f" {name}={value}" for name, value in options.items()
+        )
         return f"get {text}{shown}", rpc.RangeRequest(key=key, range_end=end, **options)
 
     def _new_key(self) -> bytes:

@@ -34,11 +34,11 @@ _SETTLE_SECONDS = 3.0  # for the last instance to join, and for a paused one to 
 class Instance:
     """A process of instance.py, and its member if it has one."""
 
-    def __init__(self, system: str, folder: Path, name: str, members: dict[str, str]) -> None:
+    def __init__(self, system: str, directory: Path, name: str, members: dict[str, str]) -> None:
         self.name = name
-        self._member_lock = folder / name / "lock"
-        arguments = [system, str(folder / name), name, json.dumps(members)]
-        with (folder / "log").open("a") as log:
+        self._member_lock = directory / name / "lock"
+        arguments = [system, str(directory / name), name, json.dumps(members)]
+        with (directory / "log").open("a") as log:
             self._process = subprocess.Popen(
                 [sys.executable, "-m", "benchmarks.embed.instance", *arguments],
                 stdin=subprocess.PIPE,
@@ -47,7 +47,7 @@ class Instance:
                 text=True,
                 start_new_session=True,  # like a member: Linux divides a busy processor between sessions
             )
-        self._log = folder / "log"
+        self._log = directory / "log"
         self.start_seconds: float = self._read()
 
     @property
@@ -96,12 +96,12 @@ def roles(instances: list[Instance]) -> tuple[Instance, Instance]:
 def measure(system: str, seconds: float) -> dict[str, float]:
     """Returns the figures of one round."""
     with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-bench-")))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-bench-")))
         ports = stack.enter_context(contextlib.closing(HeldPorts(3)))
         members = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports.numbers, strict=True)}
 
         def start(name: str) -> Instance:
-            instance = Instance(system, folder, name, members)
+            instance = Instance(system, directory, name, members)
             stack.callback(instance.end)
             return instance
 
@@ -148,7 +148,9 @@ def main() -> int:
     print(f"PySyncObj {version}, Python {sys.version.split()[0]}; median (lowest to highest) of the rounds\n")
     print(f"| | {' | '.join(SYSTEMS)} |\n|---|---|---|---|")
     for row in rounds[SYSTEMS[0]][0]:
-        print(f"| {row} | {' | '.join(_cell([one[row] for one in rounds[system]]) for system in SYSTEMS)} |")
+        print(
+            f"| {row} | {' | '.join(_cell([sample[row] for sample in rounds[system]]) for system in SYSTEMS)} |"
+        )
     return 0
 
 

@@ -28,15 +28,17 @@ _keys = (f"key-{number % 1000}" for number in itertools.count())
 class Embedded:
     """miniraft, with the blocking client for one write at a time and with asyncio for many."""
 
-    def __init__(self, folder: Path, name: str, members: dict[str, str]) -> None:
-        self._folder, self._name, self._members = folder, name, members
+    def __init__(self, directory: Path, name: str, members: dict[str, str]) -> None:
+        self._directory, self._name, self._members = directory, name, members
         self._etcd: EmbeddedEtcd[Client] = self._make()
         self._etcd.start()
 
     def _make(self) -> EmbeddedEtcd:
         from miniraft.embed import EmbeddedEtcd
 
-        return EmbeddedEtcd(self._folder, name=self._name, members=self._members, secret=os.environ["SECRET"])
+        return EmbeddedEtcd(
+            self._directory, name=self._name, members=self._members, secret=os.environ["SECRET"]
+        )
 
     def leads(self) -> bool:
         """Whether this instance's member is the leader."""
@@ -91,12 +93,12 @@ class Embedded:
 class SyncObj:
     """PySyncObj's replicated dictionary, with its journal on. The methods are those of `Embedded`."""
 
-    def __init__(self, folder: Path, name: str, members: dict[str, str], options: dict[str, Any]) -> None:
+    def __init__(self, directory: Path, name: str, members: dict[str, str], options: dict[str, Any]) -> None:
         import pysyncobj
         from pysyncobj.batteries import ReplDict
 
-        folder.mkdir(exist_ok=True)
-        files = {"journalFile": str(folder / "journal"), "fullDumpFile": str(folder / "dump")}
+        directory.mkdir(exist_ok=True)
+        files = {"journalFile": str(directory / "journal"), "fullDumpFile": str(directory / "dump")}
         others = [address for other, address in members.items() if other != name]
         self._pairs = ReplDict()
         self._node = pysyncobj.SyncObj(
@@ -153,14 +155,14 @@ def latency(system: Embedded | SyncObj, seconds: float) -> float:
     return statistics.median(times)
 
 
-def main(kind: str, folder: Path, name: str, members: dict[str, str]) -> None:
+def main(kind: str, directory: Path, name: str, members: dict[str, str]) -> None:
     """Prints how long the start took, with the imports; then carries out requests."""
     began = time.monotonic()
     system: Embedded | SyncObj
     if kind == "miniraft":
-        system = Embedded(folder, name, members)
+        system = Embedded(directory, name, members)
     else:
-        system = SyncObj(folder, name, members, TUNING if kind.endswith("tuned") else {})
+        system = SyncObj(directory, name, members, TUNING if kind.endswith("tuned") else {})
     print(time.monotonic() - began, flush=True)
     for line in sys.stdin:
         method, *arguments = json.loads(line)

@@ -88,7 +88,7 @@ class Flows:
             raise
         if not response.succeeded:
             ledger.expect(False, "a comparison with its last revision failed", key)
-            pairs = [pair for one in response.responses for pair in one.response_range.kvs]
+            pairs = [pair for operation in response.responses for pair in operation.response_range.kvs]
             ledger.objects[key] = version_of(pairs[0]) if pairs else ABSENT
             return
         version = response.header.revision, crc32(content)

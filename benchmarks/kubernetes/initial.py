@@ -47,13 +47,15 @@ def fill(port: int, size: Size, on_progress: Callable[[int, int], None]) -> Ledg
             grant: UnaryUnary = channel.unary_unary(shapes.GRANT)
             request = LeaseGrantRequest(TTL=LEASE_TTL_SECONDS).SerializeToString()
             grants = [grant.future(request, timeout=TIMEOUT_SECONDS) for _ in range(size.leases)]
-            ledger.leases.extend(LeaseGrantResponse.FromString(one.result()).ID for one in grants)
+            ledger.leases.extend(LeaseGrantResponse.FromString(grant.result()).ID for grant in grants)
             transact: UnaryUnary = channel.unary_unary(shapes.TXN)
             objects = _objects(size, list(ledger.leases))
             while batch := list(islice(objects, PUTS_IN_TRANSACTION)):
                 if len(running) == IN_FLIGHT:
                     wait()
-                request = TxnRequest(success=[shapes.put(*one) for one in batch]).SerializeToString()
+                request = TxnRequest(
+                    success=[shapes.put(*arguments) for arguments in batch]
+                ).SerializeToString()
                 checksums = {key: crc32(content) for key, content, lease in batch if not lease}
                 running.append((transact.future(request, timeout=TIMEOUT_SECONDS), checksums))
                 ledger.events_by_lease.update(lease for _, _, lease in batch if lease)

@@ -110,11 +110,13 @@ class Ledger:
 
     def watched_revision(self) -> int:
         """Returns the revision that all watchers of changing resources have reached."""
-        return min(self.watchers[server, one].revision for server in range(API_SERVERS) for one in BUSY)
+        return min(
+            self.watchers[server, resource].revision for server in range(API_SERVERS) for resource in BUSY
+        )
 
     def is_delivered(self) -> bool:
         """Whether each watcher has reached the last write to its resource."""
-        last = {one: max(written).change[0][0] for one, written in self._written.items() if written}
+        last = {resource: max(written).change[0][0] for resource, written in self._written.items() if written}
         return all(watcher.revision >= last.get(watcher.resource, 0) for watcher in self.watchers.values())
 
     def settle(self, revision: int) -> list[float]:
@@ -128,11 +130,13 @@ class Ledger:
         for written in self._written.values():
             written.sort()
         for watcher in self.watchers.values():
-            expected = [one for one in self._written[watcher.resource] if one.change[1] not in self.doubtful]
+            expected = [
+                write for write in self._written[watcher.resource] if write.change[1] not in self.doubtful
+            ]
             arrived = zip(watcher.changes, watcher.arrivals, strict=True)
             got = [(change, at) for change, at in arrived if change[1] not in self.doubtful]
-            if [change for change, _ in got] == [one.change for one in expected]:
-                delays += (at - one.planned for (_, at), one in zip(got, expected, strict=True))
+            if [change for change, _ in got] == [write.change for write in expected]:
+                delays += (at - write.planned for (_, at), write in zip(got, expected, strict=True))
             else:
                 self.wrong.append(
                     f"{watcher.name} got {len(got)} events that differ from {len(expected)} writes"

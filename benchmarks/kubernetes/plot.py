@@ -67,8 +67,8 @@ def _text(x: float, y: float, text: str, style: str = "", anchor: str = "start")
 
 def _ratios(figures: list[Figure], top: int) -> Iterator[str]:
     spreads = [spread(figure.ratios()) for figure in figures]
-    first = math.floor(math.log2(min(0.5, *(one.low for one in spreads))))
-    last = math.ceil(math.log2(max(2.0, *(one.high for one in spreads))))
+    first = math.floor(math.log2(min(0.5, *(spread.low for spread in spreads))))
+    last = math.ceil(math.log2(max(2.0, *(spread.high for spread in spreads))))
 
     def x(ratio: float) -> float:
         return round(LEFT + (math.log2(ratio) - first) / (last - first) * (RIGHT - LEFT), 1)
@@ -103,7 +103,7 @@ def _timeline(report: Report, top: int) -> Iterator[str]:
     lines = {
         system: [
             max(second)
-            for second in zip(*(one[system].slowest_writes_ms for one in report.paced), strict=True)
+            for second in zip(*(runs[system].slowest_writes_ms for runs in report.paced), strict=True)
         ]
         for system in (ETCD, MINIRAFT)
     }
@@ -132,5 +132,5 @@ def _timeline(report: Report, top: int) -> Iterator[str]:
     for share, anchor in ((0, "start"), (0.5, "middle"), (1, "end")):
         yield _text(x(share), bottom + 16, f"{share * seconds:g} s", "quiet", anchor)
     for system, values in lines.items():
-        points = " ".join(f"{x((at + 0.5) / seconds)},{y(one)}" for at, one in enumerate(values) if one)
+        points = " ".join(f"{x((at + 0.5) / seconds)},{y(value)}" for at, value in enumerate(values) if value)
         yield f'<polyline class="{system}" points="{points}"/>'

@@ -101,10 +101,10 @@ class Report:
         try:
             found = json.loads(text)
             paced, fastest = (
-                [{system: Run(**run) for system, run in one.items()} for one in found[name]]
+                [{system: Run(**run) for system, run in runs.items()} for runs in found[name]]
                 for name in ("paced", "fastest")
             )
-            faults = {system: Faults(**one) for system, one in found["faults"].items()}
+            faults = {system: Faults(**faults) for system, faults in found["faults"].items()}
             return cls(found["about"], found["load"], paced, fastest, faults)
         except (KeyError, TypeError, AttributeError, ValueError) as error:
             raise ValueError(f"this is not a file written by this command's --json: {error!r}") from error
@@ -160,7 +160,7 @@ def _notes(report: Report) -> Iterator[str]:
         if not rounds:
             continue
         busy = pair_cell(rounds, lambda run: 100 * run.generator_cpu_seconds / run.seconds)
-        others = statistics.median(run.other_load for one in rounds for run in one.values())
+        others = statistics.median(run.other_load for runs in rounds for run in runs.values())
         yield (
             f"- {group[0].upper()}{group[1:]}, the generator took {busy} % of a processor, and other "
             f"programs {others:.0%} of the machine."
@@ -171,7 +171,7 @@ def _notes(report: Report) -> Iterator[str]:
             )
         )
     if report.paced:
-        rate = short(statistics.median(run.per_second for one in report.paced for run in one.values()))
+        rate = short(statistics.median(run.per_second for runs in report.paced for run in runs.values()))
         late = pair_cell(report.paced, lambda run: run.generator_late_p99_ms)
         yield f"- Kubernetes's rate was {rate} requests/s."
         yield f"- Latencies include the generator's own delay in sending, whose p99 was {late} ms."

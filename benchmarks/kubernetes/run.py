@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 FLAGS = ("--snapshot-count=10000", "--experimental-watch-progress-notify-interval=5s")  # as set by kubeadm
 QUIET_TIMEOUT_SECONDS = 60.0
 WRITES, READS = (Action.CREATE, Action.UPDATE, Action.DELETE), (Action.GET, Action.GET_REVISION)
-CHECKS = [Step(0.0, n % API_SERVERS, Action.VERIFY, one, one) for n, one in enumerate((*BUSY, EVENTS))]
+CHECKS = [
+    Step(0.0, n % API_SERVERS, Action.VERIFY, resource, resource)
+    for n, resource in enumerate((*BUSY, EVENTS))
+]
 
 
 class RunError(Exception):
@@ -109,7 +112,7 @@ class Subject:
         try:
             yield
         except (OSError, RuntimeError) as error:
-            logs = sorted(self._cluster.folder.glob("*.log"))
+            logs = sorted(self._cluster.directory.glob("*.log"))
             tails = "".join(f"\n{log.name}: {log.read_text(errors='replace')[-1000:]}" for log in logs)
             raise RunError(f"{self._cluster.name}: {error}\nThe members' logs end with:{tails}") from error
 
@@ -187,11 +190,11 @@ def _slowest_writes_ms(played: Played, seconds: float) -> list[float]:
 def compare(etcd: Path | None, size: Size, rounds: int, report: Report) -> None:
     """Measures miniraft, and etcd if it is given. Adds each round to the report. Raises RunError."""
     with ExitStack() as running:
-        folder = running.enter_context(tempfile.TemporaryDirectory(prefix="benchmark-certificate-"))
+        directory = running.enter_context(tempfile.TemporaryDirectory(prefix="benchmark-certificate-"))
         print_progress(f"writing {size.nodes:,} nodes, {size.pods:,} pods and {size.events:,} events")
         subjects = {
             system: running.enter_context(closing(Subject(running.enter_context(make()), size, report)))
-            for system, make in systems(etcd, make_certificate(Path(folder)), flags=FLAGS).items()
+            for system, make in systems(etcd, make_certificate(Path(directory)), flags=FLAGS).items()
         }
 
         def in_turn(title: str, steps: Sequence[Step], number: int = 0, *, is_paced: bool) -> dict[str, Run]:

@@ -98,8 +98,8 @@ def main() -> int:
             missed += [f"{link}: {title}" for title in missed_targets(ours, etcds)]
     print()
     if options.snapshot:
-        with tempfile.TemporaryDirectory(prefix="benchmark-links-") as folder:
-            certificate = make_certificate(Path(folder))
+        with tempfile.TemporaryDirectory(prefix="benchmark-links-") as directory:
+            certificate = make_certificate(Path(directory))
             for name, command in commands.items():
                 sender, receiver = snapshot_megabytes(name, command, certificate, options.snapshot)
                 growth = f"{sender:.0f} MB to the sender and {receiver:.0f} MB to the receiver"

@@ -81,11 +81,11 @@ def _repeating(request: Callable[[], object], threads: int = 1) -> Iterator[_Req
 
 
 class _Member:
-    def __init__(self, host: int, command: Sequence[str], folder: Path, resources: ExitStack) -> None:
+    def __init__(self, host: int, command: Sequence[str], directory: Path, resources: ExitStack) -> None:
         name = f"m{host}"
         url = f"http://{client_address(host)}:2379"
         peers = {f"m{other}": f"http://{peer_address(other)}:2380" for other in HOSTS}
-        self._command = [*command, *member_flags(name, folder / name, url, peers[name], cluster=peers)]
+        self._command = [*command, *member_flags(name, directory / name, url, peers[name], cluster=peers)]
         self.client = resources.enter_context(Client(url))
         self.start()
         resources.callback(self.kill)
@@ -118,8 +118,8 @@ class _Member:
 def measure(command: Sequence[str], network: Network, shape: Shape, load_seconds: float) -> Outcome:
     """Runs a new cluster with default flags. Raises TimeoutError if it does not start."""
     network.shape(Shape(round_trip_ms=shape.round_trip_ms))  # TCP remembers the shortest round trip
-    with tempfile.TemporaryDirectory(prefix="benchmark-links-") as folder, ExitStack() as resources:
-        members = [_Member(host, [*network.on(host), *command], Path(folder), resources) for host in HOSTS]
+    with tempfile.TemporaryDirectory(prefix="benchmark-links-") as directory, ExitStack() as resources:
+        members = [_Member(host, [*network.on(host), *command], Path(directory), resources) for host in HOSTS]
         if any(member.seconds_until_current(READY_TIMEOUT_SECONDS) == math.inf for member in members):
             raise TimeoutError(f"the cluster of `{' '.join(command)}` does not start")
         late, follower, leader = sorted(members, key=_Member.leads)

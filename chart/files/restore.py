@@ -30,7 +30,7 @@ class Folder:
 
     def names(self, place: str) -> list[str]:
         """Returns the names in a folder."""
-        return [one.name for one in Path(place).iterdir()]
+        return [entry.name for entry in Path(place).iterdir()]
 
     def fetch(self, location: str) -> Path:
         """Returns a local file."""
@@ -62,10 +62,14 @@ class Bucket(Folder):
 
     def names(self, place: str) -> list[str]:
         """See Folder."""
-        bucket, folder = self._split(place.rstrip("/") + "/")
+        bucket, directory = self._split(place.rstrip("/") + "/")
         with self._explaining(f"list {place}"):
-            pages = self._s3.get_paginator("list_objects_v2").paginate(Bucket=bucket, Prefix=f"{folder}etcd-")
-            return [one["Key"].removeprefix(folder) for page in pages for one in page.get("Contents", ())]
+            pages = self._s3.get_paginator("list_objects_v2").paginate(
+                Bucket=bucket, Prefix=f"{directory}etcd-"
+            )
+            return [
+                item["Key"].removeprefix(directory) for page in pages for item in page.get("Contents", ())
+            ]
 
     def fetch(self, location: str) -> Path:
         """See Folder."""
@@ -107,7 +111,7 @@ def choose(source: Folder, place: str, restored: str) -> tuple[str, Path | None,
     """Returns the backup's location, its file unless it is `restored` already, and warnings."""
     if source.is_file(place):
         return place, None if place == restored else source.fetch(place), []
-    found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=lambda one: one[1])
+    found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=lambda match: match[1])
     warnings = []
     while found:
         newest = found.pop()
@@ -116,7 +120,7 @@ def choose(source: Folder, place: str, restored: str) -> tuple[str, Path | None,
         if file is not None and not is_intact(file):
             warnings.append(f"Warning: {location} is damaged, and was left out.")
             continue
-        if ahead := [one[0] for one in found if int(one[2]) > int(newest[2])]:
+        if ahead := [match[0] for match in found if int(match[2]) > int(newest[2])]:
             warnings.append(
                 f"Warning: the older {ahead[-1]} has a later revision. If the cluster had started empty "
                 "since then, restore again with that name in restore.file."
@@ -131,13 +135,13 @@ def choose(source: Folder, place: str, restored: str) -> tuple[str, Path | None,
 
 def fingerprint(data: Path) -> str:
     """Changes as soon as a member runs on the directory."""
-    files = {str(one.relative_to(data)): one.stat() for one in data.glob("member*/**/*") if one.is_file()}
-    return repr(sorted((name, one.st_size, one.st_mtime_ns) for name, one in files.items()))
+    files = {str(file.relative_to(data)): file.stat() for file in data.glob("member*/**/*") if file.is_file()}
+    return repr(sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files.items()))
 
 
 def earlier_restore(data: Path) -> str:
     """Returns the backup that an earlier attempt has restored, if any. Exits if there is other data."""
-    if not any(one.is_dir() for one in data.glob("*")):
+    if not any(entry.is_dir() for entry in data.glob("*")):
         return ""
     if (data / FINGERPRINT).exists() and (data / FINGERPRINT).read_text() == fingerprint(data):
         return (data / RECORD).read_text().splitlines()[-1]

@@ -70,7 +70,11 @@ def _class(kind: type) -> Iterator[str]:
     bases = [base for base in kind.__mro__ if base.__module__.startswith("miniraft")]
     members: dict[str, Any] = {}
     for base in bases:
-        members |= {name: one for name, one in vars(base).items() if name[0] != "_" and name not in members}
+        members |= {
+            name: attribute
+            for name, attribute in vars(base).items()
+            if name[0] != "_" and name not in members
+        }
     rows = [row for base in ([kind] if issubclass(kind, Exception) else bases) for row in _attributes(base)]
     for name, member in members.items():
         if isinstance(member, property):
@@ -118,9 +122,9 @@ def _function(name: str, function: Any, result: str = "") -> Iterator[str]:
     """Its signature and docstring."""
     signature = inspect.signature(function)
     parameters = [
-        one.replace(annotation=_Source(one.annotation))
-        for one in signature.parameters.values()
-        if one.name != "self"
+        parameter.replace(annotation=_Source(parameter.annotation))
+        for parameter in signature.parameters.values()
+        if parameter.name != "self"
     ]
     arrow = f" -> {result}" if result else ""
     listed = str(inspect.Signature(parameters))

@@ -235,7 +235,7 @@ def overview() -> Iterator[str]:
     yield "[etcdctl-py](etcdctl-py.md), and [etcdutl-py](etcdutl-py.md) for files.\n"
     for title, group in GROUPS.items():
         yield f"## {title}\n"
-        rows = ((f"[`miniraft {one.name}`]({one.name}.md)", one.summary) for one in group)
+        rows = ((f"[`miniraft {command.name}`]({command.name}.md)", command.summary) for command in group)
         yield from table(("Command", "What it does"), rows)
 
 
@@ -279,8 +279,11 @@ def environment() -> Iterator[str]:
 def with_log_messages(page: str) -> str:
     """Returns LOG_MESSAGES_PAGE with its generated table up to date."""
     rows = (
-        (code([*one.phrases, *one.generic, *one.frames, f"cause={one.ids[0]}"][0]), one.cause)
-        for one in MESSAGES.values()
+        (
+            code([*message.phrases, *message.generic, *message.frames, f"cause={message.ids[0]}"][0]),
+            message.cause,
+        )
+        for message in MESSAGES.values()
     )
     text = "\n".join(table(("The log has, for example", "Likely cause"), rows)).strip()
     return re.sub(r"(?<=messages.toml -->\n\n)(?:\|.*\n)+", lambda _: f"{text}\n", page)

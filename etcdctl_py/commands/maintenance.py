@@ -127,33 +127,37 @@ def _read_health_key(member: Cluster, request: pb.RangeRequest) -> str:
 
 def _show_health(output: Output, healths: list[Health]) -> None:
     """Writes healthy endpoints to standard output, the others to standard error."""
-    for one in healths:
-        if one.error:
-            output.console.error_line(f"{one.endpoint} is unhealthy: failed to commit proposal: {one.error}")
+    for health in healths:
+        if health.error:
+            output.console.error_line(
+                f"{health.endpoint} is unhealthy: failed to commit proposal: {health.error}"
+            )
         else:
-            output.line(f"{one.endpoint} is healthy: successfully committed proposal: took = {one.took}")
+            output.line(
+                f"{health.endpoint} is healthy: successfully committed proposal: took = {health.took}"
+            )
 
 
 def _show_health_fields(output: Output, healths: list[Health]) -> None:
-    for one in healths:
-        output.field("Endpoint", one.endpoint)
-        output.field("Health", not one.error)
-        output.plain_field("Took", one.took)
-        output.plain_field("Error", one.error)
+    for health in healths:
+        output.field("Endpoint", health.endpoint)
+        output.field("Health", not health.error)
+        output.plain_field("Took", health.took)
+        output.plain_field("Error", health.error)
         output.line("")
 
 
 def _show_health_table(output: Output, healths: list[Health]) -> None:
-    rows = [(one.endpoint, go_bool(not one.error), one.took, one.error) for one in healths]
+    rows = [(health.endpoint, go_bool(not health.error), health.took, health.error) for health in healths]
     output.table(("Endpoint", "Health", "Took", "Error"), rows)
 
 
 def _show_health_json(output: Output, healths: list[Health]) -> None:
     output.json(
         [
-            {"endpoint": one.endpoint, "health": not one.error, "took": one.took}
-            | ({"error": one.error} if one.error else {})
-            for one in healths
+            {"endpoint": health.endpoint, "health": not health.error, "took": health.took}
+            | ({"error": health.error} if health.error else {})
+            for health in healths
         ]
     )
 
@@ -163,9 +167,9 @@ def _show_health_json(output: Output, healths: list[Health]) -> None:
 def status(call: Invocation) -> None:
     """Show version, size, leader and Raft state of endpoints."""
     show = call.output.formatter(
-        lambda output, answers: output.rows(_status_row(*one) for one in answers),
+        lambda output, answers: output.rows(_status_row(*answer) for answer in answers),
         _show_status_fields,
-        lambda output, answers: output.table(_STATUS_COLUMNS, (_status_row(*one) for one in answers)),
+        lambda output, answers: output.table(_STATUS_COLUMNS, (_status_row(*answer) for answer in answers)),
         lambda output, answers: _json_by_endpoint(output, "Status", answers),
         unsupported,
     )
@@ -236,8 +240,8 @@ def hashkv(call: Invocation) -> None:
         raise CommandError(errors[-1].message)
 
 
-def _hash_row(one: tuple[str, pb.HashKVResponse]) -> tuple[str, str]:
-    endpoint, answer = one
+def _hash_row(result: tuple[str, pb.HashKVResponse]) -> tuple[str, str]:
+    endpoint, answer = result
     return endpoint, str(answer.hash)
 
 

@@ -67,24 +67,24 @@ def txn(call: Invocation) -> None:
 def _show(output: Output, answer: pb.TxnResponse) -> None:
     """Writes the branch taken, then each response after an empty line."""
     output.line("SUCCESS" if answer.succeeded else "FAILURE")
-    for one in answer.responses:
+    for operation in answer.responses:
         output.line("")
-        _show_one(output, one, (show_pairs, show_done, show_deleted, _show))
+        _show_one(output, operation, (show_pairs, show_done, show_deleted, _show))
 
 
 def _show_fields(output: Output, answer: pb.TxnResponse) -> None:
     """Writes header, branch and all fields of each response."""
     output.header_fields(answer)
     output.field("Succeeded", answer.succeeded)
-    for one in answer.responses:
-        _show_one(output, one, (show_range_fields, show_put_fields, show_delete_fields, _show_fields))
+    for operation in answer.responses:
+        _show_one(output, operation, (show_range_fields, show_put_fields, show_delete_fields, _show_fields))
 
 
-def _show_one(output: Output, one: pb.ResponseOp, views: tuple[Show, Show, Show, Show]) -> None:
+def _show_one(output: Output, operation: pb.ResponseOp, views: tuple[Show, Show, Show, Show]) -> None:
     kinds = ("response_range", "response_put", "response_delete_range", "response_txn")
     for kind, show in zip(kinds, views, strict=True):
-        if one.WhichOneof("response") == kind:
-            show(output, getattr(one, kind))
+        if operation.WhichOneof("response") == kind:
+            show(output, getattr(operation, kind))
 
 
 def _read_paragraph(call: Invocation, prompt: str, parse: Callable[[str], Parsed]) -> list[Parsed]:

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
     from miniraft.api.admission.scheduler import Scheduler
-    from miniraft.api.metrics.figures import Metrics
+    from miniraft.api.metrics.counters import Metrics
     from miniraft.api.operation import Operation
     from miniraft.api.responses.memory import ResponseMemory
     from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
@@ -234,7 +234,7 @@ class _PageCall(Receiver):
                 return Response(429, (PLAIN_TEXT,), f"{error.message}\n".encode())
         return await self._answer(head, self._body)
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         """See Receiver."""
 
     def client_gone(self) -> None:

@@ -203,7 +203,7 @@ class Context:
         self.watch_streams: dict[StreamCall, WatchStream] = {}
         self.tallies: tuple[Tally, ...] = ()  # of the running calls of Observer.Sample; see `count_in`
         self.all_apis = [self]  # of this member
-        self.seconds = service.member.figures.clock
+        self.seconds = service.member.metrics.clock
         self.range_seconds = [BatchedHistogram(_RANGE_SECONDS) for _ in range(2)]  # by [has succeeded]
         # Sizes of serialized messages without framing, as in etcd
         self.received_bytes = 0

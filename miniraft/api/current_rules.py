@@ -82,7 +82,7 @@ class NewWatches:
                 continue
             if self.are_in_doubt:
                 await self._check_again()
-            self._held_bytes -= sum(_size_bytes(*one) for one in self._ranges[:count])
+            self._held_bytes -= sum(_size_bytes(*key_range) for key_range in self._ranges[:count])
             del self._ranges[:count]
             self._on_confirmed()
 

@@ -102,10 +102,10 @@ class DirectStreamCall(_DirectCall, StreamCall):
         """Reports that a response has been processed."""
         self._unread -= 1
         if self._unread == self._max_unread - 1:
-            self.room.set()
+            self.writable.set()
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return self._unread < self._max_unread
 
     def requests_taken(self, count: int, size_bytes: int) -> None:

@@ -132,6 +132,6 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
     def finish(self) -> None:
         self.finish_call(Code.OK)
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         """See GrpcServerCall."""
-        self.room.set()
+        self.writable.set()

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
     from miniraft.member.auth.users import Caller
-    from miniraft.member.commands import Kind
+    from miniraft.member.commands import CommandKind
     from miniraft.storage.steps import Steps
 
     Answer = bytes | list[bytes] | Message  # a response: serialized, serialized in pieces, or as a message
@@ -129,7 +129,7 @@ def stream(
 
 def replicated(
     path: str,
-    kind: Kind[Request, Result],
+    kind: CommandKind[Request, Result],
     *,
     json: str | tuple[str, ...] = (),
     check: Callable[[Request], None] | None = None,

@@ -76,4 +76,4 @@ OPERATIONS: tuple[Operation, ...] = (
 )
 
 # The commands that clients can send; see `MemberConfig.commands`
-COMMANDS = (*(one.command for one in OPERATIONS if one.command is not None), ASSIGN_TOKEN)
+COMMANDS = (*(operation.command for operation in OPERATIONS if operation.command is not None), ASSIGN_TOKEN)

@@ -26,16 +26,16 @@ class CertificateError(Exception):
     """A failure whose message says how to fix it. The file that it names was not changed."""
 
 
-def member_flags(folder: Path, name: str) -> dict[str, Path | None]:
+def member_flags(directory: Path, name: str) -> dict[str, Path | None]:
     """Returns the TLS flags of a member. None means that the flag takes no value."""
     return {
-        "cert-file": folder / f"{name}-server.crt",
-        "key-file": folder / f"{name}-server.key",
-        "trusted-ca-file": folder / "ca.crt",
+        "cert-file": directory / f"{name}-server.crt",
+        "key-file": directory / f"{name}-server.key",
+        "trusted-ca-file": directory / "ca.crt",
         "client-cert-auth": None,
-        "peer-cert-file": folder / f"{name}-peer.crt",
-        "peer-key-file": folder / f"{name}-peer.key",
-        "peer-trusted-ca-file": folder / "peer-ca.crt",
+        "peer-cert-file": directory / f"{name}-peer.crt",
+        "peer-key-file": directory / f"{name}-peer.key",
+        "peer-trusted-ca-file": directory / "peer-ca.crt",
         "peer-client-cert-auth": None,
     }
 
@@ -48,12 +48,12 @@ class ClientFiles(NamedTuple):
     key: Path
 
 
-def client_certificate(folder: Path, client: str = "client", authority: str = "ca") -> ClientFiles:
+def client_certificate(directory: Path, client: str = "client", ca: str = "ca") -> ClientFiles:
     """Returns the paths of a client's TLS files."""
-    return ClientFiles(folder / f"{authority}.crt", folder / f"{client}.crt", folder / f"{client}.key")
+    return ClientFiles(directory / f"{ca}.crt", directory / f"{client}.crt", directory / f"{client}.key")
 
 
-def client_environment(folder: Path, client: str = "client") -> dict[str, str]:
+def client_environment(directory: Path, client: str = "client") -> dict[str, str]:
     """Returns the environment variables that make etcdctl use a client's certificate."""
-    files = client_certificate(folder, client)._asdict()
+    files = client_certificate(directory, client)._asdict()
     return {f"ETCDCTL_{name.upper()}": str(file) for name, file in files.items()}

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.certs import CertificateError, client_environment, member_flags
+from miniraft.certs.directory import CertificateDirectory, Owner
 from miniraft.certs.explain import explain
-from miniraft.certs.folder import Folder, Owner
 from miniraft.certs.make import Member, Request, client_files, make, parse_member
 from miniraft.common.program import run_command
 from miniraft.common.system import exit_on_windows
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from miniraft.certs.make import Outcome
 
-DEFAULT_FOLDER = "certs/out"
+DEFAULT_DIRECTORY = "certs/out"
 
 
 def parse_owner(text: str) -> Owner:
@@ -33,19 +33,19 @@ def parse_owner(text: str) -> Owner:
     return Owner(int(uid), int(gid))
 
 
-def summary(folder: Path, outcomes: list[Outcome]) -> Iterator[str]:
+def summary(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
     """Yields one line per certificate, then the totals."""
     for outcome in outcomes:
         until = outcome.not_valid_after.strftime("%Y-%m-%d")
-        yield f"{outcome.action:8} {folder / outcome.file}  (until {until})"
+        yield f"{outcome.action:8} {directory / outcome.file}  (until {until})"
     created = sum(outcome.action != "kept" for outcome in outcomes)
     kept = len(outcomes) - created
-    yield f"{created} created, {kept} kept in {folder}" if created else f"nothing to do in {folder}"
+    yield f"{created} created, {kept} kept in {directory}" if created else f"nothing to do in {directory}"
 
 
-def instructions(folder: Path, request: Request) -> Iterator[str]:
+def instructions(directory: Path, request: Request) -> Iterator[str]:
     """Yields the flags for each member and the environment variables for etcdctl."""
-    absolute = folder.absolute()
+    absolute = directory.absolute()
     for member in request.members:
         yield ""
         yield f"Flags for {member.name}:"
@@ -59,7 +59,7 @@ def instructions(folder: Path, request: Request) -> Iterator[str]:
 
 
 @click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--out", default=DEFAULT_FOLDER, show_default=True, help="Output folder.")
+@click.option("--out", default=DEFAULT_DIRECTORY, show_default=True, help="Output folder.")
 @click.option(
     "--member",
     "members",
@@ -107,19 +107,19 @@ def command(
     """Create the missing certificates for a cluster. Existing files are kept by default."""
     if context.invoked_subcommand is not None:
         return
-    folder = Path(out)
+    directory = Path(out)
     request = Request(
         members=tuple(map(parse_member, members)) or (Member("default", ()),),
         client_name=client_cn,
         extra_clients=clients,
         days=days,
-        authority_days=ca_days,
+        ca_days=ca_days,
         renew=renew,
         new_keys=new_keys,
     )
-    outcomes = make(Folder(folder, parse_owner(owner) if owner else None), request)
+    outcomes = make(CertificateDirectory(directory, parse_owner(owner) if owner else None), request)
     if not quiet:
-        click.echo("\n".join((*summary(folder, outcomes), *instructions(folder, request))))
+        click.echo("\n".join((*summary(directory, outcomes), *instructions(directory, request))))
 
 
 @command.command()

@@ -32,22 +32,24 @@ def find_anchor(presented: Sequence[bytes], trusted: Sequence[bytes], *, of_clie
     usage = CLIENT if of_client else SERVER
     with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):  # of serial number 0, for instance
         sent = [x509.load_der_x509_certificate(presented[0]), *_readable(presented[1:])]
-        names = {one.issuer.public_bytes() for one in sent}
+        names = {certificate.issuer.public_bytes() for certificate in sent}
         # A system has more than a hundred authorities: parse only those that can matter.
-        relevant = [one for one in trusted if any(name in one for name in names)]
-        authorities = _readable(relevant)
-        chain = find_chain(sent, authorities, usage, datetime.now(UTC))
-        if chain and (anchor := _anchor(chain, [*sent, *authorities], usage)):
+        relevant = [certificate for certificate in trusted if any(name in certificate for name in names)]
+        ca_certificates = _readable(relevant)
+        chain = find_chain(sent, ca_certificates, usage, datetime.now(UTC))
+        if chain and (anchor := _anchor(chain, [*sent, *ca_certificates], usage)):
             # Not `public_bytes`: the module with its argument is slow to import.
-            return next(one for one in (*presented, *relevant) if anchor in _readable([one]))
+            return next(
+                certificate for certificate in (*presented, *relevant) if anchor in _readable([certificate])
+            )
     return None
 
 
 def _readable(encoded: Iterable[bytes]) -> list[x509.Certificate]:
     certificates = []
-    for one in encoded:
+    for der in encoded:
         with suppress(*UNREADABLE):
-            certificates.append(x509.load_der_x509_certificate(one))
+            certificates.append(x509.load_der_x509_certificate(der))
     return certificates
 
 
@@ -76,7 +78,11 @@ def _anchor(
 def _has_other_purpose(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
     """OpenSSL obeys nsCertType, which Go ignores, and ignores anyExtendedKeyUsage, which Go obeys."""
     usages = extension(certificate, x509.ExtendedKeyUsage)
-    types = [one.value.public_bytes()[3:4] for one in certificate.extensions if one.oid == _NETSCAPE_TYPE]
+    types = [
+        extension.value.public_bytes()[3:4]
+        for extension in certificate.extensions
+        if extension.oid == _NETSCAPE_TYPE
+    ]
     return (usages is not None and usage not in usages) or any(
         not int.from_bytes(bits) & _NETSCAPE_BITS[usage] for bits in types
     )
@@ -84,11 +90,11 @@ def _has_other_purpose(certificate: x509.Certificate, usage: x509.ObjectIdentifi
 
 def _hides_issuer(issued: x509.Certificate, issuer: x509.Certificate) -> bool:
     """OpenSSL finds an issuer by names and identifiers; for Go, the signature decides."""
-    wanted = extension(issued, x509.AuthorityKeyIdentifier)
+    identifier = extension(issued, x509.AuthorityKeyIdentifier)
     actual = extension(issuer, x509.SubjectKeyIdentifier)
     if issued.subject == issued.issuer:
         return True  # it may be taken for self-signed
-    return wanted is not None and (
-        wanted.authority_cert_serial_number is not None  # which changes when the authority is renewed
-        or (actual is not None and wanted.key_identifier != actual.digest)
+    return identifier is not None and (
+        identifier.authority_cert_serial_number is not None  # which changes when the authority is renewed
+        or (actual is not None and identifier.key_identifier != actual.digest)
     )

@@ -104,7 +104,9 @@ def _is_usable(certificate: x509.Certificate, usage: x509.ObjectIdentifier, now:
     return (
         certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc
         and allows(certificate, usage)
-        and all(one.oid in _MAY_BE_CRITICAL for one in certificate.extensions if one.critical)
+        and all(
+            extension.oid in _MAY_BE_CRITICAL for extension in certificate.extensions if extension.critical
+        )
         and (policies is None or policies.require_explicit_policy is None)
         and _has_strong_key(certificate)
     )
@@ -135,7 +137,9 @@ def _may_issue(issuer: x509.Certificate, below: Chain, *, is_trusted: bool) -> b
     if key_usage is not None and not key_usage.key_cert_sign:
         return False
     constraints = extension(issuer, x509.NameConstraints)
-    names = [name for one in below for name in extension(one, x509.SubjectAlternativeName) or ()]
+    names = [
+        name for certificate in below for name in extension(certificate, x509.SubjectAlternativeName) or ()
+    ]
     return constraints is None or satisfies(names, constraints)
 
 

@@ -38,8 +38,10 @@ def are_hosts_allowed(chain: Sequence[bytes]) -> bool:
             hosts += map(x509.DNSName, names.dns_names)
             hosts += (x509.IPAddress(ipaddress.ip_address(address)) for address in names.ip_addresses)
             extensions = x509.load_der_x509_certificate(issuer).extensions
-            for one in extensions:
-                if isinstance(one.value, x509.NameConstraints) and not _are_within(hosts, one.value):
+            for extension in extensions:
+                if isinstance(extension.value, x509.NameConstraints) and not _are_within(
+                    hosts, extension.value
+                ):
                     return False
     return True
 

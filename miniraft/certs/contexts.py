@@ -85,7 +85,7 @@ class EtcdContext(ssl.SSLContext):
     def __init__(self, _protocol: int, set_up: Callable[[ssl.SSLContext], None]) -> None:
         """`set_up` gives a context this end's certificate and limits, but no authorities."""
         self._set_up = set_up
-        self._authorities: list[bytes] | None = None  # in DER; None: the system's
+        self._ca_certificates: list[bytes] | None = None  # in DER; None: the system's
         self._anchored: dict[bytes, ssl.SSLContext] = {}  # by the certificate that each trusts
         self.check_hostname = False  # `_Handshake` does that
         self.options |= ssl.OP_NO_RENEGOTIATION  # as in Go
@@ -98,7 +98,7 @@ class EtcdContext(ssl.SSLContext):
         if not file:
             self.load_default_certs()
             return
-        self._authorities = certificates_in(read_named_file(file))
+        self._ca_certificates = certificates_in(read_named_file(file))
         with seekable(file) as path:
             self.load_verify_locations(path)
 
@@ -141,8 +141,10 @@ class EtcdContext(ssl.SSLContext):
         """Returns the context with which OpenSSL verifies a chain. Raises OSError and ValueError."""
         from miniraft.certs.anchors import find_anchor
 
-        authorities = self.get_ca_certs(binary_form=True) if self._authorities is None else self._authorities
-        anchor = find_anchor(presented, authorities, of_client=self.protocol == ssl.PROTOCOL_TLS_SERVER)
+        ca_certificates = (
+            self.get_ca_certs(binary_form=True) if self._ca_certificates is None else self._ca_certificates
+        )
+        anchor = find_anchor(presented, ca_certificates, of_client=self.protocol == ssl.PROTOCOL_TLS_SERVER)
         if anchor is None:
             return self
         context = self._anchored.get(anchor)
@@ -218,8 +220,8 @@ def as_file(data: bytes) -> Iterator[str]:
     from pathlib import Path
     from tempfile import TemporaryDirectory
 
-    with TemporaryDirectory() as folder:
-        path = Path(folder, "certificate.pem")
+    with TemporaryDirectory() as directory:
+        path = Path(directory, "certificate.pem")
         path.write_bytes(data)
         yield str(path)
 
@@ -245,8 +247,8 @@ def _check_host(certificate: dict[str, Any], host: str) -> None:
 
 
 def _check_constraints(verified: Sequence[Any]) -> None:
-    chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in verified]
-    last = max((at for at, one in enumerate(chain) if _NAME_CONSTRAINTS in one), default=0)
+    chain = [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in verified]
+    last = max((at for at, certificate in enumerate(chain) if _NAME_CONSTRAINTS in certificate), default=0)
     if not last:
         return  # nearly always, and without the import
     from miniraft.certs.chains import UNREADABLE

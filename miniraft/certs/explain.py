@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from miniraft.certs import CertificateError
-from miniraft.certs.folder import MAX_FILE_BYTES
+from miniraft.certs.directory import MAX_FILE_BYTES
 from miniraft.certs.hosts import CertificateNames
 
 if TYPE_CHECKING:

@@ -39,7 +39,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
     return ec.generate_private_key(ec.SECP256R1())
 
 
-def make_authority(
+def make_ca(
     common_name: str, key: ec.EllipticCurvePrivateKey, days: int, *, since: datetime | None = None
 ) -> x509.Certificate:
     """Returns a self-signed authority that can sign only leaf certificates. `since`: by default, now."""
@@ -77,10 +77,10 @@ def make_leaf(
         name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, common_name)])
         builder = _builder(name, name, key.public_key(), days, since=since)
     else:
-        authority = issuer.certificate
-        identifier = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        ca = issuer.certificate
+        identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
         builder = _builder(
-            name, authority.subject, key.public_key(), days, authority.not_valid_after_utc, since=since
+            name, ca.subject, key.public_key(), days, ca.not_valid_after_utc, since=since
         ).add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False
         )

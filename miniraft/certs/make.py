@@ -15,7 +15,7 @@ from cryptography.exceptions import InvalidSignature
 
 from miniraft.certs import CertificateError
 from miniraft.certs.hosts import LOCAL_HOSTS, general_name, missing_hosts
-from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
+from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_ca, make_leaf, new_key
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
-    from miniraft.certs.folder import Folder
+    from miniraft.certs.directory import CertificateDirectory
 
 MAX_DAYS = 36500
 RENEW_WITHIN = timedelta(days=30)
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")  # fits in a common name, limited to 64 characters
-_AUTHORITY_KEYS = ("ca.key", "peer-ca.key")
+_CA_KEYS = ("ca.key", "peer-ca.key")
 
 
 class Member(NamedTuple):
@@ -45,7 +45,7 @@ class Request(NamedTuple):
     client_name: str = "root"  # common name of client.crt, which etcd uses as the user name
     extra_clients: tuple[str, ...] = ()
     days: int = 365
-    authority_days: int = 3650
+    ca_days: int = 3650
     renew: bool = False  # replace certificates that expire soon or lack a host
     new_keys: tuple[str, ...] = ()  # replace these keys and certificates: a member's name, or client-NAME
 
@@ -64,7 +64,7 @@ class _Leaf(NamedTuple):
     common_name: str
     hosts: tuple[str, ...]
     usages: tuple[x509.ObjectIdentifier, ...]
-    authority: str
+    ca: str
 
 
 def parse_member(text: str) -> Member:
@@ -84,7 +84,7 @@ def check_name(name: str, where: str) -> None:
         )
 
 
-def make(folder: Folder, request: Request) -> list[Outcome]:
+def make(directory: CertificateDirectory, request: Request) -> list[Outcome]:
     """Creates the missing files and returns the outcome for each certificate.
 
     All leaf certificates are planned before anything is written. Raises CertificateError.
@@ -97,21 +97,21 @@ def make(folder: Folder, request: Request) -> list[Outcome]:
     owners = dict.fromkeys(leaf.owner for leaf in leaves)
     if unknown := [name for name in request.new_keys if name not in owners]:
         raise CertificateError(f"--new-key {unknown[0]}: expected one of {', '.join(owners)}")
-    with folder.locked():
-        actions = {leaf: _plan(folder, leaf, request) for leaf in leaves}
-        outcomes = [_ensure_authority(folder, name, request) for name in ("ca", "peer-ca")]
-        outcomes.extend(_ensure_leaf(folder, leaf, action, request) for leaf, action in actions.items())
-        _set_owners(folder, outcomes)
+    with directory.locked():
+        actions = {leaf: _plan(directory, leaf, request) for leaf in leaves}
+        outcomes = [_ensure_ca(directory, name, request) for name in ("ca", "peer-ca")]
+        outcomes.extend(_ensure_leaf(directory, leaf, action, request) for leaf, action in actions.items())
+        _set_owners(directory, outcomes)
     return outcomes
 
 
-def _set_owners(folder: Folder, outcomes: Sequence[Outcome]) -> None:
+def _set_owners(directory: CertificateDirectory, outcomes: Sequence[Outcome]) -> None:
     """Sets the owner of all files except the authorities' keys, which no member needs."""
     for outcome in outcomes:
-        folder.set_owner(outcome.file)
+        directory.set_owner(outcome.file)
         key = outcome.file.removesuffix(".crt") + ".key"
-        if key not in _AUTHORITY_KEYS:
-            folder.set_owner(key)
+        if key not in _CA_KEYS:
+            directory.set_owner(key)
 
 
 def _check(request: Request) -> None:
@@ -120,7 +120,7 @@ def _check(request: Request) -> None:
         raise CertificateError(f"member {min(repeated)} is named twice; put all its hosts after one --member")
     for name in (request.client_name, *request.extra_clients):
         check_name(name, f"client {name}")
-    for days in (request.days, request.authority_days):
+    for days in (request.days, request.ca_days):
         if not 0 < days <= MAX_DAYS:
             raise CertificateError(f"{days} days: expected a number from 1 to {MAX_DAYS}")
 
@@ -146,23 +146,23 @@ def _is_host(name: str) -> bool:
     return True
 
 
-def _check_existing(folder: Folder, leaf: _Leaf, request: Request) -> None:
+def _check_existing(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> None:
     """Raises CertificateError if an existing certificate does not match the request."""
-    if not folder.exists(f"{leaf.file}.crt") or leaf.owner in request.new_keys:
+    if not directory.exists(f"{leaf.file}.crt") or leaf.owner in request.new_keys:
         return
-    path = folder.path / f"{leaf.file}.crt"
-    certificate = folder.certificate(f"{leaf.file}.crt")
-    _check_key(folder, leaf.file, certificate)
-    if not folder.exists(f"{leaf.authority}.crt"):
+    path = directory.path / f"{leaf.file}.crt"
+    certificate = directory.certificate(f"{leaf.file}.crt")
+    _check_key(directory, leaf.file, certificate)
+    if not directory.exists(f"{leaf.ca}.crt"):
         raise CertificateError(
-            f"{path} exists, but the CA that signed it, {leaf.authority}.crt, is missing; "
+            f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; "
             "put it back, or choose another folder with --out"
         )
     try:
-        certificate.verify_directly_issued_by(folder.certificate(f"{leaf.authority}.crt"))
+        certificate.verify_directly_issued_by(directory.certificate(f"{leaf.ca}.crt"))
     except (InvalidSignature, ValueError, TypeError):
         raise CertificateError(
-            f"{path} was not signed by the {leaf.authority}.crt in its folder; "
+            f"{path} was not signed by the {leaf.ca}.crt in its folder; "
             "move one of them away, or choose another folder with --out"
         ) from None
     if not request.renew and (problem := next(_problems(certificate, leaf), None)):
@@ -175,79 +175,82 @@ def _problems(certificate: x509.Certificate, leaf: _Leaf) -> Iterator[str]:
         yield f"expired on {_day(certificate)}; run again with --renew"
     if missing := missing_hosts(certificate, leaf.hosts):
         yield f"is not valid for {', '.join(missing)}; run again with --renew, or leave those out"
-    subject, wanted = certificate.subject.rfc4514_string(), f"CN={leaf.common_name}"
-    if subject != wanted:
-        yield f"is for {subject}, not for {wanted}; run again with --renew, or name the same client"
+    subject, expected = certificate.subject.rfc4514_string(), f"CN={leaf.common_name}"
+    if subject != expected:
+        yield f"is for {subject}, not for {expected}; run again with --renew, or name the same client"
 
 
-def _check_key(folder: Folder, file: str, certificate: x509.Certificate) -> None:
-    if folder.exists(f"{file}.key") and folder.key(f"{file}.key").public_key() != certificate.public_key():
+def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Certificate) -> None:
+    if (
+        directory.exists(f"{file}.key")
+        and directory.key(f"{file}.key").public_key() != certificate.public_key()
+    ):
         raise CertificateError(
-            f"{folder.path / file}.key is not the key of {file}.crt; move both away to have them recreated"
+            f"{directory.path / file}.key is not the key of {file}.crt; move both away to have them recreated"
         )
-    if not folder.exists(f"{file}.key") and file not in ("ca", "peer-ca"):
+    if not directory.exists(f"{file}.key") and file not in ("ca", "peer-ca"):
         raise CertificateError(
-            f"{folder.path / file}.crt has no key file; put {file}.key back, or move the certificate away"
+            f"{directory.path / file}.crt has no key file; put {file}.key back, or move the certificate away"
         )
 
 
-def _ensure_authority(folder: Folder, name: str, request: Request) -> Outcome:
-    if folder.exists(f"{name}.crt"):
-        certificate = folder.certificate(f"{name}.crt")
-        _check_key(folder, name, certificate)
+def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> Outcome:
+    if directory.exists(f"{name}.crt"):
+        certificate = directory.certificate(f"{name}.crt")
+        _check_key(directory, name, certificate)
         if certificate.not_valid_after_utc <= datetime.now(UTC):
             raise CertificateError(
-                f"the CA {folder.path / name}.crt expired on {_day(certificate)}; "
+                f"the CA {directory.path / name}.crt expired on {_day(certificate)}; "
                 "create a new set in another folder with --out, and let members trust both during the switch"
             )
         return Outcome(f"{name}.crt", "kept", certificate.not_valid_after_utc)
     subject = "miniraft peer authority" if name == "peer-ca" else "miniraft authority"
-    certificate = make_authority(subject, _ensure_key(folder, name), request.authority_days)
-    folder.write_certificate(f"{name}.crt", certificate)
+    certificate = make_ca(subject, _ensure_key(directory, name), request.ca_days)
+    directory.write_certificate(f"{name}.crt", certificate)
     return Outcome(f"{name}.crt", "created", certificate.not_valid_after_utc)
 
 
-def _plan(folder: Folder, leaf: _Leaf, request: Request) -> str:
+def _plan(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> str:
     """Returns the action for a certificate (see Outcome). Raises CertificateError if it is not possible."""
-    _check_existing(folder, leaf, request)
+    _check_existing(directory, leaf, request)
     file = f"{leaf.file}.crt"
     if leaf.owner in request.new_keys:
         action = "replaced"
-    elif not folder.exists(file):
+    elif not directory.exists(file):
         action = "created"
     else:
-        existing = folder.certificate(file)
+        existing = directory.certificate(file)
         expires_soon = existing.not_valid_after_utc - datetime.now(UTC) < RENEW_WITHIN
         if not (request.renew and (expires_soon or any(_problems(existing, leaf)))):
             return "kept"
         action = "renewed"
-    if folder.exists(f"{leaf.authority}.crt") and not folder.exists(f"{leaf.authority}.key"):
+    if directory.exists(f"{leaf.ca}.crt") and not directory.exists(f"{leaf.ca}.key"):
         raise CertificateError(
-            f"cannot create {file}: the CA's key, {folder.path / leaf.authority}.key, is missing; "
+            f"cannot create {file}: the CA's key, {directory.path / leaf.ca}.key, is missing; "
             "put it back, or create a new set in another folder with --out"
         )
     return action
 
 
-def _ensure_leaf(folder: Folder, leaf: _Leaf, action: str, request: Request) -> Outcome:
+def _ensure_leaf(directory: CertificateDirectory, leaf: _Leaf, action: str, request: Request) -> Outcome:
     file = f"{leaf.file}.crt"
     if action == "kept":
-        return Outcome(file, action, folder.certificate(file).not_valid_after_utc)
+        return Outcome(file, action, directory.certificate(file).not_valid_after_utc)
     if action == "replaced":
-        folder.write_key(f"{leaf.file}.key", new_key(), replace=True)
-    issuer = Issuer(folder.certificate(f"{leaf.authority}.crt"), folder.key(f"{leaf.authority}.key"))
+        directory.write_key(f"{leaf.file}.key", new_key(), replace=True)
+    issuer = Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
     certificate = make_leaf(
-        leaf.common_name, leaf.hosts, leaf.usages, _ensure_key(folder, leaf.file), issuer, request.days
+        leaf.common_name, leaf.hosts, leaf.usages, _ensure_key(directory, leaf.file), issuer, request.days
     )
-    folder.write_certificate(file, certificate, replace=action != "created")
+    directory.write_certificate(file, certificate, replace=action != "created")
     return Outcome(file, action, certificate.not_valid_after_utc)
 
 
-def _ensure_key(folder: Folder, file: str) -> ec.EllipticCurvePrivateKey:
+def _ensure_key(directory: CertificateDirectory, file: str) -> ec.EllipticCurvePrivateKey:
     """Returns the key with this name, creating it if it is missing."""
-    if not folder.exists(f"{file}.key"):
-        folder.write_key(f"{file}.key", new_key())
-    return folder.key(f"{file}.key")
+    if not directory.exists(f"{file}.key"):
+        directory.write_key(f"{file}.key", new_key())
+    return directory.key(f"{file}.key")
 
 
 def _day(certificate: x509.Certificate) -> str:

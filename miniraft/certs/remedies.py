@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 # OpenSSL's codes for a failed verification
-UNKNOWN_AUTHORITY = frozenset({2, 7, 18, 19, 20, 21, 27})  # 7: an authority has its name, but another key
+UNKNOWN_CA = frozenset({2, 7, 18, 19, 20, 21, 27})  # 7: an authority has its name, but another key
 NOT_YET_VALID, EXPIRED = OUT_OF_DATE = 9, 10
 HOST_MISMATCH, ADDRESS_MISMATCH = NAME_MISMATCH = 62, 64
 WRONG_PURPOSE = 26
@@ -26,7 +26,7 @@ _SHORT_KEY = Weakness(
     "its RSA key has fewer than 2048 bits",
     f"issue it again with a new key: openssl genrsa -out new.key 2048 && {_REQUEST} new.key | {_SIGN}",
 )
-_SHORT_AUTHORITY_KEY = Weakness(
+_SHORT_CA_KEY = Weakness(
     "the RSA key of its CA has fewer than 2048 bits",
     "create a new CA and certificates: miniraft certs --member NAME=HOST",
 )
@@ -51,13 +51,13 @@ _EXCLUDED = Weakness(
 # By the reason of an error in loading our certificate, and by the code of one in verifying the other end's
 _WEAKNESSES: dict[str | int | None, Weakness] = {
     "EE_KEY_TOO_SMALL": _SHORT_KEY,
-    "CA_KEY_TOO_SMALL": _SHORT_AUTHORITY_KEY,
+    "CA_KEY_TOO_SMALL": _SHORT_CA_KEY,
     "CA_MD_TOO_WEAK": _WEAK_HASH,
     WRONG_PURPOSE: _PURPOSE,
     47: _NOT_PERMITTED,
     EXCLUDED_NAME: _EXCLUDED,
     66: _SHORT_KEY,
-    67: _SHORT_AUTHORITY_KEY,
+    67: _SHORT_CA_KEY,
     68: _WEAK_HASH,
 }
 

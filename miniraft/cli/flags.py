@@ -33,7 +33,7 @@ class FlagError(Exception):
         self.may_be_argument = is_malformed or bool(unknown)  # such as -5, or -----BEGIN
 
 
-class Kind(NamedTuple):
+class FlagType(NamedTuple):
     """The type of a flag: how its value is parsed, and how a default is shown in the help."""
 
     parse: Callable[[str], Any]
@@ -48,19 +48,19 @@ def _parse_list(text: str) -> list[str]:
     return next(csv.reader([text]), [])
 
 
-TEXT = Kind(str, quote_text)
-LIST = Kind(_parse_list, lambda value: f"[{','.join(value)}]")
-SWITCH = Kind(parse_bool, lambda value: "true" if value else "false")
-NUMBER = Kind(lambda text: parse_int(text, 0), str)
-UNSIGNED = Kind(lambda text: parse_uint(text, 0), str)
-DURATION = Kind(parse_duration, lambda seconds: format_duration(round(seconds * 1e9)))
+TEXT = FlagType(str, quote_text)
+LIST = FlagType(_parse_list, lambda value: f"[{','.join(value)}]")
+SWITCH = FlagType(parse_bool, lambda value: "true" if value else "false")
+NUMBER = FlagType(lambda text: parse_int(text, 0), str)
+UNSIGNED = FlagType(lambda text: parse_uint(text, 0), str)
+DURATION = FlagType(parse_duration, lambda seconds: format_duration(round(seconds * 1e9)))
 
 
 class Flag(NamedTuple):
     """A flag."""
 
     long: str
-    kind: Kind
+    kind: FlagType
     initial: Any
     help: str
     shorthand: str = ""

@@ -24,19 +24,21 @@ class Standpoint(NamedTuple):
     @property
     def own(self) -> pb.Member | None:
         """Its own entry in its member list."""
-        return next((one for one in self.members if self.status.header.member_id == one.ID), None)
+        return next((member for member in self.members if self.status.header.member_id == member.ID), None)
 
 
 def sides_of(standpoints: Iterable[Standpoint]) -> list[list[Standpoint]]:
     """Groups the members that have a leader. There is one group, unless the cluster has split."""
     sides: list[list[Standpoint]] = []
-    for one in standpoints:
-        if one.status.leader:
-            side = next((side for side in sides if not any(_are_apart(one, other) for other in side)), None)
+    for standpoint in standpoints:
+        if standpoint.status.leader:
+            side = next(
+                (side for side in sides if not any(_are_apart(standpoint, other) for other in side)), None
+            )
             if side is None:
-                sides.append([one])
+                sides.append([standpoint])
             else:
-                side.append(one)
+                side.append(standpoint)
     return sides
 
 

@@ -151,7 +151,7 @@ class Maintenance(Part[Mode]):
     async def alarms(self) -> tuple[Alarm, ...]:
         """Returns the alarms of all members."""
         answer = await self._connection.call(rpcs.ALARM, pb.AlarmRequest(action="GET"))
-        return tuple(Alarm(one.memberID, pb.AlarmType.Name(one.alarm)) for one in answer.alarms)
+        return tuple(Alarm(alarm.memberID, pb.AlarmType.Name(alarm.alarm)) for alarm in answer.alarms)
 
     @sync_or_async
     async def disarm(self, alarm: Alarm) -> None:
@@ -181,7 +181,9 @@ class Maintenance(Part[Mode]):
 
         An interrupted snapshot raises EtcdError. The last 32 bytes are the SHA-256 of all bytes before them.
         """
-        return Responses(self._connection, rpcs.SNAPSHOT, pb.SnapshotRequest(), lambda one: bytes(one.blob))
+        return Responses(
+            self._connection, rpcs.SNAPSHOT, pb.SnapshotRequest(), lambda response: bytes(response.blob)
+        )
 
 
 class Auth(Part[Mode]):
@@ -255,8 +257,10 @@ class Auth(Part[Mode]):
         """Returns a role's permissions."""
         answer = await self._connection.call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role))
         return tuple(
-            Permission(Keys(one.key, one.range_end), pb.Permission.Type.Name(one.permType))
-            for one in answer.perm
+            Permission(
+                Keys(permission.key, permission.range_end), pb.Permission.Type.Name(permission.permType)
+            )
+            for permission in answer.perm
         )
 
     @sync_or_async
@@ -269,14 +273,14 @@ class Auth(Part[Mode]):
         self, role: str, keys: Keys | Text, access: Literal["READ", "WRITE", "READWRITE"]
     ) -> None:
         """Grants a role access to a key or range, such as `prefix("config/")`."""
-        wanted = to_keys(keys)
-        permission = pb.Permission(permType=access, key=wanted.start, range_end=wanted.end)
+        key_range = to_keys(keys)
+        permission = pb.Permission(permType=access, key=key_range.start, range_end=key_range.end)
         request = pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
         await self._connection.call(rpcs.ROLE_GRANT_PERMISSION, request)
 
     @sync_or_async
     async def forbid(self, role: str, keys: Keys | Text) -> None:
         """Revokes a permission that `permit` granted for exactly these keys."""
-        wanted = to_keys(keys)
-        request = pb.AuthRoleRevokePermissionRequest(role=role, key=wanted.start, range_end=wanted.end)
+        key_range = to_keys(keys)
+        request = pb.AuthRoleRevokePermissionRequest(role=role, key=key_range.start, range_end=key_range.end)
         await self._connection.call(rpcs.ROLE_REVOKE_PERMISSION, request)

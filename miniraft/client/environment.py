@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 Value = TypeVar("Value")
 
 
-class Settings(NamedTuple):
+class ClientSettings(NamedTuple):
     """The arguments of a client, and how it checks the certificates of servers."""
 
     arguments: dict[str, Any]
@@ -22,7 +22,7 @@ class Settings(NamedTuple):
     server_name: str  # the name that certificates must have, if not that of the endpoint
 
 
-def read_settings(given: dict[str, Any]) -> Settings:
+def read_settings(given: dict[str, Any]) -> ClientSettings:
     """Completes the `given` arguments, which take precedence. Raises ValueError and DiscoveryError."""
     arguments: dict[str, Any] = {}
     if given.get("ssl_context") is None:
@@ -43,7 +43,7 @@ def read_settings(given: dict[str, Any]) -> Settings:
             tls = has_files or not verifies or not _parsed("INSECURE_TRANSPORT", parse_bool, True)
             default = [address("127.0.0.1", tls=tls)]
             arguments["endpoints"] = _parsed("ENDPOINTS", lambda text: _parse_endpoints(text, tls), default)
-    return Settings(arguments, verifies, server_name)
+    return ClientSettings(arguments, verifies, server_name)
 
 
 def _text(name: str) -> str:

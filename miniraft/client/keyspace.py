@@ -153,16 +153,16 @@ class Field:
 
     def _compare(self, result: str, operand: Text | SupportsInt) -> Condition:
         if self._name == "value":
-            wanted: bytes | int = to_bytes(operand)  # type: ignore[arg-type]
+            expected: bytes | int = to_bytes(operand)  # type: ignore[arg-type]
         else:
-            wanted = int(operand)
+            expected = int(operand)
         return Condition(
             pb.Compare(
                 key=self._keys.start,
                 range_end=self._keys.end,
                 target=self._name.removesuffix("_revision").upper(),
                 result=result,
-                **{self._name: wanted},  # type: ignore[arg-type]
+                **{self._name: expected},  # type: ignore[arg-type]
             )
         )
 
@@ -305,11 +305,11 @@ def get_range(
     `sort_by` "create" and "mod" are the revisions of the key's creation and last put. `keys_only` omits the
     values, `count_only` everything but `total`. The bounds on revisions are inclusive.
     """
-    wanted = to_keys(keys)
+    key_range = to_keys(keys)
     ordered = descending or sort_by != "key"
     request = pb.RangeRequest(
-        key=wanted.start,
-        range_end=wanted.end,
+        key=key_range.start,
+        range_end=key_range.end,
         limit=limit,
         revision=revision,
         sort_order=("DESCEND" if descending else "ASCEND") if ordered else "NONE",
@@ -366,10 +366,10 @@ def put(
 
 def delete(keys: Keys | Text, *, previous: bool = False) -> Operation[DeleteResult]:
     """Deletes a key or a range. `previous` returns the deleted pairs."""
-    wanted = to_keys(keys)
+    key_range = to_keys(keys)
     return Operation(
         DELETE_RANGE,
-        pb.DeleteRangeRequest(key=wanted.start, range_end=wanted.end, prev_kv=previous),
+        pb.DeleteRangeRequest(key=key_range.start, range_end=key_range.end, prev_kv=previous),
         lambda response: DeleteResult(
             response.header.revision, response.deleted, tuple(map(to_pair, response.prev_kvs))
         ),
@@ -395,10 +395,14 @@ def transaction(
 
     def read(response: pb.TxnResponse) -> TransactionResult:
         steps = zip(success if response.succeeded else failure, response.responses, strict=True)
-        results = tuple(step.read(getattr(one, one.WhichOneof("response") or "")) for step, one in steps)
+        results = tuple(
+            step.read(getattr(response, response.WhichOneof("response") or "")) for step, response in steps
+        )
         return TransactionResult(response.succeeded, response.header.revision, results)
 
-    return Operation(TXN, request, read, repeatable=all(one.repeatable for one in success + failure))
+    return Operation(
+        TXN, request, read, repeatable=all(operation.repeatable for operation in success + failure)
+    )
 
 
 _STEP_FIELDS = {
@@ -411,13 +415,13 @@ _STEP_FIELDS = {
 
 def _as_compare(condition: object) -> pb.Compare:
     if not isinstance(condition, Condition):
-        wanted = 'conditions on keys, such as key("a").value == "7"'
-        raise TypeError(f"if_ takes {wanted}, not {type(condition).__name__}: {condition!r:.60}")
+        expected = 'conditions on keys, such as key("a").value == "7"'
+        raise TypeError(f"if_ takes {expected}, not {type(condition).__name__}: {condition!r:.60}")
     return condition.message
 
 
 def _as_step(operation: object) -> pb.RequestOp:
     if not isinstance(operation, Operation):
-        wanted = 'operations such as put("a", "7") from miniraft.client (client.put sends it immediately)'
-        raise TypeError(f"a transaction takes {wanted}, not {type(operation).__name__}: {operation!r:.60}")
+        expected = 'operations such as put("a", "7") from miniraft.client (client.put sends it immediately)'
+        raise TypeError(f"a transaction takes {expected}, not {type(operation).__name__}: {operation!r:.60}")
     return pb.RequestOp(**{_STEP_FIELDS[operation.rpc]: operation.request})  # type: ignore[arg-type]

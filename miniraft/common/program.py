@@ -86,7 +86,11 @@ def windows_word(text: str) -> str:
     if re.fullmatch(r"(?!-[^-].*[.:]|-[.:])[\w+=:./\\-]+", text, re.ASCII):  # PowerShell splits -a.b
         return text
     text = re.sub('[$`"\u201c-\u201e]', r"`\g<0>", text)
-    return '"' + "".join(one if one.isprintable() else f"`u{{{ord(one):x}}}" for one in text) + '"'
+    return (
+        '"'
+        + "".join(character if character.isprintable() else f"`u{{{ord(character):x}}}" for character in text)
+        + '"'
+    )
 
 
 def _needs_powershell(text: str) -> bool:
@@ -107,10 +111,10 @@ def python_command(statement: str, *arguments: str) -> list[str]:
     Its search path has no folder of the user's, where a `queue.py` would replace Python's: neither the
     working directory nor what a script or pytest has added. Folders of installed packages are passed on.
     """
-    folder = os.path.dirname(miniraft.__path__[0])  # noqa: PTH120 (pathlib is slow to import)
+    directory = os.path.dirname(miniraft.__path__[0])  # noqa: PTH120 (pathlib is slow to import)
     installed = [entry for entry in sys.path if _has_installed_packages(entry)]
     start = (
-        f"import sys; sys.path.insert(0, {folder!a}); import miniraft, etcdctl_py; del sys.path[0]; "
+        f"import sys; sys.path.insert(0, {directory!a}); import miniraft, etcdctl_py; del sys.path[0]; "
         f"sys.path += [entry for entry in {installed!a} if entry not in sys.path]; "
     )
     inherited = ["-E"] if sys.flags.ignore_environment else []
@@ -119,9 +123,9 @@ def python_command(statement: str, *arguments: str) -> list[str]:
     return [sys.executable, "-P", *inherited, "-c", start + statement, *arguments]
 
 
-def _has_installed_packages(folder: str) -> bool:
+def _has_installed_packages(directory: str) -> bool:
     try:
-        with os.scandir(folder) as entries:
+        with os.scandir(directory) as entries:
             return any(entry.name.endswith(".dist-info") for entry in entries)
     except OSError:
         return False

@@ -53,11 +53,11 @@ def check_downgrade(target: str, cluster_version: str) -> None:
     checked in this order as in etcd.
     """
     try:
-        wanted = parse_version(target)
+        requested = parse_version(target)
     except ValueError:
         raise DowngradeVersionFormat from None
     if not cluster_version:
         raise ClusterVersionUnknown
     current = parse_version(cluster_version)
-    if wanted != Version(current.major, current.minor - 1):
+    if requested != Version(current.major, current.minor - 1):
         raise DowngradeVersionInvalid

@@ -38,12 +38,19 @@ from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting
 from miniraft.datadir import layout
-from miniraft.datadir.disk import LOCK_FILE_NAME, FolderLock, RealDisk, make_folder, replace_file, sync_folder
+from miniraft.datadir.disk import (
+    LOCK_FILE_NAME,
+    DirectoryLock,
+    RealDisk,
+    make_directory,
+    replace_file,
+    sync_directory,
+)
 from miniraft.datadir.identity import read_identity, write_identity
 from miniraft.datadir.keyspace.lmdb_file import check_structure, create_file
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
-from miniraft.datadir.room import NoRoomError, require_disk
+from miniraft.datadir.space import OutOfSpaceError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.identity.ids import new_identity
@@ -109,7 +116,7 @@ class DataDirectory:
         `log` is called with a level, a message and fields. Raises DataDirectoryError.
         """
         self.root = root
-        self.wal = wal if wal is not None else layout.default_log_folder(root)
+        self.wal = wal if wal is not None else layout.default_log_directory(root)
         self.store_file = layout.keyspace_file(root)
         self.snapshots = self.store_file.parent
         self._unsafe_no_fsync = unsafe_no_fsync
@@ -123,7 +130,7 @@ class DataDirectory:
         self._is_kept = self._is_discarded = False
         self._creation = threading.Lock()
         try:
-            self._lock = FolderLock(root)
+            self._lock = DirectoryLock(root)
         except BlockingIOError as error:
             raise DataDirectoryError(f"{error.filename}: " + str(error.strerror)) from error
         except OSError as error:
@@ -191,9 +198,9 @@ class DataDirectory:
         self.store_file.unlink(missing_ok=True)
         layout.identity_file(self.root).unlink(missing_ok=True)
         layout.peers_file(self.root).unlink(missing_ok=True)
-        for folder in (layout.default_log_folder(self.root), self.snapshots):
-            if folder.exists():
-                folder.rmdir()
+        for directory in (layout.default_log_directory(self.root), self.snapshots):
+            if directory.exists():
+                directory.rmdir()
         self._format_file.unlink()
         self._format_file.parent.rmdir()
 
@@ -311,7 +318,7 @@ class DataDirectory:
     def put_in_place(self, received: Path) -> None:
         """Durably replaces the keyspace file. A store that is open on the old one may only be read."""
         received.replace(self.store_file)
-        sync_folder(self.snapshots)
+        sync_directory(self.snapshots)
 
     def write_defragmented(self, store: LmdbStore) -> None:
         """Replaces the keyspace file with a copy that has no unused pages; `store.use_defragmented` follows.
@@ -351,7 +358,7 @@ class DataDirectory:
             return
         try:
             self.defragment(store)
-        except NoRoomError as error:
+        except OutOfSpaceError as error:
             if store.failure is not None:
                 raise
             self._log("warn", "not defragmented at start", cause="defrag-failed", error=str(error))
@@ -369,7 +376,7 @@ class DataDirectory:
         """
         kept = self.received_file(metadata)
         incoming.replace(kept)
-        sync_folder(self.snapshots)
+        sync_directory(self.snapshots)
         return kept
 
     def install(self, incoming: Path, metadata: SnapshotMetadata, wal: WriteAheadLog) -> None:
@@ -434,8 +441,8 @@ class DataDirectory:
             )
 
     def _prepare(self) -> None:
-        make_folder(self.snapshots)
-        make_folder(self.wal)
+        make_directory(self.snapshots)
+        make_directory(self.wal)
         if not self._format_file.exists():
             replace_file(self._format_file, FORMAT)
         for pattern in _LEFTOVERS:
@@ -463,7 +470,7 @@ def newest_received(root: Path, recovered: RecoveredLog) -> Path | None:
 def remove_undecided(root: Path, wal: Path | None) -> None:
     """Removes new data that an interrupted `new_directory` has left beside the old. Raises OSError."""
     if (root / layout.BUILT_NAME).exists():
-        lock = FolderLock(root)
+        lock = DirectoryLock(root)
         try:
             Staging(root, wal).clear()
         finally:
@@ -482,12 +489,12 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
     Blocks. Raises NotEmptyError, DataDirectoryError, OSError.
     """
     staging = Staging(root, wal)
-    staging.check_room(set_aside)  # before the lock file is created
-    created = [folder for folder in (wal, root) if folder is not None and not folder.exists()]
+    staging.require_empty(set_aside)  # before the lock file is created
+    created = [path for path in (wal, root) if path is not None and not path.exists()]
     had_lock_file = (root / LOCK_FILE_NAME).exists()
-    lock = FolderLock(root)
+    lock = DirectoryLock(root)
     try:
-        staging.check_room(set_aside)  # another process may have finished meanwhile
+        staging.require_empty(set_aside)  # another process may have finished meanwhile
         staging.clear()
         try:
             directory = DataDirectory(staging.root, staging.wal)
@@ -507,9 +514,9 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
         with suppress(OSError):
             if not had_lock_file:
                 (root / LOCK_FILE_NAME).unlink()
-        for folder in created:
+        for path in created:
             with suppress(OSError):
-                folder.rmdir()
+                path.rmdir()
         raise
     finally:
         lock.release()

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 FILE_MODE = 0o600
-FOLDER_MODE = 0o700
+DIRECTORY_MODE = 0o700
 LOCK_FILE_NAME = "lock"
 _READ_BYTES = 64 * 1024
 _NOT_SUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS)
@@ -87,26 +87,26 @@ class RealDisk(Disk):
     speed up, and the next start would have to read it.
     """
 
-    def __init__(self, folder: Path, *, unsafe_no_fsync: bool = False) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, *, unsafe_no_fsync: bool = False) -> None:
+        self._directory = directory
         self._unsafe_no_fsync = unsafe_no_fsync
-        make_folder(folder)
+        make_directory(directory)
 
     def list(self) -> list[str]:
-        return sorted(entry.name for entry in os.scandir(self._folder) if entry.is_file())
+        return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
 
     def read(self, name: str) -> bytes:
         """See `Disk.read`. Omits most of the preallocated space after the data."""
-        with (self._folder / name).open("rb") as file:
+        with (self._directory / name).open("rb") as file:
             return read_written(file)
 
     def view(self, name: str) -> FileView:
-        path = self._folder / name
+        path = self._directory / name
         with path.open("rb") as file:
             return FileView(path, _written_bytes(file))
 
     def create(self, name: str, preallocate_bytes: int = 0) -> RealAppendFile:
-        path = self._folder / name
+        path = self._directory / name
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
         try:
             _reserve(descriptor, 0, 0 if self._unsafe_no_fsync else preallocate_bytes)
@@ -122,19 +122,19 @@ class RealDisk(Disk):
         return RealAppendFile(name, descriptor, 0, unsafe_no_fsync=self._unsafe_no_fsync)
 
     def open_append(self, name: str) -> RealAppendFile:
-        descriptor = os.open(self._folder / name, os.O_RDWR | os.O_CLOEXEC)
+        descriptor = os.open(self._directory / name, os.O_RDWR | os.O_CLOEXEC)
         size = os.fstat(descriptor).st_size
         return RealAppendFile(name, descriptor, size, unsafe_no_fsync=self._unsafe_no_fsync)
 
     def rename(self, old: str, new: str) -> None:
-        (self._folder / old).replace(self._folder / new)
+        (self._directory / old).replace(self._directory / new)
 
     def remove(self, name: str) -> None:
-        (self._folder / name).unlink()
+        (self._directory / name).unlink()
 
-    def sync_folder(self) -> None:
+    def sync_directory(self) -> None:
         if not self._unsafe_no_fsync:
-            sync_folder(self._folder)
+            sync_directory(self._directory)
 
 
 def replace_file(path: Path, text: str) -> None:
@@ -142,38 +142,38 @@ def replace_file(path: Path, text: str) -> None:
     unfinished = path.with_suffix(".tmp")
     system.write_synced(unfinished, text.encode(), FILE_MODE)
     unfinished.replace(path)
-    sync_folder(path.parent)
+    sync_directory(path.parent)
 
 
-def sync_folder(folder: Path) -> None:
-    """Makes creations, renames and removals in `folder` durable. Raises OSError."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+def sync_directory(directory: Path) -> None:
+    """Makes creations, renames and removals in `directory` durable. Raises OSError."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         system.sync(descriptor)
     finally:
         os.close(descriptor)
 
 
-def make_folder(folder: Path) -> None:
+def make_directory(directory: Path) -> None:
     """Durably creates a folder and its missing parents, accessible to this user only. Raises OSError."""
-    if folder.is_dir():
+    if directory.is_dir():
         return
-    make_folder(folder.parent)
+    make_directory(directory.parent)
     with contextlib.suppress(FileExistsError):
-        folder.mkdir(FOLDER_MODE)
-    sync_folder(folder.parent)
+        directory.mkdir(DIRECTORY_MODE)
+    sync_directory(directory.parent)
 
 
-class FolderLock:
+class DirectoryLock:
     """A lock on a data directory against other processes, held until `release`.
 
     The operating system releases it when the process ends, however that happens. Raises BlockingIOError
     with the folder and the process that holds the lock.
     """
 
-    def __init__(self, folder: Path) -> None:
-        make_folder(folder)
-        path = folder / LOCK_FILE_NAME
+    def __init__(self, directory: Path) -> None:
+        make_directory(directory)
+        path = directory / LOCK_FILE_NAME
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -185,7 +185,7 @@ class FolderLock:
                 f"another process{f' (pid {holder})' if holder.isdigit() else ''} is using the data "
                 "directory: stop it"
                 + Advice(Setting("--data-dir", ", or give this member a data directory of its own with {}")),
-                str(folder),
+                str(directory),
             ) from None
         with contextlib.suppress(OSError):  # the id is only for that message, and the disk may be full
             os.ftruncate(self._descriptor, 0)

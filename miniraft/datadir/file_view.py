@@ -34,11 +34,11 @@ class FileView:
             self._buffer_offset = start
         return self._buffer[start - self._buffer_offset : max(start, end) - self._buffer_offset]
 
-    def find(self, wanted: bytes, start: int, /) -> int:
+    def find(self, needle: bytes, start: int, /) -> int:
         """Returns the first offset of `wanted` from `start` on, or -1."""
         step_bytes = _BUFFER_BYTES // 16  # so that a series of searches mostly stays within the buffer
         for offset in range(start, self._size_bytes, step_bytes):
-            found = self[offset : offset + step_bytes + len(wanted) - 1].find(wanted)
+            found = self[offset : offset + step_bytes + len(needle) - 1].find(needle)
             if found >= 0:
                 return offset + found
         return -1

@@ -53,7 +53,7 @@ def received_files(root: Path) -> list[Path]:
     return sorted(keyspace_file(root).parent.glob("received-*.db"))
 
 
-def default_log_folder(root: Path) -> Path:
+def default_log_directory(root: Path) -> Path:
     """Returns where the log is without --wal-dir."""
     return root / "member" / "wal"
 
@@ -73,9 +73,9 @@ def peers_file(root: Path) -> Path:
     return root / "member" / "peers"
 
 
-def next_incoming_file(folder: Path, sender_id: int) -> Path:
+def next_incoming_file(directory: Path, sender_id: int) -> Path:
     """Returns a name for a keyspace being received. None is reused: an earlier file may still exist."""
-    return folder / f"{INCOMING_PREFIX}{sender_id:016x}-{next(_incoming_numbers)}{TRANSFER_SUFFIX}"
+    return directory / f"{INCOMING_PREFIX}{sender_id:016x}-{next(_incoming_numbers)}{TRANSFER_SUFFIX}"
 
 
 def is_own_directory(root: Path) -> bool:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.datadir.syncs import Syncs, Worker
 from miniraft.member.effects import Persist, merge
-from miniraft.member.monitoring.figures import StorageFigures
+from miniraft.member.monitoring.counters import StorageMetrics
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -65,7 +65,7 @@ class LogWriter:
         on_failure: Callable[[Exception], None],
         *,
         keep_segments: int = 5,
-        figures: StorageFigures | None = None,
+        metrics: StorageMetrics | None = None,
         on_synced: Callable[[float], None] | None = None,
     ) -> None:
         self._log = log
@@ -73,7 +73,7 @@ class LogWriter:
         self._on_durable = on_durable
         self._on_failure = on_failure
         self._keep_segments = keep_segments
-        self._figures = figures or StorageFigures()
+        self._metrics = metrics or StorageMetrics()
         self._on_synced = on_synced
         self._waiting: deque[Persist | _SnapshotJob] = deque()
         self._is_busy = False
@@ -134,10 +134,10 @@ class LogWriter:
             return
         self._write_next()  # first, so that the disk works while `notify` runs
         written.notify()
-        figures = self._figures
-        figures.log_write_seconds.observe(written.write_seconds)
-        figures.log_written_bytes = self._log.bytes_written
-        figures.log_sync_seconds.observe(written.sync_seconds)
+        metrics = self._metrics
+        metrics.log_write_seconds.observe(written.write_seconds)
+        metrics.log_written_bytes = self._log.bytes_written
+        metrics.log_sync_seconds.observe(written.sync_seconds)
         self._disk_is_slow = written.sync_seconds > _SLOW_SYNC_SECONDS
         if self._on_synced is not None:
             self._on_synced(written.sync_seconds)
@@ -186,8 +186,8 @@ class LogWriter:
         removed: list[str] = []
         written = self._append_and_sync(_NOTHING_NEW, partial(job.done, removed), job.metadata)
         removed += self._log.purge(job.metadata.index, self._keep_segments)
-        self._figures.snapshot_sync_seconds.observe(written.sync_seconds)
-        self._figures.snapshot_save_seconds.observe(written.write_seconds + written.sync_seconds)
+        self._metrics.snapshot_sync_seconds.observe(written.sync_seconds)
+        self._metrics.snapshot_save_seconds.observe(written.write_seconds + written.sync_seconds)
         return written
 
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from miniraft.datadir import layout
 from miniraft.datadir.directory import new_directory
-from miniraft.datadir.disk import FolderLock, sync_folder
-from miniraft.datadir.room import free_disk_bytes
+from miniraft.datadir.disk import DirectoryLock, sync_directory
+from miniraft.datadir.space import free_disk_bytes
 from miniraft.storage.log.segment import SEGMENT_BYTES
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ class FormerData:
 
     def __init__(self, root: Path, wal: Path | None) -> None:
         self._root, self._wal = root, wal
-        self._folders = [root] if wal is None else [root, wal]
+        self._directories = [root] if wal is None else [root, wal]
 
     def copies(self) -> list[Path]:
         """Returns the copies, oldest first."""
@@ -57,7 +57,7 @@ class FormerData:
         files = [copy / in_member for copy in self.copies()]
         return SPARE_BYTES + 2 * max((file.stat().st_size for file in files if file.exists()), default=0)
 
-    def make_room(self, needed_bytes: int) -> list[Path]:
+    def free_disk_space(self, needed_bytes: int) -> list[Path]:
         """Deletes copies, oldest first, until that much is free; returns them. A --wal-dir needs less."""
         deleted = []
         for copy in self.copies():
@@ -71,18 +71,18 @@ class FormerData:
         return deleted
 
     def _numbers(self) -> list[int]:
-        names = {path.name for folder in self._folders for path in folder.glob(f"{_PREFIX}*")}
+        names = {path.name for directory in self._directories for path in directory.glob(f"{_PREFIX}*")}
         endings = (name.removeprefix(_PREFIX) for name in names)
         return sorted(int(ending) for ending in endings if ending.isdecimal())
 
     def _rename_member(self, copy: Path) -> None:
-        lock = FolderLock(self._root)
+        lock = DirectoryLock(self._root)
         try:
             (self._root / "member").rename(copy)
-            sync_folder(self._root)
+            sync_directory(self._root)
         finally:
             lock.release()
 
     def _delete(self, copy: Path) -> None:
-        for folder in self._folders:
-            rmtree(folder / copy.name, ignore_errors=True)
+        for directory in self._directories:
+            rmtree(directory / copy.name, ignore_errors=True)

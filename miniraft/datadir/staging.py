@@ -23,7 +23,7 @@ from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.common import system
-from miniraft.datadir.disk import LOCK_FILE_NAME, make_folder, sync_folder
+from miniraft.datadir.disk import LOCK_FILE_NAME, make_directory, sync_directory
 from miniraft.datadir.layout import BUILDING_NAME, BUILT_NAME
 
 if TYPE_CHECKING:
@@ -39,10 +39,10 @@ _OLD_LOG_NAME = "old-log-in-place"
 class NotEmptyError(OSError):
     """A new directory would overwrite something. `flag` is `data-dir` or `wal-dir`."""
 
-    def __init__(self, flag: str, folder: Path) -> None:
-        super().__init__(errno.ENOTEMPTY, f"the {flag} is not empty or could not be read", str(folder))
+    def __init__(self, flag: str, directory: Path) -> None:
+        super().__init__(errno.ENOTEMPTY, f"the {flag} is not empty or could not be read", str(directory))
         self.flag = flag
-        self.folder = folder
+        self.directory = directory
 
 
 class InDoubtError(OSError):
@@ -65,13 +65,13 @@ class Staging:
         elif wal is not None:
             self._final_wal, self.wal = wal, wal / _LOG_NAME
 
-    def check_room(self, set_aside: str) -> None:
+    def require_empty(self, set_aside: str) -> None:
         """Raises NotEmptyError unless nothing would be overwritten."""
         root, wal = self._final_root, self._final_wal
         if set_aside:
-            for flag, folder in (("data-dir", root), ("wal-dir", wal)):
-                if folder is not None and (folder / set_aside).exists():
-                    raise NotEmptyError(flag, folder / set_aside)
+            for flag, directory in (("data-dir", root), ("wal-dir", wal)):
+                if directory is not None and (directory / set_aside).exists():
+                    raise NotEmptyError(flag, directory / set_aside)
             return
         leftovers = {LOCK_FILE_NAME, BUILDING_NAME}  # of a start that failed, or a build that was killed
         if wal is not None and wal.resolve().parent == root.resolve():
@@ -111,10 +111,10 @@ class Staging:
             if (built / _OLD_LOG_NAME).exists():
                 _move_log(wal, wal / self._kept_name())
                 (built / _OLD_LOG_NAME).unlink()
-                sync_folder(built)
+                sync_directory(built)
             _move_log(wal / _LOG_NAME, wal)
         (built / "member").rename(self._member)
-        sync_folder(self._final_root)
+        sync_directory(self._final_root)
         self._remove()
 
     def undo(self) -> None:
@@ -126,7 +126,7 @@ class Staging:
                 _move_log(wal, wal / _LOG_NAME)
             if name:
                 (built / _OLD_LOG_NAME).touch()
-                sync_folder(built)
+                sync_directory(built)
                 self._bring_back_old_log()
                 _rename(self._final_root / name, self._member)
         self._remove()
@@ -173,42 +173,42 @@ class Staging:
         rmtree(self.root, ignore_errors=True)
         if self._built.exists():
             _rename(self._built, self.root)
-        for folder in (self.wal, self.root):
-            if folder is not None:
-                rmtree(folder, ignore_errors=True)
+        for directory in (self.wal, self.root):
+            if directory is not None:
+                rmtree(directory, ignore_errors=True)
 
 
 def _rename(source: Path, target: Path) -> None:
     source.rename(target)
-    sync_folder(target.parent)
+    sync_directory(target.parent)
 
 
-def _check_empty(flag: str, folder: Path, leftovers: set[str]) -> None:
+def _check_empty(flag: str, directory: Path, leftovers: set[str]) -> None:
     try:
-        names = {entry.name for entry in folder.iterdir()} if folder.exists() else set()
+        names = {entry.name for entry in directory.iterdir()} if directory.exists() else set()
     except OSError as error:
-        raise NotEmptyError(flag, folder) from error
+        raise NotEmptyError(flag, directory) from error
     if names - leftovers - {"lost+found"}:  # at the root of every ext4 volume
-        raise NotEmptyError(flag, folder)
+        raise NotEmptyError(flag, directory)
 
 
 def _move_log(source: Path, target: Path) -> None:
     """Moves a log file by file, because a --wal-dir may be a mount point."""
-    make_folder(target)
+    make_directory(target)
     for path in sorted(source.iterdir()):
         if path.is_file() and path.suffix in (".wal", ".tmp"):
             if path.suffix == ".wal" and (target / path.name).exists():
                 raise InDoubtError(f"{source} and {target} both hold a log: move the one not wanted away")
             path.rename(target / path.name)
-    sync_folder(target)
-    sync_folder(source)
+    sync_directory(target)
+    sync_directory(source)
 
 
-def _sync_tree(folder: Path) -> None:
-    for path in folder.iterdir():
+def _sync_tree(directory: Path) -> None:
+    for path in directory.iterdir():
         if path.is_dir():
             _sync_tree(path)
         else:
             with path.open("rb") as file:
                 system.sync(file.fileno())
-    sync_folder(folder)
+    sync_directory(directory)

@@ -23,7 +23,7 @@ import lmdb
 
 from miniraft.common.progress import AtIntervals, percent
 from miniraft.datadir import layout
-from miniraft.datadir.disk import RealDisk, make_folder, sync_folder
+from miniraft.datadir.disk import RealDisk, make_directory, sync_directory
 from miniraft.datadir.keyspace.lmdb_file import create_file, unchecked_runs, verify_store
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.member.position import APPLIED_INDEX_KEY
@@ -87,7 +87,7 @@ def _reading(path: Path) -> Iterator[tuple[Any, dict[Bucket, Any]]]:
             names = BUCKET_NAMES.items()
             yield (
                 transaction,
-                {one: environment.open_db(name, transaction, create=False) for one, name in names},
+                {bucket: environment.open_db(name, transaction, create=False) for bucket, name in names},
             )
     except lmdb.Error as error:
         raise ValueError(f"{path} cannot be read: {error}. {_REPLACE}") from error
@@ -110,8 +110,8 @@ def write_copies(root: Path, wal: Path, log: Callable[..., None]) -> None:
     needed_bytes = sum(path.stat().st_size for path in originals) + SEGMENT_BYTES
     _remove_copies(root, wal)
     try:
-        make_folder(new_keyspaces)
-        make_folder(new_log)
+        make_directory(new_keyspaces)
+        make_directory(new_log)
         if recovered is not None:
             needed_bytes += sum(len(entry.data) for entry in recovered.entries)
             _copy_log(recovered, new_log, log)
@@ -130,7 +130,7 @@ def remove_old_log(root: Path, wal: Path, _log: Callable[..., None]) -> None:
         raise _log_is_elsewhere(wal)
     for path in _segments(wal):
         path.unlink()
-    sync_folder(wal)
+    sync_directory(wal)
 
 
 def move_copies(root: Path, wal: Path, _log: Callable[..., None]) -> None:
@@ -138,15 +138,15 @@ def move_copies(root: Path, wal: Path, _log: Callable[..., None]) -> None:
     new_keyspaces, new_log = _copies(root, wal)
     if new_keyspaces.exists() and not new_log.is_dir():
         raise _log_is_elsewhere(wal)
-    for folder in (new_log, new_keyspaces):
-        if folder.exists():
-            for path in sorted(folder.iterdir()):
-                path.replace(folder.parent / path.name)
-            sync_folder(folder.parent)
-    for folder in (new_keyspaces, new_log):
-        if folder.exists():
-            folder.rmdir()
-            sync_folder(folder.parent)
+    for directory in (new_log, new_keyspaces):
+        if directory.exists():
+            for path in sorted(directory.iterdir()):
+                path.replace(directory.parent / path.name)
+            sync_directory(directory.parent)
+    for directory in (new_keyspaces, new_log):
+        if directory.exists():
+            directory.rmdir()
+            sync_directory(directory.parent)
 
 
 def _copies(root: Path, wal: Path) -> tuple[Path, Path]:
@@ -155,9 +155,9 @@ def _copies(root: Path, wal: Path) -> tuple[Path, Path]:
 
 
 def _remove_copies(root: Path, wal: Path) -> None:
-    for folder in _copies(root, wal):
-        if folder.exists():
-            rmtree(folder)
+    for directory in _copies(root, wal):
+        if directory.exists():
+            rmtree(directory)
 
 
 def _segments(wal: Path) -> list[Path]:
@@ -168,10 +168,10 @@ def _log_is_elsewhere(wal: Path) -> ValueError:
     return ValueError(f"the upgrade began with a log that is not in {wal}: start with the same --wal-dir")
 
 
-def _copy_log(recovered: RecoveredLog, folder: Path, log: Callable[..., None]) -> None:
+def _copy_log(recovered: RecoveredLog, directory: Path, log: Callable[..., None]) -> None:
     for repair in recovered.repairs:
         log("warn", "repaired the end of the log", cause="wal-repaired", repair=repair)
-    with closing(create_log(RealDisk(folder), recovered.metadata, recovered.snapshot)) as new:
+    with closing(create_log(RealDisk(directory), recovered.metadata, recovered.snapshot)) as new:
         for first in range(0, len(recovered.entries), _ENTRIES_AT_ONCE):
             new.append(None, recovered.entries[first : first + _ENTRIES_AT_ONCE])
         new.append(recovered.hard_state, ())

@@ -6,15 +6,15 @@
             ...
 
 The program's processes run `etcd.py` and `supervisor.py`, or only `visitor.py`; the member's process runs
-`member.py` and `placement.py`. They meet in `folder.py`. `members.py` and `trouble.py` decide, and do no I/O.
+`member.py` and `placement.py`. They meet in `directory.py`. `members.py` and `trouble.py` decide, and do no I/O.
 
 No process is in charge: they agree by file locks, which end with their holder. The settings are in the
 folder, so a worker of an earlier deployment restarts the member with the newest. The member heals as with
 --self-heal. Which list of members counts is not stored, so the keyspace stays the program's.
 """
 
+from miniraft.embed.directory import EmbedError
 from miniraft.embed.etcd import EmbeddedEtcd
-from miniraft.embed.folder import EmbedError
 from miniraft.embed.secret import new_secret
 from miniraft.embed.visitor import check_ready, connect
 

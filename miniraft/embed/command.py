@@ -9,7 +9,7 @@ import click
 
 from miniraft.certs import client_environment
 from miniraft.common.program import run_command
-from miniraft.embed.folder import TOOLS_SOCKET_NAME, EmbedError
+from miniraft.embed.directory import TOOLS_SOCKET_NAME, EmbedError
 from miniraft.embed.secret import new_secret
 from miniraft.embed.visitor import find_running
 

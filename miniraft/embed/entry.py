@@ -7,40 +7,42 @@ import subprocess
 from typing import TYPE_CHECKING
 
 from miniraft.client.transport.endpoints import host_and_port
-from miniraft.embed.folder import EmbedError
+from miniraft.embed.directory import EmbedError
 from miniraft.embed.interpreter import member_command
 from miniraft.embed.members import listening_address
 from miniraft.embed.trouble import listening_argument
 
 if TYPE_CHECKING:
-    from miniraft.embed.folder import Folder, Settings
+    from miniraft.embed.directory import EmbedSettings, MemberDirectory
 
 
-def check_same_member(folder: Folder, recorded: Settings, wanted: Settings) -> None:
+def check_same_member(directory: MemberDirectory, recorded: EmbedSettings, desired: EmbedSettings) -> None:
     """Raises EmbedError if the folder has the data of another instance or cluster."""
-    if not (recorded.fingerprint and folder.has_data()):
+    if not (recorded.fingerprint and directory.has_data()):
         return
-    found = f"{folder.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
-    if not wanted.members:
+    found = (
+        f"{directory.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
+    )
+    if not desired.members:
         raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another folder")
-    if recorded.fingerprint != wanted.fingerprint:
+    if recorded.fingerprint != desired.fingerprint:
         raise EmbedError(
             f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
             "cluster's secret, stop all instances and delete embed/settings.json in the folder of each"
         )
-    if recorded.name != wanted.name:
-        raise EmbedError(f"{found}: correct the name {wanted.name!r}, or give it a folder of its own")
+    if recorded.name != desired.name:
+        raise EmbedError(f"{found}: correct the name {desired.name!r}, or give it a folder of its own")
 
 
-def check_address(running: Settings, wanted: Settings) -> None:
+def check_address(running: EmbedSettings, desired: EmbedSettings) -> None:
     """Raises EmbedError if the next member could not listen, even after the running one has ended."""
-    if not wanted.members:
+    if not desired.members:
         return
-    url = wanted.members[wanted.name]
-    host, port = listening_address(url, wanted.listen)
+    url = desired.members[desired.name]
+    host, port = listening_address(url, desired.listen)
     earlier = running.members.get(running.name, "")
     if not earlier or host_and_port(earlier)[0] != host_and_port(url)[0]:
-        _check_name(wanted.name, host_and_port(url)[0])
+        _check_name(desired.name, host_and_port(url)[0])
     if earlier and listening_address(earlier, running.listen)[1] == port:
         port = 0  # the running member has it
     try:
@@ -48,8 +50,8 @@ def check_address(running: Settings, wanted: Settings) -> None:
     except OSError as error:
         reason = str(error.strerror).partition(" (while")[0]
         raise EmbedError(
-            f"cannot listen on {wanted.listen or url.removeprefix('https://')} ({reason}): give "
-            f"{wanted.name} an address of this machine and a free port in {listening_argument(wanted.listen)}"
+            f"cannot listen on {desired.listen or url.removeprefix('https://')} ({reason}): give "
+            f"{desired.name} an address of this machine and a free port in {listening_argument(desired.listen)}"
         ) from None
 
 

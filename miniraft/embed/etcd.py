@@ -12,7 +12,7 @@ from miniraft.client.transport.endpoints import Endpoints, host_and_port
 from miniraft.common import system
 from miniraft.common.version import RELEASE
 from miniraft.embed.arguments import members_of, text_of
-from miniraft.embed.folder import EmbedError, Folder, Settings
+from miniraft.embed.directory import EmbedError, EmbedSettings, MemberDirectory
 from miniraft.embed.members import checked_listen, peer_urls
 from miniraft.embed.secret import fingerprint, issue
 
@@ -58,7 +58,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
 
         Raises ValueError.
         """
-        self._folder = Folder(folder)
+        self._directory = MemberDirectory(folder)
         self._secret = "" if secret is None else text_of(secret, "secret")
         self._use: _Use | None = None
         self._client: Any = None
@@ -66,7 +66,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
         if name is None and members is None and secret is None:
             if listen:
                 raise ValueError("a member that is alone opens no port: leave listen= out, or give members=")
-            self._settings = Settings(_ALONE, {}, "", RELEASE)
+            self._settings = EmbedSettings(_ALONE, {}, "", RELEASE)
         elif name is None or members is None or secret is None:
             missing = "name" if name is None else "members" if members is None else "secret"
             raise ValueError(
@@ -76,11 +76,11 @@ class EmbeddedEtcd(Generic[AnyClient]):
         else:
             name = text_of(name, "name")
             urls = peer_urls(name, members_of(members))
-            settings = Settings(name, urls, fingerprint(self._secret), RELEASE)
+            settings = EmbedSettings(name, urls, fingerprint(self._secret), RELEASE)
             self._settings = settings.marked("", listen and checked_listen(listen))
 
     def __repr__(self) -> str:
-        return f"<EmbeddedEtcd {self._settings.name} in {self._folder.root}>"
+        return f"<EmbeddedEtcd {self._settings.name} in {self._directory.root}>"
 
     @property
     def client(self) -> AnyClient:
@@ -133,40 +133,40 @@ class EmbeddedEtcd(Generic[AnyClient]):
             raise EmbedError(f"EmbeddedEtcd {system.NOT_ON_WINDOWS}")
         if self._use is not None:
             raise RuntimeError("this EmbeddedEtcd is in use already: make another for the same folder")
-        folder = self._folder
+        directory = self._directory
         try:
-            self._use = _Use(folder, self._with_certificates())
+            self._use = _Use(directory, self._with_certificates())
         except OSError as error:
             raise EmbedError(
-                f"cannot run a member in {folder.root} ({error}): choose a folder on a local disk to which "
+                f"cannot run a member in {directory.root} ({error}): choose a folder on a local disk to which "
                 "this user may write"
             ) from error
-        self._client = kind([folder.socket_url])._with(endpoints=self._use)
+        self._client = kind([directory.socket_url])._with(endpoints=self._use)
 
     def _leave(self) -> None:
         use, self._use = self._use, None
         if use is not None:
             use.end()
 
-    def _with_certificates(self) -> Settings:
-        wanted = self._settings
-        if not wanted.members:
-            return wanted
-        host, _ = host_and_port(wanted.members[wanted.name])
-        return wanted._replace(certificates=issue(self._secret, wanted.name, host))
+    def _with_certificates(self) -> EmbedSettings:
+        desired = self._settings
+        if not desired.members:
+            return desired
+        host, _ = host_and_port(desired.members[desired.name])
+        return desired._replace(certificates=issue(self._secret, desired.name, host))
 
 
 class _Use(Endpoints):
     """The client's way to the member. A fork becomes a user of the member with its first request."""
 
-    def __init__(self, folder: Folder, settings: Settings) -> None:
+    def __init__(self, directory: MemberDirectory, settings: EmbedSettings) -> None:
         """Waits until the member has started. Raises EmbedError, OSError."""
         from miniraft.embed.supervisor import Supervisor  # needs signals that Windows lacks
 
-        super().__init__([folder.socket_url])
-        self._folder = folder
+        super().__init__([directory.socket_url])
+        self._directory = directory
         self._has_ended = False
-        first = Supervisor(folder, settings)
+        first = Supervisor(directory, settings)
         self._new_supervisor = first.for_fork
         self._supervisors: dict[int, Supervisor] = {os.getpid(): first}
         try:
@@ -186,7 +186,7 @@ class _Use(Endpoints):
 
     def cause(self) -> str:
         own = self._supervisors.get(os.getpid())
-        trouble = (own.problem if own else "") or self._folder.read_status().trouble
+        trouble = (own.problem if own else "") or self._directory.read_status().trouble
         return f"; {trouble}" if trouble else ""
 
     def end(self) -> None:

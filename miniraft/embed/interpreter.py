@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 from miniraft.common.program import python_command
-from miniraft.embed.folder import EmbedError
+from miniraft.embed.directory import EmbedError
 
 _NAMES = ("python", "pypy", "platform-python")
 _UWSGI_HOOKS = {"py-call-uwsgi-fork-hooks", "py-call-fork-hooks"}

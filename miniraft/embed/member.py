@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from miniraft.common import system
-from miniraft.embed.folder import SOCKET_NAME, TOOLS_SOCKET_NAME, Folder, Phase
+from miniraft.embed.directory import SOCKET_NAME, TOOLS_SOCKET_NAME, MemberDirectory, Phase
 from miniraft.embed.locks import FileLock
 from miniraft.embed.members import listening_address
 from miniraft.embed.placement import Embedded
@@ -29,7 +29,7 @@ from miniraft.server.reporting import log
 from miniraft.server.server import run_server
 
 if TYPE_CHECKING:
-    from miniraft.embed.folder import Settings
+    from miniraft.embed.directory import EmbedSettings
 
 HISTORY = "1h"
 _POLL_SECONDS = 0.05
@@ -42,30 +42,30 @@ _FOR_THE_PROGRAM = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT
 def main() -> None:
     """Takes the folder, the descriptor of its member.lock, and the release of the process that starts it."""
     gc.disable()  # until the member has started, as in the command `miniraft`
-    folder, descriptor = Folder(sys.argv[1]), int(sys.argv[2])
+    directory, descriptor = MemberDirectory(sys.argv[1]), int(sys.argv[2])
     os.set_inheritable(descriptor, False)
     os.environ.pop("NOTIFY_SOCKET", None)  # systemd would take this member's stop for the program's
     signal.pthread_sigmask(signal.SIG_SETMASK, _FOR_THE_PROGRAM)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # the program may ignore it
-    system.set_title(("miniraft: embedded member in", str(folder.root)))
+    system.set_title(("miniraft: embedded member in", str(directory.root)))
     log.configure("json")
-    if (settings := folder.read_settings()) is None:
-        sys.exit(f"{folder.settings_file} is missing")
+    if (settings := directory.read_settings()) is None:
+        sys.exit(f"{directory.settings_file} is missing")
     if not _holds_sockets():
         sys.exit(
-            f"{folder.root} cannot hold a Unix socket, through which the program reaches its member: "
+            f"{directory.root} cannot hold a Unix socket, through which the program reaches its member: "
             "choose a folder on another file system; in WSL, one in the home folder"
         )
-    watchman = _Watchman(folder, settings, FileLock(folder.member_lock, descriptor))
-    watchman.end_if_folder_is_lost()  # its thread may look only after the successor's data has been locked
+    watchman = _Watchman(directory, settings, FileLock(directory.member_lock, descriptor))
+    watchman.end_if_directory_is_lost()  # its thread may look only after the successor's data has been locked
     threading.Thread(target=watchman.run, daemon=True).start()
-    for file, text in zip(folder.tls_files, settings.certificates, strict=False):
-        folder.write(file, text)
+    for file, text in zip(directory.tls_files, settings.certificates, strict=False):
+        directory.write(file, text)
     try:
-        config = load(_flags(folder, settings), {}).config
+        config = load(_flags(directory, settings), {}).config
     except ConfigError as error:
         sys.exit(f"{error.message} ({error.fix})")
-    placement = Embedded(config, folder, settings, release="".join(sys.argv[3:4]))
+    placement = Embedded(config, directory, settings, release="".join(sys.argv[3:4]))
     logging.root.addHandler(_LastWords(placement))
     gc.freeze()
     os._exit(uvloop.run(run_server(config, placement)))  # at once: the last user may be waiting
@@ -84,25 +84,25 @@ def _holds_sockets() -> bool:
     return True
 
 
-def _flags(folder: Folder, settings: Settings) -> list[str]:
+def _flags(directory: MemberDirectory, settings: EmbedSettings) -> list[str]:
     flags: dict[str, object] = {
         "name": settings.name,
-        "data-dir": folder.root,
+        "data-dir": directory.root,
         "self-heal": "true",
         "auto-defragment": "true",
         "auto-compaction-retention": HISTORY,
         "listen-client-urls": _SOCKET_URL,
-        "advertise-client-urls": folder.socket_url,
+        "advertise-client-urls": directory.socket_url,
         "listen-peer-urls": _ALONE_URL,
         "initial-advertise-peer-urls": _ALONE_URL,
         "initial-cluster": f"{settings.name}={_ALONE_URL}",
     }
     if settings.members:
-        flags |= _cluster_flags(folder, settings)
+        flags |= _cluster_flags(directory, settings)
     return [f"--{name}={value}" for name, value in flags.items()]
 
 
-def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
+def _cluster_flags(directory: MemberDirectory, settings: EmbedSettings) -> dict[str, object]:
     url = settings.members[settings.name]
     (host, port), without_port = listening_address(url, settings.listen), url.rpartition(":")[0]
     listening = f"https://[{host}]" if ":" in host else f"https://{host}"
@@ -118,9 +118,9 @@ def _cluster_flags(folder: Folder, settings: Settings) -> dict[str, object]:
     }
     for prefix in ("", "peer-"):
         flags |= {
-            f"{prefix}trusted-ca-file": folder.tls_files.cacert,
-            f"{prefix}cert-file": folder.tls_files.cert,
-            f"{prefix}key-file": folder.tls_files.key,
+            f"{prefix}trusted-ca-file": directory.tls_files.cacert,
+            f"{prefix}cert-file": directory.tls_files.cert,
+            f"{prefix}key-file": directory.tls_files.key,
             f"{prefix}client-cert-auth": "true",
         }
     return flags
@@ -150,11 +150,11 @@ class _LastWords(logging.Handler):
 class _Watchman:
     """Runs in a thread, so that even a member that hangs does not outlive its users."""
 
-    def __init__(self, folder: Folder, settings: Settings, own_lock: FileLock) -> None:
-        self._folder = folder
+    def __init__(self, directory: MemberDirectory, settings: EmbedSettings, own_lock: FileLock) -> None:
+        self._directory = directory
         self._settings_id = settings.id
         self._own_lock = own_lock
-        self._no_users = FileLock(folder.users_lock)
+        self._no_users = FileLock(directory.users_lock)
 
     def run(self) -> None:
         while not (reason := self._reason_to_end()):
@@ -166,24 +166,24 @@ class _Watchman:
         time.sleep(STOP_TIMEOUT_SECONDS)
         os._exit(1)
 
-    def end_if_folder_is_lost(self) -> None:
+    def end_if_directory_is_lost(self) -> None:
         """Ends the process at once, because a clean stop could write into the folder's successor."""
         with contextlib.suppress(OSError):
             if not self._own_lock.is_held:
                 os._exit(1)
 
     def _reason_to_end(self) -> str:
-        self.end_if_folder_is_lost()
+        self.end_if_directory_is_lost()
         with contextlib.suppress(OSError):  # such as too many open files: the next look decides
             if self._no_users.take():  # and keeps it, so that a new user waits for the next member
                 return "the last process that used this member is gone"
-            settings = self._folder.read_settings()
+            settings = self._directory.read_settings()
             if settings is not None and settings.id != self._settings_id:
                 return "a process has entered with other settings"
         return ""
 
     def _rotate_log(self) -> None:
-        file = self._folder.log_file
+        file = self._directory.log_file
         with contextlib.suppress(OSError):
             if file.stat().st_size > MAX_LOG_BYTES:
                 file.replace(file.with_suffix(".log.old"))

@@ -29,18 +29,20 @@ def peer_urls(name: str, members: Mapping[str, str]) -> dict[str, str]:
     """Returns the members' URLs, the same however they were ordered and spelled. Raises ValueError."""
     if not 0 < len(members) <= MAX_MEMBERS:
         raise ValueError(f"members has {len(members)} entries: give 1 to {MAX_MEMBERS}, such as {EXAMPLE}")
-    for one in members:
-        if not _NAME.fullmatch(one):
-            raise ValueError(f"members: {one!r} is not a name; use up to 63 letters, digits and . _ -")
+    for member_name in members:
+        if not _NAME.fullmatch(member_name):
+            raise ValueError(
+                f"members: {member_name!r} is not a name; use up to 63 letters, digits and . _ -"
+            )
     if name not in members:
         raise ValueError(
             f"the name {name!r} is not in members: give this instance one of {', '.join(sorted(members))}, "
             "or add it to members on all instances"
         )
-    urls = {one: _url(one, members[one]) for one in sorted(members)}
+    urls = {member_name: _url(member_name, members[member_name]) for member_name in sorted(members)}
     url, count = Counter(urls.values()).most_common(1)[0]
     if count > 1:
-        sharing = " and ".join(one for one in urls if urls[one] == url)
+        sharing = " and ".join(member_name for member_name in urls if urls[member_name] == url)
         raise ValueError(f"members: {sharing} have the same address; give each its own host or port")
     return urls
 

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.common.urls import parse_initial_cluster
-from miniraft.embed.folder import IS_STARTING, Phase, Status
+from miniraft.embed.directory import IS_STARTING, Phase, Status
 from miniraft.embed.members import agreed_list
 from miniraft.embed.trouble import Answer, History, Own, refusal, trouble, words_for
 from miniraft.errors import EtcdError
-from miniraft.member.healing.decisions import Holding, Wanted, addresses_to_keep
+from miniraft.member.healing.decisions import DesiredMembers, Holding, addresses_to_keep
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import BootstrapError
@@ -26,12 +26,12 @@ from miniraft.server.start.self_heal import SelfHeal
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from miniraft.embed.folder import Folder, Settings
+    from miniraft.embed.directory import EmbedSettings, MemberDirectory
     from miniraft.member.identity.ids import DirectoryIdentity
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
-    from miniraft.server.start.placement import Found, Join
+    from miniraft.server.start.placement import Bootstrap, Join
     from miniraft.server.tls.context import TlsOptions
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.store import Store
@@ -40,18 +40,20 @@ _ASK_SECONDS = 2.0
 _ASK_AT_RESTART_SECONDS = 0.25  # with the same members; a slower answer goes into the errors of requests
 _REPORT_SECONDS = 0.5
 _MAX_LOADING_SECONDS = 5.0  # after which the program does not wait for the data to be checked
-_UNKNOWN_AUTHORITY = (7, 18, 19, 20, 21)  # OpenSSL's codes for a wrong signature, and an unknown issuer
+_UNKNOWN_CA = (7, 18, 19, 20, 21)  # OpenSSL's codes for a wrong signature, and an unknown issuer
 _FAILURES = (EtcdError, OSError, DecodeError)
 
 
 class Embedded(SelfHeal):
     """The placement of an embedded member."""
 
-    def __init__(self, config: ServerConfig, folder: Folder, settings: Settings, release: str) -> None:
+    def __init__(
+        self, config: ServerConfig, directory: MemberDirectory, settings: EmbedSettings, release: str
+    ) -> None:
         super().__init__(config)
-        self.wanted_members = config.initial_cluster
+        self.desired_members = config.initial_cluster
         self.words = words_for(settings.listen)
-        self._folder = folder
+        self._directory = directory
         self._others = {name: url for name, url in settings.members.items() if name != settings.name}
         self._is_alone = not settings.members
         self._status = Status(Phase.STARTING, "", settings.id, config.advertise_client_urls[0], release)
@@ -69,7 +71,7 @@ class Embedded(SelfHeal):
             status = status._replace(can_lose=can_lose, missing=missing)
         if status != self._status and self._status.phase != Phase.FAILED:
             with contextlib.suppress(OSError):  # a full disk must not stop the member
-                self._folder.write_status(status)
+                self._directory.write_status(status)
                 self._status = status
 
     # Placement --------------------------------------------------------------------------------
@@ -77,11 +79,11 @@ class Embedded(SelfHeal):
         asyncio.get_running_loop().call_later(_MAX_LOADING_SECONDS, self._note_started)
         return super().begin_run(config, tls)
 
-    async def place_empty(self, store: Store) -> Found | Join:
+    async def place_empty(self, store: Store) -> Bootstrap | Join:
         self._history = None
         await self._check_start(_ASK_SECONDS)
         if self._is_alone and not load_position(store).index:
-            return self._found()
+            return self._bootstrap()
         return await super().place_empty(store)
 
     async def place_restarted(
@@ -120,22 +122,22 @@ class Embedded(SelfHeal):
             self._note_started()
 
     # The list that counts -----------------------------------------------------------------------
-    async def _read_wanted(self) -> Wanted | None:
+    async def _read_desired(self) -> DesiredMembers | None:
         node = self._node
         if node is None or not node.service.leads:
-            return Wanted(self._config.initial_members, is_complete=True)
-        await asyncio.gather(*(self._learn_list(node, one) for one in node.member.cluster.members()))
+            return DesiredMembers(self._config.initial_members, is_complete=True)
+        await asyncio.gather(*(self._learn_list(node, member) for member in node.member.cluster.members()))
         members = node.member.cluster.members()
         voters = voters_of(members)
         if agreed := agreed_list((self._list_of(node, voter) for voter in voters), len(voters)):
-            wanted = dict(parse_initial_cluster(agreed))
+            desired = dict(parse_initial_cluster(agreed))
             for member in members if len(members) > 1 else ():
-                if not await self._is_found_at(member, wanted.get(member.name, member.peer_urls)):
-                    wanted[member.name] = member.peer_urls
-            return Wanted(wanted, is_complete=True)
-        return Wanted(addresses_to_keep(members))
+                if not await self._answers_at(member, desired.get(member.name, member.peer_urls)):
+                    desired[member.name] = member.peer_urls
+            return DesiredMembers(desired, is_complete=True)
+        return DesiredMembers(addresses_to_keep(members))
 
-    async def _is_found_at(self, member: MemberInfo, urls: tuple[str, ...]) -> bool:
+    async def _answers_at(self, member: MemberInfo, urls: tuple[str, ...]) -> bool:
         """A member moves only to where it answers, because a mistyped address would cut it off."""
         if urls == member.peer_urls:
             return True
@@ -147,7 +149,7 @@ class Embedded(SelfHeal):
     def _list_of(self, node: Node, member: MemberInfo) -> str:
         """Returns "" if it is not known. An answer holds as long as the connection, which a restart ends."""
         if member.id == node.member.member_id:
-            return self.wanted_members
+            return self.desired_members
         asked_ms, answer = self._lists.get(member.id, (0, ""))
         age_ms = node.connected_since_ms(member.id)
         return answer if age_ms is not None and self.now_ms() - age_ms <= asked_ms else ""
@@ -183,7 +185,7 @@ class Embedded(SelfHeal):
         if (node := self._node) is None or not self._is_serving or not node.member.raft.leader:
             return -1, ""
         voters, own = node.member.raft.config.voters, node.member.member_id
-        missing = [one for one in voters if one != own and node.connected_since_ms(one) is None]
+        missing = [voter for voter in voters if voter != own and node.connected_since_ms(voter) is None]
         can_lose = len(voters) - len(missing) - majority(len(voters))
         return max(can_lose, -1), " and ".join(sorted(map(node.service.name_of, missing)))
 
@@ -193,7 +195,7 @@ class Embedded(SelfHeal):
             voters = voters_of(node.member.cluster.members())
             history = History(node.member.cluster_id, node.member.recognition.directory.lineage)
             own = Own(own.name, history, tuple(voter.name for voter in voters))
-            listed = {one.name: one.peer_urls[0] for one in voters if one.id != node.member.member_id}
+            listed = {voter.name: voter.peer_urls[0] for voter in voters if voter.id != node.member.member_id}
             others = listed | others
         return trouble(own, await self._ask_all(others, _ASK_SECONDS))
 
@@ -207,7 +209,7 @@ class Embedded(SelfHeal):
         except ssl.SSLCertVerificationError as error:
             return answer._replace(
                 failure=f"has a certificate that is refused ({error.verify_message})",
-                has_other_secret=error.verify_code in _UNKNOWN_AUTHORITY,
+                has_other_secret=error.verify_code in _UNKNOWN_CA,
             )
         except _FAILURES:
             return answer._replace(failure="does not answer")

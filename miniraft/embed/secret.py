@@ -10,14 +10,14 @@ import re
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.embed.folder import TOOLS_SOCKET_NAME
+from miniraft.embed.directory import TOOLS_SOCKET_NAME
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric import ec
 
 _PREFIX = "miniraft-"
 _SECRET = re.compile(_PREFIX + "[0-9a-f]{64}")
-_AUTHORITY = "miniraft embedded authority"
+_CA = "miniraft embedded authority"
 _DAYS = 36500  # an expiry would protect nothing: the instance can issue another at any time
 _SINCE = datetime(1970, 1, 1, tzinfo=UTC)  # so that no clock, here or at the others, can be wrong for it
 _NOT_A_SECRET = (
@@ -29,7 +29,7 @@ _NOT_A_SECRET = (
 class Certificates(NamedTuple):
     """A member's TLS files, in PEM format."""
 
-    authority: str
+    ca: str
     certificate: str
     key: str
 
@@ -53,24 +53,24 @@ def issue(secret: str, name: str, host: str) -> Certificates:
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
     from miniraft.certs import CertificateError
-    from miniraft.certs.issue import MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
+    from miniraft.certs.issue import MEMBER_USAGES, Issuer, make_ca, make_leaf, new_key
 
-    authority_key, key = _authority_key(secret), new_key()
-    authority = make_authority(_AUTHORITY, authority_key, _DAYS, since=_SINCE)
-    issuer = Issuer(authority, authority_key)
+    ca_key, key = _ca_key(secret), new_key()
+    ca = make_ca(_CA, ca_key, _DAYS, since=_SINCE)
+    issuer = Issuer(ca, ca_key)
     hosts = list(dict.fromkeys([host, "localhost", TOOLS_SOCKET_NAME]))  # what tools expect at a socket
     try:
         certificate = make_leaf(name, hosts, MEMBER_USAGES, key, issuer, _DAYS, since=_SINCE)
     except CertificateError:
         raise ValueError(f"members: {host!r} is neither an IP address nor a host name; correct it") from None
     return Certificates(
-        authority.public_bytes(Encoding.PEM).decode(),
+        ca.public_bytes(Encoding.PEM).decode(),
         certificate.public_bytes(Encoding.PEM).decode(),
         key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
     )
 
 
-def _authority_key(secret: str) -> ec.EllipticCurvePrivateKey:
+def _ca_key(secret: str) -> ec.EllipticCurvePrivateKey:
     from cryptography.hazmat.primitives.asymmetric import ec
 
     try:

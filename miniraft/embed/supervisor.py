@@ -1,7 +1,7 @@
 """One process's use of the shared member: keeps it running, and passes its log on.
 
 Every user supervises, so none depends on the one that started the member. They agree by the locks in
-`folder.py` alone.
+`directory.py` alone.
 
 New settings are on trial until the member has started with them. If it fails, or the process that tries them
 dies, the last good ones come back.
@@ -18,8 +18,8 @@ import time
 from typing import TYPE_CHECKING
 
 from miniraft.common.version import RELEASE
+from miniraft.embed.directory import IS_STARTING, EmbedError, Phase, Status
 from miniraft.embed.entry import check_address, check_code, check_same_member
-from miniraft.embed.folder import IS_STARTING, EmbedError, Phase, Status
 from miniraft.embed.interpreter import check_host, member_command
 from miniraft.embed.locks import FileLock, is_free
 from miniraft.local.detached import start_detached
@@ -29,13 +29,13 @@ from miniraft.local.process import STOP_TIMEOUT_SECONDS
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.embed.folder import Folder, Settings
+    from miniraft.embed.directory import EmbedSettings, MemberDirectory
 
 START_TIMEOUT_SECONDS = 60.0
 _MAX_START_ATTEMPTS = 3  # of a member that ends without saying why
 _WAITING_POLL_SECONDS, _POLL_SECONDS = 0.01, 0.1
 _RESTART_DELAY_SECONDS: dict[str, float] = {Phase.STARTING: 1.0, Phase.FAILED: 5.0}  # after its last word
-_LOST_FOLDER_SECONDS = 1.0  # for whoever deletes it to finish
+_LOST_DIRECTORY_SECONDS = 1.0  # for whoever deletes it to finish
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING}
 
 _log = logging.getLogger("miniraft.embed")
@@ -45,16 +45,16 @@ _log.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
 class Supervisor:
     """Belongs to one process; a fork needs its own."""
 
-    def __init__(self, folder: Folder, settings: Settings) -> None:
+    def __init__(self, directory: MemberDirectory, settings: EmbedSettings) -> None:
         self.problem = ""  # what keeps this process from supervising
-        self._folder = folder
+        self._directory = directory
         self._settings = settings  # the last good ones that were seen, in case the folder is lost
         self._process_id = os.getpid()
-        self._use = FileLock(folder.users_lock)
-        self._release = FileLock(folder.release_lock(RELEASE))
-        self._entry = FileLock(folder.entry_lock)
-        self._member = FileLock(folder.member_lock)
-        self._logging = FileLock(folder.log_lock)
+        self._use = FileLock(directory.users_lock)
+        self._release = FileLock(directory.release_lock(RELEASE))
+        self._entry = FileLock(directory.entry_lock)
+        self._member = FileLock(directory.member_lock)
+        self._logging = FileLock(directory.log_lock)
         self._tried_to_replace = ""  # the member with this id of its settings
         self._tail: Tail | None = None
         self._leaving = threading.Event()
@@ -62,22 +62,22 @@ class Supervisor:
 
     def for_fork(self) -> Supervisor:
         """Returns the supervisor for a fork of this process, which need not enter."""
-        return Supervisor(self._folder, self._settings)
+        return Supervisor(self._directory, self._settings)
 
     def enter(self) -> None:
         """Waits until the member runs with these settings. Raises EmbedError, OSError; `leave` then too."""
-        folder, wanted = self._folder, self._settings
+        directory, desired = self._directory, self._settings
         check_host()
         try:
             self._wait_until(self._take_entry)
-            folder.undo_trial()
-            recorded = folder.read_settings()
+            directory.undo_trial()
+            recorded = directory.read_settings()
             if recorded is not None:
-                check_same_member(folder, recorded, wanted)
-            if recorded is not None and _is_like(recorded, wanted) and not is_free(folder.member_lock):
+                check_same_member(directory, recorded, desired)
+            if recorded is not None and _is_like(recorded, desired) and not is_free(directory.member_lock):
                 self._wait_until_started()
             else:
-                self._try(wanted, recorded)
+                self._try(desired, recorded)
         finally:
             self._entry.release()
 
@@ -101,30 +101,30 @@ class Supervisor:
         self._logging.release()
 
     def _take_entry(self) -> bool:
-        self._folder.make()
+        self._directory.make()
         return self._entry.take()
 
-    def _try(self, wanted: Settings, last_good: Settings | None) -> None:
+    def _try(self, desired: EmbedSettings, last_good: EmbedSettings | None) -> None:
         """Has the member start with other settings, and with this release. Needs entry.lock."""
-        folder = self._folder
-        if last_good is not None and not is_free(folder.member_lock):
-            check_address(last_good, wanted)
+        directory = self._directory
+        if last_good is not None and not is_free(directory.member_lock):
+            check_address(last_good, desired)
             check_code(START_TIMEOUT_SECONDS)
         self._release.take(shared=True)
-        wanted = wanted.marked(os.urandom(8).hex(), wanted.listen)
-        self._settings = wanted._replace(last_good=last_good._asdict() if last_good else {})
+        desired = desired.marked(os.urandom(8).hex(), desired.listen)
+        self._settings = desired._replace(last_good=last_good._asdict() if last_good else {})
         try:
             with contextlib.suppress(FileNotFoundError):  # the folder is gone: `_join` makes it again
-                folder.write_settings(self._settings)
+                directory.write_settings(self._settings)
             self._wait_until_started()
-            if self._settings.id == wanted.id:  # or a process of an earlier release has entered
-                self._settings = wanted
+            if self._settings.id == desired.id:  # or a process of an earlier release has entered
+                self._settings = desired
                 with contextlib.suppress(FileNotFoundError):
-                    folder.write_settings(wanted)
+                    directory.write_settings(desired)
         except BaseException:
-            self._settings = last_good or wanted
+            self._settings = last_good or desired
             with contextlib.suppress(OSError):  # then the next holder of entry.lock does it
-                folder.undo_trial()
+                directory.undo_trial()
             raise
         finally:
             self._member.release()
@@ -138,7 +138,7 @@ class Supervisor:
             if not (settings := self._join()):
                 return False
             if not self._member.take():
-                status = self._folder.read_status()
+                status = self._directory.read_status()
                 return status.phase == Phase.STARTED and status.settings_id == settings.id
             self._check_attempts(attempts)
             self._start_member()
@@ -148,54 +148,54 @@ class Supervisor:
         self._wait_until(has_started)
 
     def _wait_until(self, condition: Callable[[], bool]) -> None:
-        folder, deadline = self._folder, time.monotonic() + START_TIMEOUT_SECONDS
+        directory, deadline = self._directory, time.monotonic() + START_TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             try:
                 if condition():
                     return
             except FileNotFoundError:
-                if folder.private.exists():  # otherwise it was deleted just now, and is made again
+                if directory.private.exists():  # otherwise it was deleted just now, and is made again
                     raise
             time.sleep(_WAITING_POLL_SECONDS)
         raise EmbedError(
-            f"the member in {folder.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
-            f"{folder.log_file}, and whether it or a process that enters is paused"
+            f"the member in {directory.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
+            f"{directory.log_file}, and whether it or a process that enters is paused"
         )
 
-    def _join(self) -> Settings | None:
+    def _join(self) -> EmbedSettings | None:
         """Counts this process as a user, also in a folder that was deleted. Returns None while the member
         ends, and otherwise the settings in the folder: so a worker of an earlier deployment undoes nothing.
         """
-        folder = self._folder
+        directory = self._directory
         if not self._use.is_held:
-            folder.make()
-        folder.link_socket()  # /tmp may have been cleaned
+            directory.make()
+        directory.link_socket()  # /tmp may have been cleaned
         self._pass_log_on()
-        if (found := folder.read_settings()) is None:
+        if (found := directory.read_settings()) is None:
             found = self._settings
             if found.last_good is not None:
                 self._entry.take()  # the trial of this process goes on
-            folder.write_settings(found)
+            directory.write_settings(found)
         elif found.last_good is None:
             self._settings = found
         self._release.take(shared=True)
         return found if self._use.take(shared=True) else None
 
     def _check_attempts(self, attempts: int) -> None:
-        status = self._folder.read_status()
+        status = self._directory.read_status()
         if attempts and status.phase == Phase.FAILED:  # before the first, it is an earlier run's failure
             raise EmbedError(status.trouble)
         if attempts == _MAX_START_ATTEMPTS:
-            last_words = self._folder.log_file.read_text(errors="replace").strip().rpartition("\n")[2]
+            last_words = self._directory.log_file.read_text(errors="replace").strip().rpartition("\n")[2]
             raise EmbedError(
-                f"the member has ended {attempts} times while it started; see {self._folder.log_file}, which "
+                f"the member has ended {attempts} times while it started; see {self._directory.log_file}, which "
                 f"ends with: {level_and_text(last_words)[1]}"
             )
 
     def _is_member_ending(self) -> bool:
-        lock = self._folder.users_lock
+        lock = self._directory.users_lock
         has_users = not is_free(lock) and is_free(lock, shared=True)
-        return not has_users and not is_free(self._folder.member_lock)
+        return not has_users and not is_free(self._directory.member_lock)
 
     def _run(self) -> None:
         while self._process_id == os.getpid():
@@ -212,15 +212,15 @@ class Supervisor:
         threading.Event().wait()
 
     def _look_after_member(self) -> None:
-        if not self._folder.private.exists():
-            _log.warning("%s was deleted; the member starts again without it", self._folder.private)
-            if self._leaving.wait(_LOST_FOLDER_SECONDS):
+        if not self._directory.private.exists():
+            _log.warning("%s was deleted; the member starts again without it", self._directory.private)
+            if self._leaving.wait(_LOST_DIRECTORY_SECONDS):
                 return
         if not (settings := self._join()):
             return
         try:
             if settings.last_good is not None and self._entry.take():
-                if self._folder.undo_trial():
+                if self._directory.undo_trial():
                     _log.warning("a process has ended while it entered; the earlier settings count again")
             elif self._member.take():
                 if self._is_restart_due(settings):
@@ -232,19 +232,19 @@ class Supervisor:
             self._member.release()
             self._entry.release()
 
-    def _is_restart_due(self, settings: Settings) -> bool:
+    def _is_restart_due(self, settings: EmbedSettings) -> bool:
         release = settings.release.partition("+")[0]
         if release != RELEASE and self._has_users(release):
             return False  # one of them starts it, with the code that goes with the settings
-        status = self._folder.read_status()
+        status = self._directory.read_status()
         delay_seconds = _RESTART_DELAY_SECONDS.get(status.phase)
         if delay_seconds is None or status.settings_id not in ("", settings.id):
             return True
-        return abs(time.time() - self._folder.status_file.stat().st_mtime) >= delay_seconds
+        return abs(time.time() - self._directory.status_file.stat().st_mtime) >= delay_seconds
 
-    def _is_outdated(self, settings: Settings) -> bool:
+    def _is_outdated(self, settings: EmbedSettings) -> bool:
         """Whether the member runs an earlier release, which no user has any longer."""
-        status = self._folder.read_status()
+        status = self._directory.read_status()
         if status.phase != Phase.STARTED or status.settings_id != settings.id:
             return False
         if settings.id == self._tried_to_replace or _numbers(status.release) >= _numbers(RELEASE):
@@ -252,36 +252,39 @@ class Supervisor:
         return not self._has_users(status.release)
 
     def _has_users(self, release: str) -> bool:
-        lock = self._folder.release_lock(release)
+        lock = self._directory.release_lock(release)
         return lock.exists() and not is_free(lock)
 
-    def _replace_member(self, settings: Settings) -> None:
-        if self._folder.read_settings() == settings:  # or another process has entered meanwhile
+    def _replace_member(self, settings: EmbedSettings) -> None:
+        if self._directory.read_settings() == settings:  # or another process has entered meanwhile
             _log.info("the member runs an earlier release; restarting it with %s", RELEASE)
             self._tried_to_replace = settings.id
             self._try(settings, settings)
 
     def _start_member(self) -> None:
-        folder = self._folder
-        folder.make()
-        earlier = folder.read_status()
+        directory = self._directory
+        directory.make()
+        earlier = directory.read_status()
         has_failed = earlier.phase == Phase.FAILED and earlier.settings_id == self._settings.id
-        folder.write_status(Status(Phase.STARTING, earlier.trouble if has_failed else IS_STARTING))
+        directory.write_status(Status(Phase.STARTING, earlier.trouble if has_failed else IS_STARTING))
         with self._member.handing_over() as lock:
-            command = member_command("member.main()", str(folder.root), str(lock), RELEASE)
-            start_detached(command, folder.log_file, folder.private, lock)
+            command = member_command("member.main()", str(directory.root), str(lock), RELEASE)
+            start_detached(command, directory.log_file, directory.private, lock)
 
     def _pass_log_on(self) -> None:
         if self._tail is None or not self._logging.is_held:
-            self._tail = Tail(self._folder.log_file) if self._logging.take() else None
+            self._tail = Tail(self._directory.log_file) if self._logging.take() else None
         for line in self._tail.read() if self._tail else ():
             level, text = level_and_text(line)
             _log.log(_LEVELS.get(level, logging.ERROR), "%s", text)
 
 
-def _is_like(recorded: Settings, wanted: Settings) -> bool:
+def _is_like(recorded: EmbedSettings, desired: EmbedSettings) -> bool:
     """Whether a process with this release has recorded the same arguments."""
-    arguments = {(one.name, *one.members.items(), one.fingerprint, one.listen) for one in (recorded, wanted)}
+    arguments = {
+        (settings.name, *settings.members.items(), settings.fingerprint, settings.listen)
+        for settings in (recorded, desired)
+    }
     return len(arguments) == 1 and recorded.release.startswith(f"{RELEASE}+")
 
 

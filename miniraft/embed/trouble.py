@@ -74,9 +74,9 @@ def refusal(own: Own, answers: Sequence[Answer]) -> str:
     """
     if not own.history:
         return _other_secret(answers)
-    if any(one.history == own.history for one in answers):
+    if any(answer.history == own.history for answer in answers):
         return ""
-    return _other_cluster(own, [one for one in answers if one.has_leader])
+    return _other_cluster(own, [answer for answer in answers if answer.has_leader])
 
 
 def trouble(own: Own, answers: Sequence[Answer]) -> str:
@@ -92,8 +92,8 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
             f"{own.name} is the only member so far, and waits for another to join{_missing(own, answers)}. "
             "Start what is missing, or take it out of members"
         )
-    voters = [one for one in answers if one.name in own.voters]
-    present = sum(one.history == own.history for one in voters) + (own.name in own.voters)
+    voters = [answer for answer in answers if answer.name in own.voters]
+    present = sum(answer.history == own.history for answer in voters) + (own.name in own.voters)
     if present < majority(len(own.voters)):
         return (
             f"there is no majority, only {present} of the {len(own.voters)} members that have joined"
@@ -103,12 +103,12 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
 
 
 def _without_data(own: Own, answers: Sequence[Answer]) -> str:
-    clusters = [one for one in answers if one.history]
+    clusters = [answer for answer in answers if answer.history]
     if not clusters:
         if missing := _missing(own, answers):
             return f"the first start of a cluster needs all its members{missing}. Start what is missing"
         return "the members are bootstrapping their cluster"
-    leading = next((one for one in clusters if one.has_leader), None)
+    leading = next((answer for answer in clusters if answer.has_leader), None)
     if leading is None:
         return (
             f"{own.name} has no data, and the others have no leader{_missing(own, answers)}. "
@@ -123,14 +123,14 @@ def _without_data(own: Own, answers: Sequence[Answer]) -> str:
 
 
 def _other_secret(answers: Sequence[Answer]) -> str:
-    others = [one for one in answers if one.has_other_secret]
-    if not others or any(not one.failure for one in answers):
+    others = [answer for answer in answers if answer.has_other_secret]
+    if not others or any(not answer.failure for answer in answers):
         return ""
     return f"the secret differs from that of {_named(others)}: give all instances the same secret"
 
 
 def _other_cluster(own: Own, answers: Sequence[Answer]) -> str:
-    others = [one for one in answers if one.history not in (None, own.history)]
+    others = [answer for answer in answers if answer.history not in (None, own.history)]
     if not others:
         return ""
     return (
@@ -140,11 +140,13 @@ def _other_cluster(own: Own, answers: Sequence[Answer]) -> str:
 
 
 def _named(answers: Iterable[Answer]) -> str:
-    return " and ".join(f"{one.name} ({one.address})" for one in answers)
+    return " and ".join(f"{answer.name} ({answer.address})" for answer in answers)
 
 
 def _missing(own: Own, answers: Iterable[Answer]) -> str:
-    reasons = [f"{one.name} ({one.address}) {why}" for one in answers if (why := _why_missing(own, one))]
+    reasons = [
+        f"{answer.name} ({answer.address}) {why}" for answer in answers if (why := _why_missing(own, answer))
+    ]
     return f": {'; '.join(reasons)}" if reasons else ""
 
 

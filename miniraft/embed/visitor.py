@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from miniraft.client import Client, EtcdError
 from miniraft.client.transport.endpoints import Endpoints
 from miniraft.common import system
-from miniraft.embed.folder import EmbedError, Folder
+from miniraft.embed.directory import EmbedError, MemberDirectory
 from miniraft.embed.locks import is_free
 
 if TYPE_CHECKING:
@@ -44,13 +44,13 @@ def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: floa
         time.sleep(_POLL_SECONDS)
 
 
-def _check_once(folder: str | os.PathLike[str], can_lose: int) -> int:
+def _check_once(directory: str | os.PathLike[str], can_lose: int) -> int:
     try:
-        with connect(folder) as client:
+        with connect(directory) as client:
             client.within(_READ_SECONDS).cluster.members()
     except EtcdError as error:
         raise EmbedError(f"this instance does not serve: {error}") from error
-    status = Folder(folder).read_status()
+    status = MemberDirectory(directory).read_status()
     if status.can_lose < 0:
         raise EmbedError(f"this instance does not serve: {status.trouble or 'its member does not vote yet'}")
     if status.can_lose < can_lose:
@@ -59,31 +59,33 @@ def _check_once(folder: str | os.PathLike[str], can_lose: int) -> int:
     return status.can_lose
 
 
-def find_running(path: str | os.PathLike[str]) -> Folder:
+def find_running(path: str | os.PathLike[str]) -> MemberDirectory:
     """Returns a folder in which a member runs, or is being restarted. Raises EmbedError."""
     if system.IS_WINDOWS:
         raise EmbedError(f"an embedded member {system.NOT_ON_WINDOWS}")
-    folder = Folder(path)
+    directory = MemberDirectory(path)
     try:
-        if not folder.root.exists():
+        if not directory.root.exists():
             raise EmbedError(
-                f"{folder.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
+                f"{directory.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
             )
-        if not any(lock.exists() and not is_free(lock) for lock in (folder.member_lock, folder.users_lock)):
-            raise EmbedError(f"no member runs in {folder.root}: start the program, or name its folder")
-        folder.link_socket()
+        if not any(
+            lock.exists() and not is_free(lock) for lock in (directory.member_lock, directory.users_lock)
+        ):
+            raise EmbedError(f"no member runs in {directory.root}: start the program, or name its folder")
+        directory.link_socket()
     except PermissionError:
-        raise EmbedError(f"{folder.private} belongs to another user: run this as that user") from None
+        raise EmbedError(f"{directory.private} belongs to another user: run this as that user") from None
     except OSError as error:
-        raise EmbedError(f"cannot reach the member in {folder.root} ({error})") from error
-    return folder
+        raise EmbedError(f"cannot reach the member in {directory.root} ({error})") from error
+    return directory
 
 
 class _Visit(Endpoints):
-    def __init__(self, folder: Folder) -> None:
-        super().__init__([folder.socket_url])
-        self._folder = folder
+    def __init__(self, directory: MemberDirectory) -> None:
+        super().__init__([directory.socket_url])
+        self._directory = directory
 
     def cause(self) -> str:
-        trouble = self._folder.read_status().trouble
+        trouble = self._directory.read_status().trouble
         return f"; {trouble}" if trouble else ""

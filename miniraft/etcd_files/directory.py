@@ -21,24 +21,28 @@ if TYPE_CHECKING:
     from miniraft.storage.log.segment import Segment
 
 
-def is_member_folder(folder: Path) -> bool:
+def is_member_directory(directory: Path) -> bool:
     """Whether this is the folder `member` of a data directory, under any name."""
-    return (folder / "snap").is_dir() or (folder / "wal").is_dir()
+    return (directory / "snap").is_dir() or (directory / "wal").is_dir()
 
 
-def is_data_directory(folder: Path) -> bool:
+def is_data_directory(directory: Path) -> bool:
     """Whether this is a data directory, or its folder `member`."""
-    return is_member_folder(folder) or is_member_folder(folder / "member")
+    return is_member_directory(directory) or is_member_directory(directory / "member")
 
 
-def member_folder(path: Path) -> Path | None:
+def member_directory(path: Path) -> Path | None:
     """Returns the folder `member` of a data directory, given either one or a folder inside the latter.
 
     Raises FilesError if a later miniraft wrote it.
     """
-    folder = path.resolve()
-    for member in (folder / "member", folder, folder.parent if folder.name in ("wal", "snap") else folder):
-        if is_member_folder(member):
+    directory = path.resolve()
+    for member in (
+        directory / "member",
+        directory,
+        directory.parent if directory.name in ("wal", "snap") else directory,
+    ):
+        if is_member_directory(member):
             marker = member / "format"
             found = marker.read_text(errors="replace") if marker.is_file() else layout.FORMAT
             if found != layout.FORMAT and found not in upgrade.STEPS:
@@ -69,15 +73,15 @@ def is_locked(path: Path) -> bool:
     return False
 
 
-def log_folder(path: Path) -> Path | None:
+def log_directory(path: Path) -> Path | None:
     """Returns the folder with the segments, given that folder or a data directory. Raises OSError."""
-    folders = (path, *([member / "wal"] if (member := member_folder(path)) else []))
-    return next(filter(segments_of, folders), None)
+    directories = (path, *([member / "wal"] if (member := member_directory(path)) else []))
+    return next(filter(segments_of, directories), None)
 
 
-def segments_of(folder: Path) -> list[Segment]:
+def segments_of(directory: Path) -> list[Segment]:
     """Returns the segments of a log in order; none if there is no such folder. Raises OSError."""
-    return segments_in(file.name for file in folder.iterdir()) if folder.is_dir() else []
+    return segments_in(file.name for file in directory.iterdir()) if directory.is_dir() else []
 
 
 def snap_files(snap: Path) -> list[Path]:

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory, gettempdir, mkdtemp
 from typing import IO, TYPE_CHECKING
 
 from miniraft.common.progress import Progress
-from miniraft.datadir.room import require_disk
+from miniraft.datadir.space import require_disk
 from miniraft.etcd_files.directory import is_data_directory, segments_of
 from miniraft.etcd_files.snapshot.contents import SnapshotError, format_of
 
@@ -48,9 +48,9 @@ def _packer(start: bytes) -> str:
     return next(found, "tar" if start[_TAR_MAGIC] == b"ustar" else "")
 
 
-def inputs_in(folder: Path) -> list[Path]:
+def inputs_in(directory: Path) -> list[Path]:
     """Returns the data directories, logs, databases and archives in a folder. Raises OSError."""
-    found, waiting, count = [], [(folder, 0)], 0
+    found, waiting, count = [], [(directory, 0)], 0
     while waiting and count < MAX_FILES:
         place, depth = waiting.pop(0)
         if is_data_directory(place):
@@ -82,12 +82,12 @@ def the_input(path: Path, scratch: Path) -> Path:
     place = unpacked(path, scratch)
     found = inputs_in(place) if place.is_dir() else []
     if len(found) > 1 and place != path:
-        names = ", ".join(repr(str(one.relative_to(place))) for one in found[:5])
+        names = ", ".join(repr(str(file.relative_to(place))) for file in found[:5])
         raise SnapshotError(
             f"{path} holds {len(found)} backups or data directories: {names}", _UNPACK_YOURSELF
         )
     if len(found) > 1:
-        newest = shlex.quote(str(max(found, key=lambda one: one.stat().st_mtime)))
+        newest = shlex.quote(str(max(found, key=lambda file: file.stat().st_mtime)))
         raise SnapshotError(f"{path} is a folder of backups: name one of them; the newest is {newest}")
     if not found and place.is_dir() and place != path:
         raise SnapshotError(f"{path} holds no snapshot and no data directory")
@@ -102,11 +102,11 @@ def taken(path: Path) -> Iterator[Path]:
     if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):
         yield path
         return
-    with TemporaryDirectory(prefix="miniraft-", dir=scratch_folder()) as scratch:
+    with TemporaryDirectory(prefix="miniraft-", dir=scratch_directory()) as scratch:
         yield the_input(path, Path(scratch))
 
 
-def scratch_folder() -> Path:
+def scratch_directory() -> Path:
     """Returns $TMPDIR, or else a folder for large files: /tmp is often in memory."""
     large = "/var/tmp"  # noqa: S108 (a private folder is made there)
     return Path(large if not os.environ.get("TMPDIR") and os.access(large, os.W_OK) else gettempdir())
@@ -131,10 +131,10 @@ def unpacked(path: Path, scratch: Path) -> Path:
     layers = sum(part.startswith(_PREFIX) for part in path.parts[len(scratch.parts) :])
     if path.is_relative_to(scratch) and layers >= _MAX_LAYERS:
         raise SnapshotError(f"{path.name} is in more than {_MAX_LAYERS} archives", _UNPACK_YOURSELF)
-    folder = Path(mkdtemp(prefix=_PREFIX, dir=path.parent if path.is_relative_to(scratch) else scratch))
+    directory = Path(mkdtemp(prefix=_PREFIX, dir=path.parent if path.is_relative_to(scratch) else scratch))
     try:
         with path.open("rb") as file, Progress(f"unpacking {path.name}") as progress:
-            size_bytes, target = path.stat().st_size, _Target(path, folder, scratch)
+            size_bytes, target = path.stat().st_size, _Target(path, directory, scratch)
             for name, content in _members(file, packer):
                 for _ in target.write(name, content):
                     progress(file.tell(), size_bytes + 1)
@@ -153,8 +153,8 @@ def unpacked(path: Path, scratch: Path) -> Path:
             raise
         reason = f"{path} is packed with {packer}, but cannot be unpacked: {error}"
         raise SnapshotError(reason, "Use another copy") from error
-    single = folder / _Target.NAMELESS
-    return unpacked(single, scratch) if single.is_file() else folder
+    single = directory / _Target.NAMELESS
+    return unpacked(single, scratch) if single.is_file() else directory
 
 
 def _members(file: IO[bytes], packer: str) -> Iterator[tuple[str, IO[bytes] | None]]:
@@ -184,8 +184,8 @@ class _Target:
 
     NAMELESS = "contents"
 
-    def __init__(self, archive: Path, folder: Path, scratch: Path) -> None:
-        self._archive, self._folder = archive, folder
+    def __init__(self, archive: Path, directory: Path, scratch: Path) -> None:
+        self._archive, self._directory = archive, directory
         earlier = [file for file in scratch.glob(f"{_PREFIX}*/**/*") if file.is_file()]
         self._count, self._size_bytes = len(earlier), sum(file.stat().st_size for file in earlier)
 
@@ -197,7 +197,7 @@ class _Target:
         if content is None:
             return
         parts = [part for part in PurePosixPath(name).parts if part.strip("/") not in ("", "..")]
-        file = self._folder.joinpath(*parts or [self.NAMELESS])
+        file = self._directory.joinpath(*parts or [self.NAMELESS])
         file.parent.mkdir(parents=True, exist_ok=True)
         with file.open("wb") as output:
             while piece := content.read(_STEP_BYTES):
@@ -208,6 +208,6 @@ class _Target:
                 if piece.count(0) == len(piece):
                     output.truncate(output.seek(len(piece), 1))
                 else:
-                    require_disk(self._folder, 2 * len(piece), f"unpacking {self._archive}")
+                    require_disk(self._directory, 2 * len(piece), f"unpacking {self._archive}")
                     output.write(piece)
                 yield

@@ -74,8 +74,8 @@ class Receiver(Protocol):
     def body_received(self, data: bytes, *, ended: bool) -> None:
         """Part of the request's body arrived. The last part may be empty."""
 
-    def room_available(self) -> None:
-        """The output was sent: `Exchange.has_room` has changed from false to true."""
+    def capacity_available(self) -> None:
+        """The output was sent: `Exchange.has_capacity` has changed from false to true."""
 
     def client_gone(self) -> None:
         """The client cancelled the request or disconnected: no more data can be sent, no callback follows.
@@ -117,7 +117,7 @@ class Exchange(ABC):
 
     @property
     @abstractmethod
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether the output buffer has room. Writers of large bodies wait while it has none."""
 
     @property

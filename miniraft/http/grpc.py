@@ -169,7 +169,7 @@ class GrpcStream(Http2Stream):
 
     # Sending ----------------------------------------------------------------------------------
     def send_message(self, *pieces: bytes) -> None:
-        """Sends `pieces` as one message. Check `has_room` before sending large amounts."""
+        """Sends `pieces` as one message. Check `has_capacity` before sending large amounts."""
         self.send_pieces(pieces, sum(map(len, pieces)))
 
     def send_messages(self, messages: Sequence[bytes]) -> None:
@@ -178,7 +178,7 @@ class GrpcStream(Http2Stream):
             self.send_pieces(messages, len(messages[0]))
         else:
             self._send_first_headers()
-            pieces = [piece for one in messages for piece in (_pack_prefix(0, len(one)), one)]
+            pieces = [piece for message in messages for piece in (_pack_prefix(0, len(message)), message)]
             self.send_data(b"".join(pieces))
 
     def send_pieces(self, pieces: Sequence[bytes], size_bytes: int) -> None:

@@ -94,7 +94,7 @@ class Http1Connection(ServerConnection):
         self.caller = caller
         self.exchange: Exchange | None = None  # the current one; writes to others are discarded
         self.request_count = 0
-        self.has_room = True  # see Exchange
+        self.has_capacity = True  # see Exchange
         self.expects_one_message = False  # see Exchange
         self._open_exchange = open_exchange
         self._on_output = on_output
@@ -141,10 +141,10 @@ class Http1Connection(ServerConnection):
         output = b"".join(self._output)
         self._output.clear()
         self._output_bytes = 0
-        if not self.has_room:
-            self.has_room = True
+        if not self.has_capacity:
+            self.has_capacity = True
             if self.exchange is not None:
-                self.exchange.receiver.room_available()
+                self.exchange.receiver.capacity_available()
         if self._input:
             self._read()
         return output
@@ -170,7 +170,7 @@ class Http1Connection(ServerConnection):
 
     def writing_paused(self) -> None:
         self._is_paused = True
-        self.has_room = False
+        self.has_capacity = False
         self._since_ms = None
 
     def writing_resumed(self) -> None:
@@ -212,7 +212,7 @@ class Http1Connection(ServerConnection):
             self._fail(error)
 
     def _read_head(self) -> bool:
-        if not self.has_room:  # a client that pipelines requests must also read the responses
+        if not self.has_capacity:  # a client that pipelines requests must also read the responses
             return False
         data = self._input = self._input.lstrip(b"\r\n")  # RFC 9112, 2.2: empty lines before a request
         end = data.find(b"\r\n\r\n") + 4
@@ -304,7 +304,7 @@ class Http1Connection(ServerConnection):
         self._step(Event.UPGRADED)
 
     def _read_websocket(self) -> bool:
-        if not self.has_room:  # a client that sends pings must also read the pongs
+        if not self.has_capacity:  # a client that sends pings must also read the pongs
             return False
         data, self._input = self._input, b""
         self._read_frames(data)
@@ -334,7 +334,7 @@ class Http1Connection(ServerConnection):
         self._output += pieces
         self._output_bytes += sum(map(len, pieces))
         if self._output_bytes >= HIGH_WATER_BYTES:
-            self.has_room = False
+            self.has_capacity = False
         self._schedule_flush()
 
     @property

@@ -89,8 +89,8 @@ class Http1Exchange(Exchange):
         connection.end_response()
 
     @property
-    def has_room(self) -> bool:
-        return self._connection.has_room
+    def has_capacity(self) -> bool:
+        return self._connection.has_capacity
 
     @property
     def unsent_bytes(self) -> int:

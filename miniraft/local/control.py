@@ -33,13 +33,13 @@ LAST_REPLIES_SECONDS = 1.0
 
 
 @contextlib.asynccontextmanager
-async def serving(folder: Path, answer: Answer) -> AsyncIterator[None]:
+async def serving(directory: Path, answer: Answer) -> AsyncIterator[None]:
     """Serves requests from other terminals while the body runs."""
     import asyncio
 
     with contextlib.ExitStack() as stack:
         listener = stack.enter_context(socket.socket(socket.AF_UNIX))
-        path = folder / _SOCKET_FILE
+        path = directory / _SOCKET_FILE
         path.unlink(missing_ok=True)
         if len(bytes(path)) > MAX_SOCKET_PATH or not _binds(listener, path):
             path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-"))) / _SOCKET_FILE
@@ -52,7 +52,7 @@ async def serving(folder: Path, answer: Answer) -> AsyncIterator[None]:
             task.add_done_callback(calls.discard)
 
         server = await asyncio.start_unix_server(accept, sock=listener, limit=MAX_LINE_BYTES)
-        (folder / ADDRESS_FILE).write_text(str(path))
+        (directory / ADDRESS_FILE).write_text(str(path))
         try:
             yield
         finally:
@@ -60,7 +60,7 @@ async def serving(folder: Path, answer: Answer) -> AsyncIterator[None]:
             if calls:  # for example, why the last member has exited, which ends the cluster
                 await asyncio.wait(calls, timeout=LAST_REPLIES_SECONDS)
             path.unlink(missing_ok=True)
-            (folder / ADDRESS_FILE).unlink(missing_ok=True)
+            (directory / ADDRESS_FILE).unlink(missing_ok=True)
 
 
 def _binds(listener: socket.socket, path: Path) -> bool:
@@ -93,32 +93,32 @@ async def _serve(answer: Answer, reader: asyncio.StreamReader, writer: asyncio.S
         writer.close()
 
 
-def is_served(folder: Path) -> bool:
-    """Returns whether a program takes requests in `folder`. It does not wait for one that is suspended."""
+def is_served(directory: Path) -> bool:
+    """Returns whether a program takes requests in `directory`. It does not wait for one that is suspended."""
     try:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.setblocking(False)
-            connection.connect(_address(folder))
+            connection.connect(_address(directory))
     except (OSError, ValueError):
         return False
     return True
 
 
-def _address(folder: Path) -> str:
-    return (folder / ADDRESS_FILE).read_text(errors="replace").strip()
+def _address(directory: Path) -> str:
+    return (directory / ADDRESS_FILE).read_text(errors="replace").strip()
 
 
 def send(
-    folder: Path, request: dict[str, Any], timeout_seconds: float, report: Callable[[str], object] = str
+    directory: Path, request: dict[str, Any], timeout_seconds: float, report: Callable[[str], object] = str
 ) -> dict[str, Any]:
-    """Sends a request to the program that runs in `folder`, and returns its reply. `report` gets each step.
+    """Sends a request to the program that runs in `directory`, and returns its reply. `report` gets each step.
 
     Raises ClusterError if the request fails, TimeoutError after `timeout_seconds` without a line,
     PermissionError if the program is another user's, and another OSError if none runs there.
     """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_seconds)
-        connection.connect(_address(folder))
+        connection.connect(_address(directory))
         connection.sendall(json.dumps(request).encode() + b"\n")
         with connection.makefile("rb") as lines:
             try:

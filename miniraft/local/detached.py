@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && break; sleep 0.2; done'
 
 
-def start_detached(command: Sequence[str], log_file: Path, folder: Path, lock: int) -> None:
+def start_detached(command: Sequence[str], log_file: Path, directory: Path, lock: int) -> None:
     """Starts a program in the background, in a folder. It holds the open file `lock` until it ends."""
     with log_file.open("a") as log:
         process = subprocess.Popen(
@@ -23,14 +23,14 @@ def start_detached(command: Sequence[str], log_file: Path, folder: Path, lock: i
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            cwd=folder,
+            cwd=directory,
             pass_fds=(lock,),
             start_new_session=True,
         )
     threading.Thread(target=process.wait, daemon=True).start()  # no zombie, if this process lives longer
 
 
-class TemporaryFolder:
+class ScratchDirectory:
     """A new folder that exists until `remove` is called or this process ends, even by kill -9."""
 
     def __init__(self) -> None:

@@ -26,8 +26,8 @@ def write_launcher(file: Path, command: Sequence[str]) -> None:
     draft.replace(file)
 
 
-def write_launchers(folder: Path, modules: Mapping[str, str]) -> None:
+def write_launchers(directory: Path, modules: Mapping[str, str]) -> None:
     """Writes a script for each of our modules, by its name, into a folder. Raises OSError."""
-    folder.mkdir(exist_ok=True)
+    directory.mkdir(exist_ok=True)
     for name, module in modules.items():
-        write_launcher(folder / name, module_command(module))
+        write_launcher(directory / name, module_command(module))

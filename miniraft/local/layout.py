@@ -30,12 +30,12 @@ MAX_PORT = 65535
 DEFAULT_NODES = 3
 # As in etcd's Procfile for a local cluster. Each peer port is one higher.
 DEFAULT_CLIENT_PORTS = (2379, 22379, 32379, 42379, 52379, 62379, 12379)
-DEFAULT_FOLDER = "cluster-data"
-FOLDER_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `miniraft cluster env`
+DEFAULT_DIRECTORY = "cluster-data"
+DIRECTORY_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `miniraft cluster env`
 LAYOUT_FILE = "cluster.json"
 FORMAT = 2  # of that file. 1 had no such number, and its members were n1, n2, ... as when it was founded.
 UNFINISHED_FILE = f".{LAYOUT_FILE}"
-TOOLS_FOLDER = ".bin"
+TOOLS_DIRECTORY = ".bin"
 HOST = "127.0.0.1"
 
 
@@ -58,7 +58,7 @@ class WebPort(NamedTuple):
 class ClusterLayout(NamedTuple):
     """A cluster's folder, members and scheme."""
 
-    folder: Path  # absolute
+    directory: Path  # absolute
     members: tuple[MemberLayout, ...]
     tls: bool
     has_changed: bool = False  # whether members were added or removed since it was founded
@@ -71,7 +71,7 @@ class ClusterLayout(NamedTuple):
     @property
     def certificates(self) -> Path:
         """The folder of certificates."""
-        return self.folder / "certs"
+        return self.directory / "certs"
 
     @property
     def quorum(self) -> int:
@@ -107,7 +107,9 @@ class ClusterLayout(NamedTuple):
 
     def without(self, name: str) -> ClusterLayout:
         """Returns the layout without a member."""
-        return self._replace(members=tuple(one for one in self.members if one.name != name), has_changed=True)
+        return self._replace(
+            members=tuple(member for member in self.members if member.name != name), has_changed=True
+        )
 
     def port_in(self, url: str) -> int | None:
         """Returns the port of a URL, if a member of this cluster could listen there."""
@@ -129,21 +131,23 @@ class ClusterLayout(NamedTuple):
 
     def data_directory(self, member: MemberLayout) -> Path:
         """Returns the data directory of a member."""
-        return self.folder / member.name
+        return self.directory / member.name
 
     def old_data_directorys(self, member: MemberLayout) -> Iterator[Path]:
         """Yields the folders for a member's data from before each restore: NAME.old, NAME.old2, and so on."""
         for number in count(1):
-            yield self.folder / f"{member.name}.old{number if number > 1 else ''}"
+            yield self.directory / f"{member.name}.old{number if number > 1 else ''}"
 
     def existing_old_data_directorys(self, member: MemberLayout) -> list[Path]:
         """Returns those of `old_data_directorys` that exist. The user may have deleted any of them."""
         first = f"{member.name}.old"
-        return [one for one in self.folder.glob(f"{first}*") if re.fullmatch(r"\d*", one.name[len(first) :])]
+        return [
+            path for path in self.directory.glob(f"{first}*") if re.fullmatch(r"\d*", path.name[len(first) :])
+        ]
 
     def log_file(self, member: MemberLayout) -> Path:
         """Returns the path of a member's log."""
-        return self.folder / f"{member.name}.log"
+        return self.directory / f"{member.name}.log"
 
     def member(self, text: str) -> MemberLayout:
         """Finds a member by name or number. Raises ClusterError."""
@@ -188,13 +192,13 @@ class ClusterLayout(NamedTuple):
         return environment
 
 
-def as_typed(folder: Path) -> str:
+def as_typed(directory: Path) -> str:
     """Returns a folder's path relative to the working directory if it is inside, otherwise unchanged."""
     here = Path.cwd()
-    return str(folder.relative_to(here)) if folder.is_relative_to(here) else str(folder)
+    return str(directory.relative_to(here)) if directory.is_relative_to(here) else str(directory)
 
 
-def plan(folder: Path, nodes: int, base_port: int | None, *, tls: bool) -> ClusterLayout:
+def plan(directory: Path, nodes: int, base_port: int | None, *, tls: bool) -> ClusterLayout:
     """Returns the layout of a new cluster. Raises ClusterError for invalid options."""
     if not 1 <= nodes <= MAX_NODES:
         raise ClusterError(f"--nodes {nodes}: must be from 1 to {MAX_NODES}")
@@ -207,12 +211,12 @@ def plan(folder: Path, nodes: int, base_port: int | None, *, tls: bool) -> Clust
     members = tuple(
         MemberLayout(number, f"n{number}", port, port + 1) for number, port in enumerate(ports[:nodes], 1)
     )
-    return ClusterLayout(folder.absolute(), members, tls)
+    return ClusterLayout(directory.absolute(), members, tls)
 
 
-def load(folder: Path) -> ClusterLayout | None:
+def load(directory: Path) -> ClusterLayout | None:
     """Reads the layout in a folder; returns None if there is none. Raises ClusterError."""
-    file = folder.absolute() / LAYOUT_FILE
+    file = directory.absolute() / LAYOUT_FILE
     try:
         document: dict[str, Any] = json.loads(file.read_text())
         if (format_ := int(document.get("format", 1))) > FORMAT:
@@ -236,8 +240,8 @@ def load(folder: Path) -> ClusterLayout | None:
     ports = [port for member in members for port in (member.client_port, member.peer_port)]
     has_numbers = all(0 < member.number <= MAX_NODES for member in members)
     if not ports or not has_numbers or not all(0 < port <= MAX_PORT for port in ports):
-        raise ClusterError(f"{file} is damaged; delete the folder {folder}, or choose another --data-dir")
-    return ClusterLayout(folder.absolute(), members, tls, has_changed)
+        raise ClusterError(f"{file} is damaged; delete the folder {directory}, or choose another --data-dir")
+    return ClusterLayout(directory.absolute(), members, tls, has_changed)
 
 
 def save(layout: ClusterLayout) -> None:
@@ -248,21 +252,21 @@ def save(layout: ClusterLayout) -> None:
         "has_changed": layout.has_changed,
         "members": [member._asdict() for member in layout.members],
     }
-    temporary = layout.folder / UNFINISHED_FILE
+    temporary = layout.directory / UNFINISHED_FILE
     try:
         system.write_synced(temporary, f"{json.dumps(document, indent=2)}\n".encode(), 0o666)
-        system.rename_durably(temporary, layout.folder / LAYOUT_FILE)
+        system.rename_durably(temporary, layout.directory / LAYOUT_FILE)
     except OSError as error:
         raise ClusterError(
-            f"cannot write to {layout.folder}: {error.strerror}; free space, or choose another --data-dir"
+            f"cannot write to {layout.directory}: {error.strerror}; free space, or choose another --data-dir"
         ) from None
 
 
 def check_ports(layout: ClusterLayout) -> None:
     """Raises ClusterError if a port of the cluster is in use."""
     elsewhere = "--base-port 12379"
-    if (layout.folder / LAYOUT_FILE).exists():  # its ports cannot be changed: suggest a second cluster
-        elsewhere += f" --data-dir {shlex.quote(f'{as_typed(layout.folder)}-2')}"
+    if (layout.directory / LAYOUT_FILE).exists():  # its ports cannot be changed: suggest a second cluster
+        elsewhere += f" --data-dir {shlex.quote(f'{as_typed(layout.directory)}-2')}"
     remedy = f"stop what uses it, or use other ports: make cluster ARGS={shlex.quote(elsewhere)}"
     for member in layout.members:
         check_member_ports(member, remedy)
@@ -294,7 +298,7 @@ def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable
     data = layout.data_directory(member)
     if not data.exists():
         return
-    old = next(folder for folder in layout.old_data_directorys(member) if not folder.exists())
+    old = next(directory for directory in layout.old_data_directorys(member) if not directory.exists())
     report(shlex.join(["mv", as_typed(data), as_typed(old)]))
     try:
         data.rename(old)
@@ -305,11 +309,11 @@ def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable
 def make_certificates(layout: ClusterLayout) -> None:
     """Makes the missing certificates of members and client. Raises ClusterError."""
     from miniraft.certs import CertificateError
-    from miniraft.certs.folder import Folder
+    from miniraft.certs.directory import CertificateDirectory
     from miniraft.certs.make import Member, Request, make
 
     request = Request(tuple(Member(member.name, ()) for member in layout.members))
     try:
-        make(Folder(layout.certificates), request)
+        make(CertificateDirectory(layout.certificates), request)
     except CertificateError as error:
         raise ClusterError(f"{error} (in {layout.certificates})") from None

@@ -67,11 +67,13 @@ class MemberLog:
 
     def read(self) -> list[Remark]:
         """Returns the new problems, and the warnings that have not just been returned."""
-        remarks = [one for one in map(parse_line, self._tail.read()) if one is not None]
-        self.raft_lines += sum(one.kind == "election" for one in remarks)
+        remarks = [remark for remark in map(parse_line, self._tail.read()) if remark is not None]
+        self.raft_lines += sum(remark.kind == "election" for remark in remarks)
         # Elections are left out, because the member tells them as typed events.
         return [
-            one for one in remarks if one.kind == "problem" or (one.kind == "event" and self._is_new(one))
+            remark
+            for remark in remarks
+            if remark.kind == "problem" or (remark.kind == "event" and self._is_new(remark))
         ]
 
     def _is_new(self, warning: Remark) -> bool:

@@ -124,7 +124,9 @@ class Change:
         members, states = self._members(), self._owner.states()
         running = {name for name, state in states.items() if state.is_alive}
         joined = {
-            one.name for one in members if not one.is_learner and (one.has_started or one.name in running)
+            member.name
+            for member in members
+            if not member.is_learner and (member.has_started or member.name in running)
         }
         if text in joined:
             raise ClusterError(
@@ -132,7 +134,9 @@ class Change:
             )
         if len(joined) >= MAX_NODES:
             raise ClusterError(f"a cluster here has at most {MAX_NODES} members; remove one first")
-        name, peer_url = self._owner.place(text, joined, [one for one in members if one.name not in joined])
+        name, peer_url = self._owner.place(
+            text, joined, [member for member in members if member.name not in joined]
+        )
         if (other := self._listed_at(peer_url)) and other.name in joined:
             raise ClusterError(f"{other.name} has the peer URL {peer_url}; add a member of another name")
         return name, peer_url
@@ -141,7 +145,7 @@ class Change:
         standing, states = self._owner.standing(), self._owner.states()
         if any(name not in ends for ends in standing.links):
             raise self._network_is_cut()
-        for other in (one for one in standing.members if one.name != name):
+        for other in (member for member in standing.members if member.name != name):
             state = states.get(other.name)
             if other.is_learner or not (other.has_started or state):
                 is_foreign = other.has_started and not state
@@ -190,7 +194,9 @@ class Change:
             left = "which was undone" if is_new else "and stays in the member list"
             raise ClusterError(f"{name} could not join, {left}: {error}") from None
         await self._until(
-            lambda: not any(one.acts_as_learner for one in self._members() if peer_url in one.peer_urls),
+            lambda: (
+                not any(member.acts_as_learner for member in self._members() if peer_url in member.peer_urls)
+            ),
             f"{name} was promoted, but has not learned of it; see its events",
         )
 
@@ -229,20 +235,20 @@ class Change:
 
     async def _leave(self, name: str) -> None:
         standing = self._owner.standing()
-        listed = next((one for one in standing.members if one.name == name), None)
+        listed = next((member for member in standing.members if member.name == name), None)
         if listed is None:
             self._check_is_removed(name)  # by etcdctl; only its process and data remain
             return
-        others = [one for one in standing.members if not one.is_learner and one.name != name]
+        others = [member for member in standing.members if not member.is_learner and member.name != name]
         if not others:
             raise ClusterError(f"{name} is the only voter; add another first")
-        running = [one for one in others if self._runs(one)]
+        running = [member for member in others if self._runs(member)]
         if len(running) < majority(len(others)):
             raise ClusterError(
                 f"without {name}, only {len(running)} of {len(others)} voters would run, which is no "
                 "majority; restart the others first, or remove one that is down"
             )
-        connected = [one for one in running if link(one.name, standing.leader) not in standing.links]
+        connected = [member for member in running if link(member.name, standing.leader) not in standing.links]
         if standing.links and (not standing.leader or len(connected) < majority(len(others))):
             raise self._network_is_cut()
         if standing.leader == name:
@@ -258,8 +264,8 @@ class Change:
 
     async def _hand_over(self, leader: str, others: list[MemberStanding]) -> None:
         """Spares the cluster an election timeout without a leader. If that fails, it elects one as usual."""
-        if answering := [one for one in others if one.is_alive]:
-            heir = max(answering, key=lambda one: one.applied_index).id
+        if answering := [member for member in others if member.is_alive]:
+            heir = max(answering, key=lambda member: member.applied_index).id
             self._report(f"{self._owner.etcdctl} move-leader {heir:x}")
             with contextlib.suppress(RpcFailure):
                 await self._owner.call(leader, rpcs.MOVE_LEADER, rpc_pb2.MoveLeaderRequest(targetID=heir))
@@ -270,7 +276,7 @@ class Change:
             rpcs.MEMBER_REMOVE,
             rpc_pb2.MemberRemoveRequest(ID=listed.id),
             listed.name,
-            lambda: all(one.id != listed.id for one in self._members()),
+            lambda: all(member.id != listed.id for member in self._members()),
         )
 
     async def _replace(self, name: str) -> None:
@@ -297,7 +303,7 @@ class Change:
         return self._owner.standing().members
 
     def _listed_at(self, peer_url: str) -> MemberStanding | None:
-        return next((one for one in self._members() if peer_url in one.peer_urls), None)
+        return next((member for member in self._members() if peer_url in member.peer_urls), None)
 
     def _runs(self, member: MemberStanding) -> bool:
         """A process that runs counts before it answers, as it may be waiting for a leader."""
@@ -315,7 +321,7 @@ class Change:
         until, why, is_told = owner.now() + PATIENCE_SECONDS, "", False
         while not is_done():
             standing = owner.standing()
-            voters = [one for one in standing.members if not one.is_learner]
+            voters = [member for member in standing.members if not member.is_learner]
             if sum(map(self._runs, voters)) < majority(len(voters)):
                 raise ClusterError(
                     f"members change only with a majority ({standing.quorum_words}); restart the others"
@@ -323,7 +329,7 @@ class Change:
             if owner.now() > until:
                 raise ClusterError(f"the cluster refused: {why or 'it has no leader'}; see its events")
             # Another member than the one concerned, which may end before it has answered
-            able = [one.name for one in voters if one.leader and one.name != about]
+            able = [voter.name for voter in voters if voter.leader and voter.name != about]
             if able:
                 try:
                     await owner.call(standing.leader if standing.leader in able else able[0], rpc, request)

@@ -194,10 +194,10 @@ class Process:
             if time.monotonic() > self._kill_at:
                 self.kill()
             return None
-        wanted, self._state_after_exit = self._state_after_exit, None
+        next_state, self._state_after_exit = self._state_after_exit, None
         self.pid, self.exit_code, self._kill_at = None, code, math.inf
-        if wanted is not None:
-            self._change(wanted, self.changed_at)
+        if next_state is not None:
+            self._change(next_state, self.changed_at)
             return None
         if self._policy is None:
             self._change(ProcessState.EXITED)

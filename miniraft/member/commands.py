@@ -33,35 +33,35 @@ Request = TypeVar("Request", bound="Message")
 Result = TypeVar("Result")
 
 
-class Kind(int, Generic[Request, Result]):
+class CommandKind(int, Generic[Request, Result]):
     """The kind of a request, as numbered in the log. The type parameters are its request and result."""
 
 
 class RequestKind:
     """All kinds. The numbers are part of the log format: never reuse one."""
 
-    PUT: Kind[rpc.PutRequest, PutResult] = Kind(4)
-    DELETE_RANGE: Kind[rpc.DeleteRangeRequest, DeleteRangeResult] = Kind(5)
-    TXN: Kind[rpc.TxnRequest, TxnResult] = Kind(6)
-    COMPACT: Kind[rpc.CompactionRequest, CompactionResult] = Kind(7)
-    LEASE_GRANT: Kind[rpc.LeaseGrantRequest, LeaseGrantResult] = Kind(8)
-    LEASE_REVOKE: Kind[rpc.LeaseRevokeRequest, DeleteRangeResult] = Kind(9)
-    ALARM: Kind[rpc.AlarmRequest, Sequence[Alarm]] = Kind(10)
-    LEASE_CHECKPOINT: Kind[rpc.LeaseCheckpointRequest, None] = Kind(11)
-    AUTH_ENABLE: Kind[rpc.AuthEnableRequest, None] = Kind(1000)
-    AUTH_DISABLE: Kind[rpc.AuthDisableRequest, None] = Kind(1011)
-    AUTHENTICATE: Kind[AssignToken, str] = Kind(1012)
-    USER_ADD: Kind[rpc.AuthUserAddRequest, None] = Kind(1100)
-    USER_DELETE: Kind[rpc.AuthUserDeleteRequest, None] = Kind(1101)
-    USER_CHANGE_PASSWORD: Kind[rpc.AuthUserChangePasswordRequest, None] = Kind(1103)
-    USER_GRANT_ROLE: Kind[rpc.AuthUserGrantRoleRequest, None] = Kind(1104)
-    USER_REVOKE_ROLE: Kind[rpc.AuthUserRevokeRoleRequest, None] = Kind(1105)
-    ROLE_ADD: Kind[rpc.AuthRoleAddRequest, None] = Kind(1200)
-    ROLE_DELETE: Kind[rpc.AuthRoleDeleteRequest, None] = Kind(1201)
-    ROLE_GRANT_PERMISSION: Kind[rpc.AuthRoleGrantPermissionRequest, None] = Kind(1203)
-    ROLE_REVOKE_PERMISSION: Kind[rpc.AuthRoleRevokePermissionRequest, None] = Kind(1204)
-    SET_CLUSTER_VERSION: Kind[SetClusterVersion, None] = Kind(1300)
-    PUBLISH_MEMBER: Kind[PublishMember, None] = Kind(1301)
+    PUT: CommandKind[rpc.PutRequest, PutResult] = CommandKind(4)
+    DELETE_RANGE: CommandKind[rpc.DeleteRangeRequest, DeleteRangeResult] = CommandKind(5)
+    TXN: CommandKind[rpc.TxnRequest, TxnResult] = CommandKind(6)
+    COMPACT: CommandKind[rpc.CompactionRequest, CompactionResult] = CommandKind(7)
+    LEASE_GRANT: CommandKind[rpc.LeaseGrantRequest, LeaseGrantResult] = CommandKind(8)
+    LEASE_REVOKE: CommandKind[rpc.LeaseRevokeRequest, DeleteRangeResult] = CommandKind(9)
+    ALARM: CommandKind[rpc.AlarmRequest, Sequence[Alarm]] = CommandKind(10)
+    LEASE_CHECKPOINT: CommandKind[rpc.LeaseCheckpointRequest, None] = CommandKind(11)
+    AUTH_ENABLE: CommandKind[rpc.AuthEnableRequest, None] = CommandKind(1000)
+    AUTH_DISABLE: CommandKind[rpc.AuthDisableRequest, None] = CommandKind(1011)
+    AUTHENTICATE: CommandKind[AssignToken, str] = CommandKind(1012)
+    USER_ADD: CommandKind[rpc.AuthUserAddRequest, None] = CommandKind(1100)
+    USER_DELETE: CommandKind[rpc.AuthUserDeleteRequest, None] = CommandKind(1101)
+    USER_CHANGE_PASSWORD: CommandKind[rpc.AuthUserChangePasswordRequest, None] = CommandKind(1103)
+    USER_GRANT_ROLE: CommandKind[rpc.AuthUserGrantRoleRequest, None] = CommandKind(1104)
+    USER_REVOKE_ROLE: CommandKind[rpc.AuthUserRevokeRoleRequest, None] = CommandKind(1105)
+    ROLE_ADD: CommandKind[rpc.AuthRoleAddRequest, None] = CommandKind(1200)
+    ROLE_DELETE: CommandKind[rpc.AuthRoleDeleteRequest, None] = CommandKind(1201)
+    ROLE_GRANT_PERMISSION: CommandKind[rpc.AuthRoleGrantPermissionRequest, None] = CommandKind(1203)
+    ROLE_REVOKE_PERMISSION: CommandKind[rpc.AuthRoleRevokePermissionRequest, None] = CommandKind(1204)
+    SET_CLUSTER_VERSION: CommandKind[SetClusterVersion, None] = CommandKind(1300)
+    PUBLISH_MEMBER: CommandKind[PublishMember, None] = CommandKind(1301)
 
 
 def root_only(authorization: Authorization, caller: Caller, _request: Any) -> None:

@@ -19,7 +19,7 @@ from miniraft.member.identity.recognition import Recognition, keep_in_memory
 from miniraft.member.maintenance.alarms import NOSPACE, alarm_name
 from miniraft.member.maintenance.own_proposals import OwnProposals
 from miniraft.member.membership.member_list import RemovalGracePeriod
-from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.position import FIRST_TERM, load_position
 from miniraft.member.requests import Requests
 from miniraft.member.stalls import note_stalls
@@ -80,7 +80,7 @@ class Member:
         cluster: Cluster,
         store: Store,
         first_request_id: int,
-        figures: MemberFigures | None = None,
+        metrics: MemberMetrics | None = None,
         store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
         """`first_request_id` must be far from every id that was used before: see `ids.first_request_id`.
@@ -97,7 +97,7 @@ class Member:
         self.start_id = first_request_id  # differs after each start
         self.config = config
         self.limits = config.limits
-        self.figures = figures or MemberFigures()
+        self.metrics = metrics or MemberMetrics()
         # Set by the driver: what it lacks room for, and whether requests that take space must be refused.
         self.shortage = ""
         self.is_full = False
@@ -109,11 +109,11 @@ class Member:
             cluster,
             self.authorization,
             config.commands,
-            self.figures.operations,
+            self.metrics.operations,
         )
         keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(keyspace)
-        self.requests = Requests(config, raft, self._machine, first_request_id, self.figures)
+        self.requests = Requests(config, raft, self._machine, first_request_id, self.metrics)
         self.stalls = self.requests.stalls
         self.own_proposals = OwnProposals(config, self.requests.writes, raft.committed)
         self.recognition = Recognition(
@@ -127,7 +127,7 @@ class Member:
             store_identity,
         )
         self._applied = CommittedEntries(
-            config, raft, self._machine, position, self.figures.applies, self.requests
+            config, raft, self._machine, position, self.metrics.applies, self.requests
         )
 
         self._leader = raft.leader
@@ -330,7 +330,7 @@ class Member:
             self._handle(ready)
             if raft.leader != self._leader:
                 self._leader = raft.leader
-                self.figures.leader_changes += raft.leader != 0
+                self.metrics.leader_changes += raft.leader != 0
                 requests.leader_changed(raft.leader)
             requests.offer()
         if self._may_be_compacting and requests.replies:
@@ -413,7 +413,7 @@ class Member:
         keyspace = self.keyspace
         if keyspace.is_compacting:
             try:
-                if self.figures.compactions.time(keyspace.compact_step, limit):
+                if self.metrics.compactions.time(keyspace.compact_step, limit):
                     # On a full disk the rest has to wait for room, but no client does.
                     done = keyspace.compact_revision if self.shortage else keyspace.finished_compaction
                     self.requests.compacted_up_to(done)

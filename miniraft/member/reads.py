@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeAlias, TypeVar
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from miniraft.member.monitoring.figures import MemberFigures
+    from miniraft.member.monitoring.counters import MemberMetrics
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
 
@@ -42,9 +42,9 @@ class ReadRequests(Generic[Waiter]):
     __slots__ = (
         "_asked_leader",
         "_confirmed",
-        "_figures",
         "_first_context",
         "_last_context",
+        "_metrics",
         "_next_context",
         "_retry_at_ms",
         "_retry_ms",
@@ -59,11 +59,11 @@ class ReadRequests(Generic[Waiter]):
         next_context: Callable[[], int],
         timeout_ms: int,
         retry_ms: int,
-        figures: MemberFigures | None = None,
+        metrics: MemberMetrics | None = None,
     ) -> None:
-        """`figures`: counts failed and slow rounds."""
+        """`metrics`: counts failed and slow rounds."""
         self._next_context = next_context
-        self._figures = figures
+        self._metrics = metrics
         self._slow_until_ms = 0
         self._timeout_ms = timeout_ms
         self._retry_ms = retry_ms
@@ -123,8 +123,8 @@ class ReadRequests(Generic[Waiter]):
         """Makes the current round retry at once if there is a new leader. `leader` 0: none is known."""
         if leader and self._asked_leader not in (0, leader):
             self._asked_leader = self._retry_at_ms = 0
-            if self._figures is not None:
-                self._figures.read_rounds_failed += 1
+            if self._metrics is not None:
+                self._metrics.read_rounds_failed += 1
 
     def take_expired(self, now_ms: int) -> list[Waiter]:
         """Removes the reads that have timed out."""
@@ -136,8 +136,8 @@ class ReadRequests(Generic[Waiter]):
         if expired and now_ms >= self._slow_until_ms:
             # If reads are still timing out after another timeout, another slow round is counted, as in etcd.
             self._slow_until_ms = now_ms + self._timeout_ms
-            if self._figures is not None:
-                self._figures.read_rounds_slow += 1
+            if self._metrics is not None:
+                self._metrics.read_rounds_slow += 1
         if self._confirmed and self._confirmed[0].reads[0][1] <= now_ms:
             kept = [
                 _ConfirmedRound(index, _split_expired(reads, now_ms, expired))

@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
     from miniraft.common.tasks import Future
     from miniraft.member.apply import Applied, StateMachine
-    from miniraft.member.commands import Kind
+    from miniraft.member.commands import CommandKind
     from miniraft.member.config import MemberConfig
     from miniraft.member.leases.primary_lessor import LeaseAnswers, LeaseFlags
     from miniraft.member.membership.member_list import MemberInfo
-    from miniraft.member.monitoring.figures import MemberFigures
+    from miniraft.member.monitoring.counters import MemberMetrics
     from miniraft.raft.raft import Raft
     from miniraft.raft.read_index import ReadState
     from miniraft.storage.keyspace.results import LeaseGrantResult
@@ -47,7 +47,7 @@ class Requests:
     """
 
     def __init__(
-        self, config: MemberConfig, raft: Raft, machine: StateMachine, first_id: int, figures: MemberFigures
+        self, config: MemberConfig, raft: Raft, machine: StateMachine, first_id: int, metrics: MemberMetrics
     ) -> None:
         """`first_id`: of the first request."""
         self.replies = Replies()
@@ -60,12 +60,12 @@ class Requests:
         self._is_stopped = False
 
         self._connectivity = Connectivity(config.election_timeout_ms)
-        self.writes = WriteRequests(config, first_id, self._connectivity, figures, self.replies)
+        self.writes = WriteRequests(config, first_id, self._connectivity, metrics, self.replies)
         self.writes.note_stall = self.stalls.note
         self.lessor = PrimaryLessor(config, raft, self.writes, self.replies)
         self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
         self._reads: ReadRequests[Future[None]] = ReadRequests(
-            self.writes.next_id, self.timeout_ms, config.read_retry_ms, figures
+            self.writes.next_id, self.timeout_ms, config.read_retry_ms, metrics
         )
         self.catch_up = CatchUp(self.writes.next_id, config.tick_ms, self.timeout_ms)
         # Physical compactions: applied, but answered only once their revisions have been dropped
@@ -73,7 +73,12 @@ class Requests:
 
     # From clients -----------------------------------------------------------------------------
     def propose(
-        self, future: Future[Result], kind: Kind[Request, Result], request: bytes, header: bytes, now_ms: int
+        self,
+        future: Future[Result],
+        kind: CommandKind[Request, Result],
+        request: bytes,
+        header: bytes,
+        now_ms: int,
     ) -> None:
         """Replicates a write. While there is no leader, it waits for one until the timeout.
 

@@ -37,7 +37,7 @@ from miniraft.storage.steps import STEP_KEYS
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from miniraft.member.commands import Kind, Request
+    from miniraft.member.commands import CommandKind, Request
     from miniraft.member.host import Host
     from miniraft.member.leases.primary_lessor import LeaseAnswers, LeaseFlags
     from miniraft.member.member import Member
@@ -88,7 +88,7 @@ class Service:
         self._times = SharedQuestions(partial(self._ask_leader, renew=False))
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
-        self._wanted_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
+        self._requested_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
         self.ticks_without_leader = 0
         self.history = History(host.now_ms)
         self.allows_partitions = settings.allows_partitions
@@ -121,7 +121,9 @@ class Service:
         return not (member.is_full or member.limits.exceeds_a_quota(member.store, cost_bytes))
 
     # Requests ---------------------------------------------------------------------------------
-    def propose(self, kind: Kind[Request, Result], request: bytes, header: bytes = b"") -> Future[Result]:
+    def propose(
+        self, kind: CommandKind[Request, Result], request: bytes, header: bytes = b""
+    ) -> Future[Result]:
         """Replicates a request; resolves once this member has applied it. Fails with the errors of
         `Requests.propose`."""
         return self._ask(self.member.requests.propose, kind, request, header)
@@ -244,15 +246,15 @@ class Service:
         Raises NoLeader, TimedOut, ServerStopped. Requests that arrive together share one question.
         """
         future: Future[LeaseTimes | None] = Future()
-        self._wanted_times.append((lease_id, future))
-        if len(self._wanted_times) == 1:
+        self._requested_times.append((lease_id, future))
+        if len(self._requested_times) == 1:
             self.host.call_later(0, self._ask_for_times)
         return await future
 
     def _ask_for_times(self) -> None:
-        wanted, self._wanted_times = self._wanted_times, []
-        for first in range(0, len(wanted), STEP_KEYS):
-            lease_ids, futures = zip(*wanted[first : first + STEP_KEYS], strict=True)
+        requested, self._requested_times = self._requested_times, []
+        for first in range(0, len(requested), STEP_KEYS):
+            lease_ids, futures = zip(*requested[first : first + STEP_KEYS], strict=True)
             Task(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
 
     async def _ask_until_answered(self, lease_ids: Sequence[int], *, renew: bool) -> LeaseAnswers:

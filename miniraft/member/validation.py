@@ -119,21 +119,21 @@ def _check_operations(
         if not compare.key:
             raise EmptyKey
     branches: tuple[_Writes, _Writes] = ([], [], []), ([], [], [])
-    one: Returning
+    step: Returning
     for operations, (puts, deletes, nested) in (success, branches[0]), (failure, branches[1]):
         for operation in operations[:]:
             kind = operation.WhichOneof("request")
             if kind == "request_put":
-                check_put(one := operation.request_put)
-                puts.append(one.key)
-                returns_pairs = one.prev_kv or one.ignore_value  # which holds a copy until the next commit
+                check_put(step := operation.request_put)
+                puts.append(step.key)
+                returns_pairs = step.prev_kv or step.ignore_value  # which holds a copy until the next commit
             elif kind == "request_range":
-                check_range(one := operation.request_range)
-                returns_pairs = not one.count_only
+                check_range(step := operation.request_range)
+                returns_pairs = not step.count_only
             elif kind == "request_delete_range":
-                check_delete_range(one := operation.request_delete_range)
-                deletes.append(one)
-                returns_pairs = one.prev_kv
+                check_delete_range(step := operation.request_delete_range)
+                deletes.append(step)
+                returns_pairs = step.prev_kv
             elif kind == "request_txn":
                 inner, left = _check_operations(
                     operation.request_txn, max_operations - longest, left, returning
@@ -143,7 +143,7 @@ def _check_operations(
             else:
                 raise KeyNotFound
             if returns_pairs:
-                returning.append(one)
+                returning.append(step)
     return branches, left
 
 

@@ -250,7 +250,7 @@ def _count_vote(raft: Raft, voter: int, reason: int) -> None:
             reason == RejectReason.NONE,
             pre_vote,
             reason,
-            sum(granted for one, granted in raft.votes.items() if one not in raft.recovering_voters),
+            sum(granted for voter, granted in raft.votes.items() if voter not in raft.recovering_voters),
             result.rejected,
             result.quorum,
         )

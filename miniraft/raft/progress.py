@@ -76,11 +76,11 @@ class Progress:
         "inflight_bytes",
         "match",
         "member_id",
+        "needs_reply",
         "next",
         "paused",
         "pending_snapshot",
         "read_round",
-        "reply_wanted",
         "snapshot_index",
         "snapshot_sent_at",
         "state",
@@ -92,7 +92,7 @@ class Progress:
         self.next = next_index
         self.state = ProgressState.PROBE
         self.paused = False  # probe: waits for a reply before sending again
-        self.reply_wanted = False  # an AppendEntries is due, even an empty one, to learn the match index
+        self.needs_reply = False  # an AppendEntries is due, even an empty one, to learn the match index
         self.commit_sent = 0  # the commit index that the follower reaches with the messages sent so far
         self.awaited_commit = 0  # a read index that it got while busy, and may not know to be committed
         self.pending_snapshot = 0  # snapshot: the index of the snapshot being sent
@@ -120,9 +120,9 @@ class Progress:
     def wants_append(self, last_index: int) -> bool:
         """Returns whether an AppendEntries (or a snapshot) should be sent now."""
         if self.state is ProgressState.REPLICATE:
-            return self.reply_wanted or (self.next <= last_index and not self.window_full)
+            return self.needs_reply or (self.next <= last_index and not self.window_full)
         if self.state is ProgressState.PROBE:
-            return not self.paused and (self.reply_wanted or self.next <= last_index)
+            return not self.paused and (self.needs_reply or self.next <= last_index)
         return False
 
     def wants_commit(self) -> bool:
@@ -132,7 +132,7 @@ class Progress:
     # Sent ---------------------------------------------------------------------------------
     def sent_append(self, last_index: int, size_bytes: int, committed: int) -> None:
         """Records an AppendEntries up to `last_index`; `size_bytes` is 0 if it contains no entries."""
-        self.reply_wanted = False
+        self.needs_reply = False
         if self.state is ProgressState.PROBE:
             self.paused = True
             return
@@ -145,7 +145,7 @@ class Progress:
     def heartbeat_interval_passed(self) -> None:
         """Requests a new reply if no entry in flight was acknowledged during the last heartbeat interval."""
         if self._inflight and self.match == self._match_at_heartbeat:
-            self.reply_wanted = True
+            self.needs_reply = True
         self._match_at_heartbeat = self.match
         self._repeat_probe = True
 
@@ -164,7 +164,7 @@ class Progress:
             return False
         self._repeat_probe = False
         self.paused = False
-        self.reply_wanted = True
+        self.needs_reply = True
         return True
 
     def accepted(self, index: int, compacted_index: int) -> bool:
@@ -217,7 +217,7 @@ class Progress:
     def _enter(self, state: ProgressState) -> None:
         self.state = state
         self.paused = False
-        self.reply_wanted = False
+        self.needs_reply = False
         self.commit_sent = 0
         self.pending_snapshot = 0
         self._inflight.clear()

@@ -85,7 +85,7 @@ def propose(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> int:
     if not payloads:
         return 0
     if raft.role == Role.LEADER:
-        _check_room(raft, payloads)
+        _check_can_propose(raft, payloads)
         append(raft, kind, payloads)
         return 0
     if raft.leader == NO_MEMBER:
@@ -119,7 +119,7 @@ def propose_config_change(raft: Raft, payload: bytes) -> int:
     return number
 
 
-def _check_room(raft: Raft, payloads: Sequence[bytes]) -> None:
+def _check_can_propose(raft: Raft, payloads: Sequence[bytes]) -> None:
     if raft.transfer is not None:
         raise ProposalDropped("leadership is being transferred: try again with the next leader")
     log, limit = raft.log, raft.settings.max_uncommitted_bytes

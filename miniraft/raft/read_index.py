@@ -146,7 +146,9 @@ def _is_confirmed(raft: Raft, number: int) -> bool:
     voters, followers = raft.config.voters, raft.followers
     if raft.barriers:
         own_id = raft.member_id
-        return raft.is_quorum([one for one in voters if one == own_id or followers[one].read_round >= number])
+        return raft.is_quorum(
+            [voter for voter in voters if voter == own_id or followers[voter].read_round >= number]
+        )
     missing = majority(len(voters))
     for voter in voters:
         if voter == raft.member_id or followers[voter].read_round >= number:

@@ -82,7 +82,7 @@ def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None
     if message.sender in raft.barriers and message.previous_index <= follower.match:
         follower = raft.followers[message.sender] = new_progress(raft, message.sender)  # it has forgotten
         follower.contact.silent_ticks = 0
-        follower.reply_wanted = raft.append_due = True
+        follower.needs_reply = raft.append_due = True
         return
     follower.contact.silent_ticks = 0
     raft.append_due = True
@@ -121,7 +121,7 @@ def advance_commit(raft: Raft) -> None:
 def _quorum_index(raft: Raft, matches: Sequence[int]) -> int:
     """Like `majority_index`, while some followers do not count. `matches`: in the order of the voters."""
     held = dict(zip(raft.config.voters, matches, strict=True))
-    stored = (index for index in matches if raft.is_quorum([one for one in held if held[one] >= index]))
+    stored = (index for index in matches if raft.is_quorum([voter for voter in held if held[voter] >= index]))
     return max(stored, default=0)
 
 
@@ -141,7 +141,7 @@ def send_due(raft: Raft) -> None:
         raft.append_due = False
         last_index, committed = raft.log.last_index, raft.log.committed
         for follower in raft.followers.values():
-            if follower.next <= last_index or follower.reply_wanted:
+            if follower.next <= last_index or follower.needs_reply:
                 while follower.wants_append(last_index):
                     _send_append(raft, follower)
             if follower.commit_sent < committed and follower.wants_commit():

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.member.effects import Effects, Reply
     from miniraft.member.member import Member
-    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.monitoring.counters import StorageMetrics
     from miniraft.raft.message import Message
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.config.settings import ServerConfig
@@ -85,9 +85,9 @@ class Node(Host, PeerEvents):
         self,
         member: Member,
         wal: WriteAheadLog,
-        folder: DataDirectory,
+        directory: DataDirectory,
         config: ServerConfig,
-        figures: StorageFigures,
+        metrics: StorageMetrics,
     ) -> None:
         """Takes ownership of the member, its log and its store."""
         self._loop = asyncio.get_running_loop()
@@ -97,17 +97,17 @@ class Node(Host, PeerEvents):
         self.stop_cause: StopCause | None = None  # set by `fail`
         self.stopped: asyncio.Future[str] = self._loop.create_future()
         self._config = config
-        self.storage_figures = figures
-        self.delays = Delays(member.figures.applies)
+        self.storage_metrics = metrics
+        self.delays = Delays(member.metrics.applies)
         self._failed = False
         self._flush_scheduled = False
-        self._reporter = narration.Reporter(self.service, config.heartbeat_interval_ms, figures)
+        self._reporter = narration.Reporter(self.service, config.heartbeat_interval_ms, metrics)
         self._log_writer = LogWriter(
             wal,
             self._on_durable,
             self._on_log_failure,
             keep_segments=config.max_wals,
-            figures=self.storage_figures,
+            metrics=self.storage_metrics,
             on_synced=self.delays.sync_took,
         )
         if not isinstance(member.store, LmdbStore):
@@ -118,23 +118,23 @@ class Node(Host, PeerEvents):
             self._on_store_committed,
             self._on_store_failure,
             assembly.commit_policy(config),
-            self.storage_figures,
+            self.storage_metrics,
         )
         self._backpressure = Backpressure(member, self._committer)
         self._snapshots = SnapshotExchange(
             member,
-            folder,
+            directory,
             self._committer,
             self._log_writer,
-            figures,
+            metrics,
             drain=self._drain_and_carry_out,
             fail=self.fail,
         )
         self._shortage = ShortageWatch(
-            member, wal, folder.wal, self._committer, is_preallocated=not config.unsafe_no_fsync
+            member, wal, directory.wal, self._committer, is_preallocated=not config.unsafe_no_fsync
         )
-        self._maintenance = Maintenance(member, self._committer, folder, self.storage_figures)
-        self.defragmenter = Defragmenter(self.service, figures)
+        self._maintenance = Maintenance(member, self._committer, directory, self.storage_metrics)
+        self.defragmenter = Defragmenter(self.service, metrics)
         self._questions = Background()  # pending requests to other members
         self._threads = ThreadPoolExecutor(_WORKER_THREADS, thread_name_prefix="passwords")
         self._replayer = WatchReplayer(self._loop, member.watches)
@@ -402,7 +402,7 @@ class Node(Host, PeerEvents):
     def _on_tick(self) -> None:
         member, leads = self.member, self.service.leads
         if self._ticker is not None and self._ticker.missed and leads:
-            member.figures.heartbeats_late += len(member.cluster.members()) - 1
+            member.metrics.heartbeats_late += len(member.cluster.members()) - 1
         self.delays.ticked()
         for sender in self.transport.receiving_from():
             member.report_receiving(sender)

@@ -93,14 +93,14 @@ def port_holder(port: int) -> str:
     inodes = _listening_inodes(port)
     if not inodes:
         return ""
-    for folder in Path("/proc").iterdir():
-        if not folder.name.isdigit():
+    for directory in Path("/proc").iterdir():
+        if not directory.name.isdigit():
             continue
         with contextlib.suppress(OSError):  # the process has ended, or belongs to another user
-            for descriptor in (folder / "fd").iterdir():
+            for descriptor in (directory / "fd").iterdir():
                 with contextlib.suppress(FileNotFoundError):  # closed in the meantime
                     if str(descriptor.readlink()) in inodes:
-                        return f"{(folder / 'comm').read_text().strip()} (pid {folder.name})"
+                        return f"{(directory / 'comm').read_text().strip()} (pid {directory.name})"
     return ""
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.system import use_one_malloc_arena
 from miniraft.common.version import RELEASE, SERVER_VERSION
@@ -33,7 +33,7 @@ from miniraft.member.maintenance.corruption_checks import (
     check_once,
     check_periodically,
 )
-from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.member.start.restore import RestoreError, restore_member
 from miniraft.pb import peer_pb2
@@ -172,10 +172,10 @@ class RunningServer:
         return True
 
     async def _start(self, damage: StoreDamaged | None) -> None:
-        folder = self._lock_directory()
+        directory = self._lock_directory()
         on_early_call = self.placement.note_caller if self.placement.waits_for_place else None
         ports = self._ports = await open_ports(
-            self._flags, folder.root, self._resources, self._describe, on_early_call
+            self._flags, directory.root, self._resources, self._describe, on_early_call
         )
         config = self._config = self.placement.begin_run(ports.config, ports.peer_tls)
         warnings = early_warnings.EarlyWarnings(config)
@@ -183,14 +183,14 @@ class RunningServer:
         if self.placement.waits_for_place:
             await ports.clients.start_monitoring(None, metrics)
 
-        started, member = await self._load_member(folder, damage)
-        folder.keep()
+        started, member = await self._load_member(directory, damage)
+        directory.keep()
         if not started.is_restart:
-            self._resources.callback(self._discard_if_turned_away, folder)
+            self._resources.callback(self._discard_if_turned_away, directory)
 
-        node = self.node = Node(member, started.wal, folder, config, metrics.storage)
+        node = self.node = Node(member, started.wal, directory, config, metrics.storage)
         self._resources.push_async_callback(node.stop)
-        node.start(self._connect_to_peers(folder))
+        node.start(self._connect_to_peers(directory))
         self._has_node = True
         self._start_background_work(warnings)
         await ports.clients.start_monitoring(node.service, metrics)
@@ -199,16 +199,16 @@ class RunningServer:
     def _lock_directory(self) -> DataDirectory:
         flags = self._flags
         wal = Path(flags.wal_dir) if flags.wal_dir else None
-        folder = DataDirectory(
+        directory = DataDirectory(
             Path(flags.data_directory), wal, unsafe_no_fsync=flags.unsafe_no_fsync, log=log.event
         )
-        self._resources.callback(folder.release)
-        return folder
+        self._resources.callback(directory.release)
+        return directory
 
     def _describe(self) -> peer_pb2.DescribeReply:
         if self._has_node:
             reply = introductions.describe(self.node.member, self.node.transport.local.introduction(0))
-            reply.wanted_members = self.placement.wanted_members
+            reply.wanted_members = self.placement.desired_members
             return reply
         return peer_pb2.DescribeReply(
             member_name=self._flags.name, server_version=SERVER_VERSION, is_empty=self.placement.is_empty
@@ -223,7 +223,7 @@ class RunningServer:
         )
 
     async def _load_member(
-        self, folder: DataDirectory, damage: StoreDamaged | None
+        self, directory: DataDirectory, damage: StoreDamaged | None
     ) -> tuple[BootstrapResult, Member]:
         """Loads or creates the data on disk, and restores the member; replaces a damaged keyspace."""
         config, tls, replacements = self._config, self._ports.peer_tls, 0
@@ -232,15 +232,15 @@ class RunningServer:
                 if replacements == _MAX_REPLACEMENTS:
                     raise damage
                 replacements += 1
-                await replace_keyspace(config, folder, tls, self._ports.peer_server, damage)
+                await replace_keyspace(config, directory, tls, self._ports.peer_server, damage)
             try:
-                with folder.reading_store():
-                    started = await bootstrap(config, folder, tls, self.placement)
-                    return started, self._restore(folder, started)
+                with directory.reading_store():
+                    started = await bootstrap(config, directory, tls, self.placement)
+                    return started, self._restore(directory, started)
             except StoreDamaged as error:
                 damage = error
 
-    def _restore(self, folder: DataDirectory, started: BootstrapResult) -> Member:
+    def _restore(self, directory: DataDirectory, started: BootstrapResult) -> Member:
         config = self._config
         try:
             settings = assembly.member_config(config, started.cluster_id, started.member_id, started.identity)
@@ -253,8 +253,8 @@ class RunningServer:
                 SystemRandom(),
                 first_request_id(started.member_id, SystemRandom()),
                 int(time.monotonic() * 1000),
-                MemberFigures(time.perf_counter, config.warning_apply_duration_seconds),
-                store_identity=partial(store_identity, folder),
+                MemberMetrics(time.perf_counter, config.warning_apply_duration_seconds),
+                store_identity=partial(store_identity, directory),
                 first_forward_number=assembly.first_forward_number(started.member_id),
             )
             if started.assumed_members:
@@ -265,13 +265,13 @@ class RunningServer:
             raise
         return member
 
-    def _discard_if_turned_away(self, folder: DataDirectory) -> None:
+    def _discard_if_turned_away(self, directory: DataDirectory) -> None:
         """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
         is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
         if is_turned_away and not self._has_served and not self.node.transport.local.met:
-            folder.discard()
+            directory.discard()
 
-    def _connect_to_peers(self, folder: DataDirectory) -> PeerTransport:
+    def _connect_to_peers(self, directory: DataDirectory) -> PeerTransport:
         config, member, ports = self._config, self.node.member, self._ports
         other_urls = self.placement.other_urls(member.cluster.members())
         if (move := find_own_move(member, config)) is not None:
@@ -285,9 +285,9 @@ class RunningServer:
             member.cluster.is_removed,
             recognition=member.recognition,
             other_urls=other_urls,
-            address_book=AddressBook(peers_file(folder.root)),
+            address_book=AddressBook(peers_file(directory.root)),
         )
-        return PeerTransport(local, self.node, ports.peer_tls, ports.peer_server, folder.snapshots)
+        return PeerTransport(local, self.node, ports.peer_tls, ports.peer_server, directory.snapshots)
 
     def _start_background_work(self, warnings: early_warnings.EarlyWarnings) -> None:
         config, node = self._config, self.node

@@ -18,7 +18,7 @@ from miniraft.client.runtime.threads import Threads
 from miniraft.errors import EtcdError
 from miniraft.local import partitions
 from miniraft.local.cluster import LocalCluster
-from miniraft.local.detached import TemporaryFolder
+from miniraft.local.detached import ScratchDirectory
 from miniraft.local.fork_server import MINIRAFT, ForkServer
 from miniraft.local.layout import make_certificates, plan
 from miniraft.local.logs import parse_line
@@ -102,16 +102,16 @@ class EtcdCluster:
         if not 1 <= nodes <= MAX_NODES:
             raise ServerError(f"nodes={nodes}: must be a number from 1 to {MAX_NODES}")
         self._ports = HeldPorts(2 * nodes)
-        self._folder = TemporaryFolder()
-        key_file, partition_key = self._folder.path / "partition.key", secrets.token_hex()
+        self._directory = ScratchDirectory()
+        key_file, partition_key = self._directory.path / "partition.key", secrets.token_hex()
         try:
             key_file.write_text(partition_key)
-            self._layout = plan(self._folder.path, nodes, self._ports.numbers[0], tls=tls)
+            self._layout = plan(self._directory.path, nodes, self._ports.numbers[0], tls=tls)
             if tls:
                 make_certificates(self._layout)
         except BaseException:
             self._ports.close()
-            self._folder.remove()
+            self._directory.remove()
             raise
         own = (_NO_SYNC, f"--partition-key-file={key_file}") if self._program == MINIRAFT else ()
         self._flags = (*_FLAGS, *own, *flags)
@@ -193,7 +193,7 @@ class EtcdCluster:
         """Starts all members and waits for a leader that all follow. Raises ServerError."""
         if self._cluster is not None:
             raise ServerError("the cluster is already running")
-        if not self._folder.path.exists():
+        if not self._directory.path.exists():
             raise ServerError("the cluster was closed; create a new one")
         self._cluster = LocalCluster(self._layout, ForkServer(), self._program, self._flags)
         self._start_missing()
@@ -296,13 +296,13 @@ class EtcdCluster:
             self._cluster.forks.close()
             self._cluster = None
         self._ports.close()
-        self._folder.remove()
+        self._directory.remove()
 
     # Internals -----------------------------------------------------------------------------
-    def _tls_files(self, client: str = "client", authority: str = "ca") -> dict[str, Any]:
+    def _tls_files(self, client: str = "client", ca: str = "ca") -> dict[str, Any]:
         if not self._layout.tls:
             return {}
-        return client_certificate(self._layout.certificates, client, authority)._asdict()
+        return client_certificate(self._layout.certificates, client, ca)._asdict()
 
     def _close_client(self) -> None:
         if self._client is not None:
@@ -381,7 +381,7 @@ class EtcdCluster:
             name: found for name in self._names_in(ProcessState.RUNNING) if (found := self._opinion(name))
         }
         for name, own in opinions.items():
-            if [(one.leader_id, one.term) for one in opinions.values()].count(
+            if [(opinion.leader_id, opinion.term) for opinion in opinions.values()].count(
                 (own.member_id, own.term)
             ) >= count:
                 return name

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 from urllib.parse import urlsplit
 
 from miniraft.client import Client
-from miniraft.local.detached import TemporaryFolder
+from miniraft.local.detached import ScratchDirectory
 from miniraft.testing.flags import member_flags
 from miniraft.testing.resources import ServerError
 
@@ -48,9 +48,9 @@ class Etcd:
     def __init__(self, *flags: str, folder: str | Path | None = None, durable: bool = False) -> None:
         self._flags = flags
         self._durable = durable
-        self._temporary: TemporaryFolder | None = None
+        self._temporary: ScratchDirectory | None = None
         if folder is None:
-            self._temporary = TemporaryFolder()
+            self._temporary = ScratchDirectory()
             folder = self._temporary.path
         self.folder = Path(folder)
         self._client_url = self._peer_url = _ANY_PORT

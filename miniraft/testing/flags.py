@@ -28,5 +28,5 @@ def member_flags(
         f"--initial-advertise-peer-urls={peer_url}",
     ]
     if cluster:
-        flags.append("--initial-cluster=" + ",".join(f"{one}={url}" for one, url in cluster.items()))
+        flags.append("--initial-cluster=" + ",".join(f"{member}={url}" for member, url in cluster.items()))
     return flags

@@ -45,8 +45,8 @@ class HeldPorts:
 def _bind(ports: range) -> contextlib.ExitStack:
     with contextlib.ExitStack() as sockets:
         for port in ports:
-            one = sockets.enter_context(socket.socket())
-            one.bind(("127.0.0.1", port))
+            listener = sockets.enter_context(socket.socket())
+            listener.bind(("127.0.0.1", port))
             # Only after bind: with this option, a port that is already reserved would appear free.
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         return sockets.pop_all() if IS_LINUX else contextlib.ExitStack()

@@ -83,7 +83,9 @@ class _Members:
         self._call = call
         urls = call.cluster.urls
         found = in_parallel(lambda url: self._ask(url, 0), urls)
-        answers = {url: one for url, one in zip(urls, found, strict=True) if not isinstance(one, str)}
+        answers = {
+            url: answer for url, answer in zip(urls, found, strict=True) if not isinstance(answer, str)
+        }
         if not answers:  # asks again, for the cause and the remedy
             with call.cluster.requesting() as client:
                 try:
@@ -94,21 +96,21 @@ class _Members:
                     raise
         first = next(iter(answers.values()))
         self._cluster_id, self._known = first.cluster_id, list(first.members)
-        if any(one.cluster_id != first.cluster_id for one in answers.values()):
+        if any(answer.cluster_id != first.cluster_id for answer in answers.values()):
             raise CommandError("the endpoints belong to different clusters: give those of one")
-        self._given = {one.member_id: url for url, one in answers.items()}
+        self._given = {answer.member_id: url for url, answer in answers.items()}
 
     def sample(self) -> dict[str, Any]:
         """Counts for one interval; returns the members, and the three tables added up and sorted."""
         known, flags = sorted(self._known, key=lambda member: member.name), self._call.flags
         found = in_parallel(self._ask_member, known)
-        answers = [one for one in found if not isinstance(one, str)]
+        answers = [answer for answer in found if not isinstance(answer, str)]
         if answers:
             self._known = list(answers[0].members)
         members = [
             {"name": member.name or f"{member.id:x}"}
-            | ({"error": one} if isinstance(one, str) else _total(one))
-            for member, one in zip(known, found, strict=True)
+            | ({"error": answer} if isinstance(answer, str) else _total(answer))
+            for member, answer in zip(known, found, strict=True)
         ]
         by = f"{_SORTS[flags['sort']]}_per_second"
         tables = {
@@ -209,12 +211,14 @@ def _refresh(call: Invocation, members: _Members) -> None:
 def _lines(report: dict[str, Any], limit: int) -> Iterator[str]:
     members = report["members"]
     rates = [
-        f"{_word(one['name'])} {_rate(one['requests_per_second'])}" for one in members if "error" not in one
+        f"{_word(member['name'])} {_rate(member['requests_per_second'])}"
+        for member in members
+        if "error" not in member
     ]
     yield f"Requests a second, over {report['interval_seconds']:g} s: {', '.join(rates) or 'unknown'}"
-    for one in members:
-        if "error" in one:
-            yield f"Not counted: {_word(one['name'])}: {quote(one['error'].encode())[1:-1]}"
+    for entry in members:
+        if "error" in entry:
+            yield f"Not counted: {_word(entry['name'])}: {quote(entry['error'].encode())[1:-1]}"
     for table, title in _TABLES.items():
         rows = report[table]
         heads = f"{'REQ/S':>7} {'WRITE/S':>7} {'ERR/S':>5} {'IN/S':>7} {'OUT/S':>7} "
@@ -223,7 +227,7 @@ def _lines(report: dict[str, Any], limit: int) -> Iterator[str]:
         yield ""
         yield f"{heads}WATCHES  {title}"
         for row in rows[: limit or None]:
-            yield f"{_figures(row) if heads else ''}{row['watches']:7,}  {_name(row)}"
+            yield f"{_metrics(row) if heads else ''}{row['watches']:7,}  {_name(row)}"
         if not rows or 0 < limit < len(rows):
             yield (
                 f"{'':{len(heads) + 9}}({len(rows) - limit:,} more)"
@@ -232,7 +236,7 @@ def _lines(report: dict[str, Any], limit: int) -> Iterator[str]:
             )
 
 
-def _figures(row: Row) -> str:
+def _metrics(row: Row) -> str:
     requests, writes, errors, received, sent = (row[f"{rate}_per_second"] for rate in _RATES)
     sizes = f"{humanize_bytes(round(received)):>7} {humanize_bytes(round(sent)):>7}"
     return f"{_rate(requests):>7} {_rate(writes):>7} {_rate(errors):>5} {sizes} "

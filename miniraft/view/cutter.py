@@ -71,7 +71,7 @@ class ViewCutter:
 
     def _check(self, members: list[MemberView], links: Links, *, stays: bool) -> None:
         """Raises ClusterError unless one end of each link can cut it, now or when it is back."""
-        later = {one.name for one in members if stays and one.changed_at and not one.answer}
+        later = {member.name for member in members if stays and member.changed_at and not member.answer}
         for ends in sorted(links):
             if any(self._can_tell(name) or name in later for name in ends):
                 continue
@@ -103,4 +103,6 @@ class ViewCutter:
     def _shows(self, name: str, state: State | None, links: Links) -> bool:
         if state is None:
             return True
-        return {one.id for one in state.members if one.is_cut} == self._ids(peers_of(name, links), state)
+        return {member.id for member in state.members if member.is_cut} == self._ids(
+            peers_of(name, links), state
+        )

@@ -14,7 +14,7 @@ from miniraft.errors import Code
 from miniraft.member.config import Limits
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
 from tests.support.http2_client import Connection, framed, messages
@@ -274,7 +274,7 @@ def test_a_lock_waiter_that_disconnects_leaves_the_queue(locked_api, leave, is_q
 
 
 def test_a_lock_waiter_that_shuts_down_tls_leaves_the_queue(tmp_path):
-    authority = Authority(tmp_path)
+    authority = CertificateAuthority(tmp_path)
     issued = authority.issue("server")
     tls = TlsOptions(issued.cert_file, issued.key_file)
     context = ssl.create_default_context(cafile=authority.cert_file)

@@ -247,7 +247,9 @@ def test_nothing_is_changed_through_a_member_that_returns(cluster, missed):
         cluster.administer("AuthEnable", rpc.AuthEnableRequest())
     else:
         cluster.administer("UserChangePassword", rpc.AuthUserChangePasswordRequest(name="root", password="x"))
-    answers = {name: cluster.begin_at_late(name, one, old_token) for name, one in changes(cluster).items()}
+    answers = {
+        name: cluster.begin_at_late(name, change, old_token) for name, change in changes(cluster).items()
+    }
     cluster.heal()
     assert [name for name, (answer,) in answers.items() if not isinstance(answer, EtcdError)] == []
     assert cluster.leader.member.keyspace.compact_revision <= 0

@@ -300,5 +300,5 @@ def test_durations_do_not_pile_up_until_they_are_scraped(client):
         client.context.range_seconds[True],
         client.context.endpoints[RANGE].request_seconds[True][True],
     )
-    assert [len(one._values) < 1000 for one in histograms] == [True, True]
-    assert [one.settle().count for one in histograms] == [2000, 2000]
+    assert [len(histogram._values) < 1000 for histogram in histograms] == [True, True]
+    assert [histogram.settle().count for histogram in histograms] == [2000, 2000]

@@ -9,7 +9,7 @@ import pytest
 from miniraft.api.application import ApiOptions
 from miniraft.server.tls.context import TlsOptions
 from tests.storage.keyspace.helpers import delete_keys
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.memory_service import CLUSTER_ID, MEMBER_ID, MemoryService
 from tests.support.patience import PATIENCE_SECONDS
@@ -48,10 +48,10 @@ class WatchProcess:
 class Etcdctl:
     """Runs commands; the first argument is the server's endpoint."""
 
-    def __init__(self, version, folder):
+    def __init__(self, version, directory):
         self.version = version
         self._binary = str(real_binary("etcdctl", old=version == "3.4"))
-        self._folder = folder
+        self._directory = directory
         self._watches = []
 
     def __call__(self, endpoint, *arguments, stdin="", check=True):
@@ -64,7 +64,7 @@ class Etcdctl:
 
     def watch(self, endpoint, *arguments):
         command = [self._binary, "--endpoints", endpoint, "watch", *arguments]
-        self._watches.append(WatchProcess(command, self._folder / f"watch{len(self._watches)}"))
+        self._watches.append(WatchProcess(command, self._directory / f"watch{len(self._watches)}"))
         return self._watches[-1]
 
     def stop(self):
@@ -181,7 +181,7 @@ def test_leases(api, etcdctl):
 
 # Connections ----------------------------------------------------------------------------------
 def test_mutual_tls(tmp_path, etcdctl):
-    authority = Authority(tmp_path / "ca")
+    authority = CertificateAuthority(tmp_path / "ca")
     server, client = authority.issue("server"), authority.issue("client")
     tls = TlsOptions(server.cert_file, server.key_file, authority.cert_file, require_client_certificate=True)
     with served(MemoryService(), urls=["https://127.0.0.1:0"], tls=tls) as api:

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from miniraft.api.metrics.figures import Metrics, PeerStatistics
+from miniraft.api.metrics.counters import Metrics, PeerStatistics
 from miniraft.api.operations import OPERATIONS
 from miniraft.errors import Code, Compacted, EmptyKey
 from miniraft.pb.rpc_pb2 import AlarmRequest, WatchCreateRequest, WatchRequest
@@ -150,14 +150,14 @@ def test_health_is_counted(api):
 
 # Member, storage and peers ------------------------------------------------------------------------
 def test_member_storage_and_peer_metrics(api):
-    figures, metrics, peer = api.service.member.figures, api.metrics, PeerStatistics(sent_bytes=5)
+    member, metrics, peer = api.service.member.metrics, api.metrics, PeerStatistics(sent_bytes=5)
     peer.is_connected = True
     metrics.storage.log_sync_seconds.observe(0.003)
-    figures.leader_changes += 2
-    figures.applies.begin()
-    figures.applies.applied("Put", None)
-    figures.applies.applied("Put", EmptyKey())
-    figures.applies.applied("Compaction", Compacted())
+    member.leader_changes += 2
+    member.applies.begin()
+    member.applies.applied("Put", None)
+    member.applies.applied("Put", EmptyKey())
+    member.applies.applied("Compaction", Compacted())
     api.service.member.requests.lessor.counters.granted_ttl_seconds.observe(60)
     peer.round_trip_seconds.observe(0.001)
     metrics.peers = lambda: {0x2A: peer}
@@ -208,15 +208,15 @@ def test_the_keyspace(api):
 
 def test_slow_reads_are_counted_and_reported():
     service, reported = MemoryService(), []
-    service.member.figures.applies.slow_seconds = 0.0
-    service.member.figures.applies.on_slow = lambda operation, seconds: reported.append(operation)
+    service.member.metrics.applies.slow_seconds = 0.0
+    service.member.metrics.applies.on_slow = lambda operation, seconds: reported.append(operation)
     with served(service) as api:
         api.post("/v3/kv/range", {"key": "YQ=="})
         api.post("/v3/kv/range", {})  # refused, after some time
         api.post("/v3/kv/txn", {"success": [{"request_range": {"key": "YQ=="}}]})
         api.post("/v3/kv/put", {"key": "YQ=="})  # counted where it is applied
     assert reported == ["read-only range", "read-only range", "read-only txn"]
-    assert service.member.figures.applies.slow_count == 3
+    assert service.member.metrics.applies.slow_count == 3
 
 
 def test_requests_and_ranges_are_timed_by_type_and_success(api):

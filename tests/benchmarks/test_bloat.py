@@ -31,9 +31,9 @@ def test_aged_databases_are_no_larger_than_etcds(tmp_path):
     pods = NAMED["kubernetes"]._replace(keys=1500, rounds=5)
     results = [age(workload, makers) for workload in (pods, draw(8, 4), draw(12, 4))]
     shown = report(results, 3)
-    for one in results:
-        assert one.ours.peak <= one.etcd.peak + SLACK_BYTES, shown
-        assert one.ours.defragmented <= one.etcd.defragmented, shown
-        assert one.ours.in_use == pytest.approx(one.ours.defragmented, rel=0.1), shown
+    for result in results:
+        assert result.ours.peak <= result.etcd.peak + SLACK_BYTES, shown
+        assert result.ours.defragmented <= result.etcd.defragmented, shown
+        assert result.ours.in_use == pytest.approx(result.ours.defragmented, rel=0.1), shown
     assert results[0].peak_ratio > 1.3, shown
     assert "1,500 keys, objects" in shown

@@ -15,10 +15,10 @@ def programs(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("MINIRAFT_REAL_ETCD", raising=False)
 
-    def install(*names, folder=tmp_path):
-        folder.mkdir(exist_ok=True)
+    def install(*names, directory=tmp_path):
+        directory.mkdir(exist_ok=True)
         for name in names:
-            (folder / name).touch(mode=0o755)
+            (directory / name).touch(mode=0o755)
 
     return install
 
@@ -39,9 +39,9 @@ def test_only_required_programs_are_reported(programs):
     assert missing(find_etcd()) == ""
 
 
-def test_the_etcd_folder_takes_precedence_over_the_path(programs, tmp_path, monkeypatch):
+def test_the_etcd_directory_takes_precedence_over_the_path(programs, tmp_path, monkeypatch):
     programs("etcd")
-    programs("etcd", folder=tmp_path / "real")
+    programs("etcd", directory=tmp_path / "real")
     monkeypatch.setenv("MINIRAFT_REAL_ETCD", str(tmp_path / "real"))
     assert find_etcd() == tmp_path / "real" / "etcd"
 

@@ -176,7 +176,7 @@ def test_the_command(tmp_path):
     assert "10 nodes, 300 pods" in done.stdout
     assert "A compaction every 2 s instead of Kubernetes's 300 s" in done.stdout
     report = Report.from_json((tmp_path / "out").read_text())
-    assert [list(one) for one in report.paced + report.fastest] == [["miniraft"]] * 2
+    assert [list(runs) for runs in report.paced + report.fastest] == [["miniraft"]] * 2
     assert report.paced[0]["miniraft"].events > 0
 
 
@@ -184,9 +184,9 @@ def test_ratios_above_one_are_better_in_the_table_and_the_plot(tmp_path, capsys)
     etcd = Run(
         **{field.name: 8 for field in fields(Run)} | {"slowest_writes_ms": [5, 0, 2000], "other_load": 0}
     )
-    one = {"etcd": etcd, "miniraft": replace(etcd, write_p99_ms=32, seconds=4)}
+    runs = {"etcd": etcd, "miniraft": replace(etcd, write_p99_ms=32, seconds=4)}
     faults = {"miniraft": Faults(2, {"update: gRPC status 14": 7}), "etcd": Faults()}
-    (tmp_path / "in").write_text(Report("about", "load", [one], [one], faults).to_json())
+    (tmp_path / "in").write_text(Report("about", "load", [runs], [runs], faults).to_json())
     assert main([f"--from={tmp_path / 'in'}", f"--plot={tmp_path / 'plot'}"]) == 0
     table = capsys.readouterr().out
     for row in (

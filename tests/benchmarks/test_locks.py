@@ -63,7 +63,9 @@ def test_no_call_is_cancelled_at_the_end(contenders):
 
 @pytest.mark.slow
 def test_the_rows_on_real_members(tmp_path):
-    loads = [one for one in all_loads() if isinstance(one, Generated) and one.module == "benchmarks.locks"]
+    loads = [
+        load for load in all_loads() if isinstance(load, Generated) and load.module == "benchmarks.locks"
+    ]
     contended = [load for load in loads if load.connections == 20]
     assert [load.workload for load in contended] == ["recipe", "service", "election"]
     keys = {"key": base64.b64encode(PREFIX).decode(), "range_end": base64.b64encode(PREFIX_END).decode()}

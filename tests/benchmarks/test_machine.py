@@ -27,7 +27,7 @@ def test_load_of_other_programs(monkeypatch):
     assert usage.other_load == pytest.approx((9 - 6 + 1) / 20)
 
 
-def test_processor_time_of_running_and_missing_processes():
+def test_cpu_time_of_running_and_missing_processes():
     own, missing = os.getpid(), 2**22 + 1  # above the highest process id of Linux
     before = machine.read([own, missing])
     until = time.process_time() + 0.1

@@ -27,9 +27,9 @@ REAL = {
 def test_values_are_distinct_and_compress_like_real_objects(size):
     values = {value(number, size) for number in range(VARIANTS)}
     assert len(values) == VARIANTS
-    for one in values:
-        assert len(one) == size
-        assert REAL[size] <= len(zlib.compress(one, 1)) / size <= 1.1 * REAL[size]
+    for generated in values:
+        assert len(generated) == size
+        assert REAL[size] <= len(zlib.compress(generated, 1)) / size <= 1.1 * REAL[size]
 
 
 def test_the_updates_of_the_comparison_use_them():

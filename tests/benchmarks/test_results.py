@@ -33,7 +33,7 @@ def test_the_interval_depends_on_the_number_of_rounds():
 def test_the_interval_has_the_promised_confidence(count):
     chance = random.Random(count)
     found = [spread([chance.lognormvariate(0, 1) for _ in range(count)]) for _ in range(2000)]
-    assert sum(one.low <= 1 <= one.high for one in found) > 0.9 * 2000 - 40
+    assert sum(spread.low <= 1 <= spread.high for spread in found) > 0.9 * 2000 - 40
 
 
 def test_ratios_are_calculated_within_a_round():
@@ -73,15 +73,17 @@ def test_the_table_of_a_single_system():
 
 
 def test_an_earlier_commit_has_tables_of_its_own():
-    one = {"8ce5d93": sample(4000), "miniraft": sample(3000), "etcd": sample(2000)}
-    results = Results("", {"put": [one]}, {"memory, MB": [{"8ce5d93": 5.0, "miniraft": 10.0, "etcd": 40.0}]})
+    samples = {"8ce5d93": sample(4000), "miniraft": sample(3000), "etcd": sample(2000)}
+    results = Results(
+        "", {"put": [samples]}, {"memory, MB": [{"8ce5d93": 5.0, "miniraft": 10.0, "etcd": 40.0}]}
+    )
     beside_etcd, beside_commit = markdown(results).split("Compared with 8ce5d93:")
     assert "| put | 3,000 / 2,000 | 1.50 |" in beside_etcd
     assert "| memory, MB | 10 / 40 | 4.00 |" in beside_etcd
     assert "| put | 3,000 / 4,000 | 0.75 |" in beside_commit
     assert "| memory, MB | 10 / 5 | 0.50 |" in beside_commit
     assert ">miniraft compared with etcd<" in plot(results)
-    del one["etcd"], results.costs["memory, MB"]
+    del samples["etcd"], results.costs["memory, MB"]
     assert ">miniraft compared with 8ce5d93<" in plot(results)
     assert ">0.75<" in plot(results)
 
@@ -110,11 +112,11 @@ def test_the_plot():
         paths = [path.get("d") for path in picture.iter(f"{SVG}path") if path.get("class") == kind]
         return [(float(d[1:].split()[0]), float(d.split("H")[1].split("v")[0])) for d in paths[1:]]
 
-    (one, half), _ = bars("less")
+    (parity, half), _ = bars("less")
     ((same, four),) = bars("more")
-    assert one == same
-    assert half < one < four
-    assert math.isclose(2 * (one - half), four - one, abs_tol=0.2), "the scale is logarithmic"
+    assert parity == same
+    assert half < parity < four
+    assert math.isclose(2 * (parity - half), four - parity, abs_tol=0.2), "the scale is logarithmic"
 
 
 def test_a_plot_needs_two_systems():

@@ -16,8 +16,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from miniraft.certs import CertificateError
 from miniraft.certs import make as make_module
 from miniraft.certs.__main__ import parse_owner
+from miniraft.certs.directory import CertificateDirectory, Owner
 from miniraft.certs.explain import explain
-from miniraft.certs.folder import Folder, Owner
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.make import Member, Request, make, parse_member
 from tests.support.patience import PATIENCE_SECONDS
@@ -28,9 +28,9 @@ TWO_MEMBERS = Request((Member("n1", ("10.0.0.1", "n1.example")), Member("n2", ()
 
 @pytest.fixture(scope="module")
 def certs(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("made") / "out"
-    make(Folder(folder), TWO_MEMBERS)
-    return folder
+    directory = tmp_path_factory.mktemp("made") / "out"
+    make(CertificateDirectory(directory), TWO_MEMBERS)
+    return directory
 
 
 def read(path):
@@ -50,8 +50,8 @@ def run(*arguments):
     )
 
 
-def content(folder):
-    return {path.name: path.read_bytes() for path in folder.iterdir()}
+def content(directory):
+    return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
 def test_file_names_and_permissions(certs):
@@ -113,96 +113,96 @@ def test_a_client_certificate_does_not_open_the_peer_port(certs):
 
 
 def test_new_key_replaces_only_the_files_of_that_member(tmp_path):
-    folder = Folder(tmp_path / "out")
-    make(folder, TWO_MEMBERS)
-    before = content(folder.path)
-    (folder.path / "n1-peer.key").unlink()  # as after an interrupted run
+    directory = CertificateDirectory(tmp_path / "out")
+    make(directory, TWO_MEMBERS)
+    before = content(directory.path)
+    (directory.path / "n1-peer.key").unlink()  # as after an interrupted run
     outcomes = {
-        outcome.file: outcome.action for outcome in make(folder, TWO_MEMBERS._replace(new_keys=("n1",)))
+        outcome.file: outcome.action for outcome in make(directory, TWO_MEMBERS._replace(new_keys=("n1",)))
     }
     assert outcomes["n1-server.crt"] == outcomes["n1-peer.crt"] == "replaced"
-    changed = {name for name, data in content(folder.path).items() if before[name] != data}
+    changed = {name for name, data in content(directory.path).items() if before[name] != data}
     assert changed == {"n1-server.crt", "n1-server.key", "n1-peer.crt", "n1-peer.key"}
-    assert handshake(folder.path, "n1-peer", "n2-peer", "peer-ca", "peer-ca")
-    assert stat.S_IMODE((folder.path / "n1-peer.key").stat().st_mode) == 0o600
-    refused = run("--out", str(folder.path), "--member", "n1", "--new-key", "n3")
+    assert handshake(directory.path, "n1-peer", "n2-peer", "peer-ca", "peer-ca")
+    assert stat.S_IMODE((directory.path / "n1-peer.key").stat().st_mode) == 0o600
+    refused = run("--out", str(directory.path), "--member", "n1", "--new-key", "n3")
     assert refused.stderr == "miniraft-certs: --new-key n3: expected one of n1, client\n"
 
 
 def test_a_second_run_changes_nothing_and_a_new_member_is_added(tmp_path):
-    folder = Folder(tmp_path / "out")
-    make(folder, TWO_MEMBERS)
-    before = content(folder.path)
-    assert {outcome.action for outcome in make(folder, TWO_MEMBERS)} == {"kept"}
-    assert content(folder.path) == before
+    directory = CertificateDirectory(tmp_path / "out")
+    make(directory, TWO_MEMBERS)
+    before = content(directory.path)
+    assert {outcome.action for outcome in make(directory, TWO_MEMBERS)} == {"kept"}
+    assert content(directory.path) == before
     more = TWO_MEMBERS._replace(members=(*TWO_MEMBERS.members, Member("n3", ())), extra_clients=("alice",))
-    created = [outcome.file for outcome in make(folder, more) if outcome.action == "created"]
+    created = [outcome.file for outcome in make(directory, more) if outcome.action == "created"]
     assert created == ["n3-server.crt", "n3-peer.crt", "client-alice.crt"]
-    assert {name: data for name, data in content(folder.path).items() if name in before} == before
+    assert {name: data for name, data in content(directory.path).items() if name in before} == before
 
 
 def test_an_interrupted_run_is_resumed_with_the_same_key(tmp_path):
-    folder = Folder(tmp_path / "out")
-    make(folder, TWO_MEMBERS)
+    directory = CertificateDirectory(tmp_path / "out")
+    make(directory, TWO_MEMBERS)
     key = (tmp_path / "out" / "n2-peer.key").read_bytes()
     (tmp_path / "out" / "n2-peer.crt").unlink()
-    assert [o.file for o in make(folder, TWO_MEMBERS) if o.action == "created"] == ["n2-peer.crt"]
+    assert [o.file for o in make(directory, TWO_MEMBERS) if o.action == "created"] == ["n2-peer.crt"]
     assert (tmp_path / "out" / "n2-peer.key").read_bytes() == key
 
 
 @pytest.fixture
 def existing(tmp_path):
     """A complete folder, and a function that asserts that `make` fails with a message and changes nothing."""
-    folder = tmp_path / "out"
-    make(Folder(folder), TWO_MEMBERS)
+    directory = tmp_path / "out"
+    make(CertificateDirectory(directory), TWO_MEMBERS)
 
     def refused(message, request=TWO_MEMBERS):
-        before = content(folder)
+        before = content(directory)
         with pytest.raises(CertificateError, match=message):
-            make(Folder(folder), request)
-        assert content(folder) == before
+            make(CertificateDirectory(directory), request)
+        assert content(directory) == before
 
-    return folder, refused
+    return directory, refused
 
 
-def test_a_certificate_of_another_authority_is_refused(existing, tmp_path):
-    folder, refused = existing
-    make(Folder(tmp_path / "other"), TWO_MEMBERS)
+def test_a_certificate_of_another_ca_is_refused(existing, tmp_path):
+    directory, refused = existing
+    make(CertificateDirectory(tmp_path / "other"), TWO_MEMBERS)
     for extension in ("crt", "key"):
-        (tmp_path / "other" / f"n1-server.{extension}").replace(folder / f"n1-server.{extension}")
+        (tmp_path / "other" / f"n1-server.{extension}").replace(directory / f"n1-server.{extension}")
     refused("n1-server.crt was not signed by the ca.crt")
 
 
-def test_a_missing_authority_is_refused(existing):
-    folder, refused = existing
-    (folder / "ca.crt").unlink()
+def test_a_missing_ca_is_refused(existing):
+    directory, refused = existing
+    (directory / "ca.crt").unlink()
     refused("CA that signed it, ca.crt, is missing")
 
 
 def test_mismatched_or_missing_keys_are_refused(existing):
-    folder, refused = existing
-    (folder / "n1-server.key").write_bytes((folder / "n2-server.key").read_bytes())
+    directory, refused = existing
+    (directory / "n1-server.key").write_bytes((directory / "n2-server.key").read_bytes())
     refused("n1-server.key is not the key of n1-server.crt")
-    (folder / "n1-server.key").unlink()
+    (directory / "n1-server.key").unlink()
     refused("n1-server.crt has no key file")
 
 
 def test_an_unparsable_certificate_is_refused(existing):
-    folder, refused = existing
-    (folder / "n1-peer.crt").write_text("garbage")
+    directory, refused = existing
+    (directory / "n1-peer.crt").write_text("garbage")
     refused("n1-peer.crt contains no certificate")
 
 
 def test_a_host_that_is_not_in_the_certificate_is_refused_and_renewed_when_asked(existing):
-    folder, refused = existing
+    directory, refused = existing
     request = TWO_MEMBERS._replace(members=(Member("n1", ("10.0.0.9",)),))
     refused("is not valid for 10.0.0.9; run again with --renew", request)
-    key = (folder / "n1-server.key").read_bytes()
-    outcomes = {o.file: o.action for o in make(Folder(folder), request._replace(renew=True))}
+    key = (directory / "n1-server.key").read_bytes()
+    outcomes = {o.file: o.action for o in make(CertificateDirectory(directory), request._replace(renew=True))}
     assert outcomes["n1-server.crt"] == outcomes["n1-peer.crt"] == "renewed"
     assert outcomes["ca.crt"] == outcomes["client.crt"] == "kept"
-    assert CertificateNames(read(folder / "n1-server.crt")).covers("10.0.0.9")
-    assert (folder / "n1-server.key").read_bytes() == key
+    assert CertificateNames(read(directory / "n1-server.crt")).covers("10.0.0.9")
+    assert (directory / "n1-server.key").read_bytes() == key
 
 
 def test_a_different_client_name_is_refused(existing):
@@ -211,7 +211,7 @@ def test_a_different_client_name_is_refused(existing):
 
 
 def test_expired_certificates_are_refused_and_renewed(existing, monkeypatch):
-    folder, refused = existing
+    directory, refused = existing
 
     class Later(make_module.datetime):
         @classmethod
@@ -221,22 +221,24 @@ def test_expired_certificates_are_refused_and_renewed(existing, monkeypatch):
     monkeypatch.setattr(make_module, "datetime", Later)
     monkeypatch.setattr("miniraft.certs.issue.datetime", Later)
     refused("expired on .*; run again with --renew")
-    assert "renewed" in {o.action for o in make(Folder(folder), TWO_MEMBERS._replace(renew=True))}
-    assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
+    assert "renewed" in {
+        o.action for o in make(CertificateDirectory(directory), TWO_MEMBERS._replace(renew=True))
+    }
+    assert {o.action for o in make(CertificateDirectory(directory), TWO_MEMBERS)} == {"kept"}
 
 
 @pytest.mark.parametrize("key", ["ca.key", "peer-ca.key"])
-def test_the_authority_key_is_needed_only_to_create_certificates(existing, key):
-    folder, refused = existing
-    (folder / key).unlink()
-    assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
+def test_the_ca_key_is_needed_only_to_create_certificates(existing, key):
+    directory, refused = existing
+    (directory / key).unlink()
+    assert {o.action for o in make(CertificateDirectory(directory), TWO_MEMBERS)} == {"kept"}
     message = f"CA's key, .*/{key}, is missing"
     refused(message, TWO_MEMBERS._replace(members=(*TWO_MEMBERS.members, Member("n3", ()))))
     refused(message, TWO_MEMBERS._replace(new_keys=("n1",)))
 
 
-def test_certificates_do_not_outlive_their_authority(tmp_path):
-    make(Folder(tmp_path), TWO_MEMBERS._replace(days=500, authority_days=10))
+def test_certificates_do_not_outlive_their_ca(tmp_path):
+    make(CertificateDirectory(tmp_path), TWO_MEMBERS._replace(days=500, ca_days=10))
     assert read(tmp_path / "client.crt").not_valid_after_utc == read(tmp_path / "ca.crt").not_valid_after_utc
 
 
@@ -249,12 +251,12 @@ def test_certificates_do_not_outlive_their_authority(tmp_path):
         (Request((), client_name="x" * 65), "is not a valid name"),  # too long for a common name
         (Request((Member("client", ()),), extra_clients=("server",)), "both be client-server.crt"),
         (Request((), days=0), "from 1 to"),
-        (Request((), authority_days=10**9), "from 1 to"),
+        (Request((), ca_days=10**9), "from 1 to"),
     ],
 )
 def test_invalid_requests_are_refused_before_anything_is_written(tmp_path, request_, message):
     with pytest.raises(CertificateError, match=message):
-        make(Folder(tmp_path / "out"), request_)
+        make(CertificateDirectory(tmp_path / "out"), request_)
     assert not (tmp_path / "out").exists()
 
 
@@ -270,19 +272,19 @@ def test_member_and_owner_flags_are_parsed():
 
 
 def test_a_wildcard_matches_one_label(tmp_path):
-    make(Folder(tmp_path), Request((Member("n1", ("*.example.org",)),)))
+    make(CertificateDirectory(tmp_path), Request((Member("n1", ("*.example.org",)),)))
     certificate = read(tmp_path / "n1-server.crt")
     assert CertificateNames(certificate).covers("a.example.org")
     assert not CertificateNames(certificate).covers("a.b.example.org")
 
 
 def test_concurrent_runs_create_one_set(tmp_path):
-    folder = tmp_path / "out"
+    directory = tmp_path / "out"
     failures = []
 
     def make_once():
         try:
-            make(Folder(folder), TWO_MEMBERS)
+            make(CertificateDirectory(directory), TWO_MEMBERS)
         except CertificateError as error:
             failures.append(error)
 
@@ -292,39 +294,39 @@ def test_concurrent_runs_create_one_set(tmp_path):
     for thread in threads:
         thread.join()
     assert failures == []
-    assert {o.action for o in make(Folder(folder), TWO_MEMBERS)} == {"kept"}
+    assert {o.action for o in make(CertificateDirectory(directory), TWO_MEMBERS)} == {"kept"}
 
 
 @pytest.mark.programs
-def test_the_owner_gets_everything_but_the_authorities_keys(tmp_path):
+def test_the_owner_gets_everything_but_the_keys_of_the_cas(tmp_path):
     require(os.getuid() == 0, "changing the owner of a file", "run the tests as root")
-    folder = tmp_path / "out"
-    make(Folder(folder, Owner(12345, 23456)), TWO_MEMBERS)
-    for path in folder.iterdir():
-        wanted = 0 if path.name in ("ca.key", "peer-ca.key") else 12345
-        assert path.stat().st_uid == wanted, path.name
-    assert folder.stat().st_uid == 12345
+    directory = tmp_path / "out"
+    make(CertificateDirectory(directory, Owner(12345, 23456)), TWO_MEMBERS)
+    for path in directory.iterdir():
+        expected = 0 if path.name in ("ca.key", "peer-ca.key") else 12345
+        assert path.stat().st_uid == expected, path.name
+    assert directory.stat().st_uid == 12345
 
 
 def test_the_command_prints_its_results_and_the_flags_to_use(tmp_path):
-    folder = tmp_path / "out"
-    result = run("--out", str(folder), "--member", "n1=10.0.0.1")
+    directory = tmp_path / "out"
+    result = run("--out", str(directory), "--member", "n1=10.0.0.1")
     assert result.returncode == 0, result.stderr
     for message in (
         "5 created, 0 kept",
-        f"--cert-file={folder}/n1-server.crt",
-        f"--peer-trusted-ca-file={folder}/peer-ca.crt",
-        f"export ETCDCTL_CERT={folder}/client.crt",
+        f"--cert-file={directory}/n1-server.crt",
+        f"--peer-trusted-ca-file={directory}/peer-ca.crt",
+        f"export ETCDCTL_CERT={directory}/client.crt",
     ):
         assert message in result.stdout
-    again = run("--out", str(folder), "--member", "n1=10.0.0.1")
+    again = run("--out", str(directory), "--member", "n1=10.0.0.1")
     assert again.returncode == 0
-    assert f"nothing to do in {folder}" in again.stdout
-    other = run("--out", str(folder), "--member", "n1=10.0.0.2")
+    assert f"nothing to do in {directory}" in again.stdout
+    other = run("--out", str(directory), "--member", "n1=10.0.0.2")
     assert other.returncode == 1
     assert other.stderr.startswith("miniraft-certs: ")
     assert "--renew" in other.stderr
-    assert run("--out", str(folder), "--quiet", "--renew", "--member", "n1=10.0.0.2").stdout == ""
+    assert run("--out", str(directory), "--quiet", "--renew", "--member", "n1=10.0.0.2").stdout == ""
 
 
 def test_usage_errors(tmp_path):

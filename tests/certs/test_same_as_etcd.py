@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.client import Client, UnavailableError
 from miniraft.client.transport.certificates import make_context
 from miniraft.server.config.checks import ConfigError
@@ -36,8 +36,8 @@ WE_ACCEPT = {*forms.ACCEPTED, *forms.ONLY_OPENSSL_ACCEPTS}
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory, other_programs):
-    folder = tmp_path_factory.mktemp("forms")
-    return {name: make(forms.Maker(folder / name)) for name, make in FORMS.items()}
+    directory = tmp_path_factory.mktemp("forms")
+    return {name: make(forms.Maker(directory / name)) for name, make in FORMS.items()}
 
 
 def showing(files, protocol):
@@ -174,7 +174,7 @@ def test_members_verdict_on_each_other_and_their_warnings_agree(made, version):
         ("common-name-outside-constraints", "the common name counts"),
     ],
 )
-def test_the_advised_command_mends_the_certificate(tmp_path, form, cause):
+def test_the_advised_command_fixes_the_certificate(tmp_path, form, cause):
     maker = forms.Maker(tmp_path)
     files = FORMS[form](maker)
     try:
@@ -185,15 +185,15 @@ def test_the_advised_command_mends_the_certificate(tmp_path, form, cause):
     assert cause in text
     command = re.search(r"(openssl|printf) .*", text)[0]
     maker.run(command.replace("OLD.", "leaf.").replace("CA.", "ca.").replace("NAME", "a.inside.test"))
-    mended = files._replace(cert=tmp_path / "new.crt", key=next(tmp_path.glob("new.key"), files.key))
-    assert members_connect(mended)
+    fixed = files._replace(cert=tmp_path / "new.crt", key=next(tmp_path.glob("new.key"), files.key))
+    assert members_connect(fixed)
 
 
 @pytest.mark.programs
-def test_an_accepted_certificate_does_not_become_an_authority(tmp_path):
+def test_an_accepted_certificate_does_not_become_a_ca(tmp_path):
     """Not even one that says it is: its own authority allows none below itself."""
     maker = forms.Maker(tmp_path)
-    maker.authority(extensions={"basicConstraints": "CA:TRUE,pathlen:0"})
+    maker.make_ca(extensions={"basicConstraints": "CA:TRUE,pathlen:0"})
     maker.leaf("ca", forms.ANY | {"basicConstraints": "CA:TRUE"}, name="odd")
     maker.leaf("odd")
     odd = maker.files(("odd",))
@@ -265,7 +265,7 @@ HOSTS = [  # the name in the certificate, the host in the URL, and whether they 
 def test_host_names_match_as_in_etcd(tmp_path):
     """etcd matches --client-cert-allowed-hostname with the function that its clients use for servers."""
     maker = forms.Maker(tmp_path)
-    maker.authority()
+    maker.make_ca()
     for name, host, matches in HOSTS:
         maker.leaf("ca", {"subjectAltName": name})
         files = maker.files()
@@ -280,11 +280,11 @@ def test_host_names_match_as_in_etcd(tmp_path):
         assert etcd_allows(tmp_path, files, host) == matches, (name, host)
 
 
-def etcd_allows(folder, files, host):
+def etcd_allows(directory, files, host):
     port, peer = free_port(), f"http://127.0.0.1:{free_port()}"
     url = f"https://127.0.0.1:{port}"
     command = [
-        *(real_binary("etcd"), f"--data-dir={folder}/{port}", "--unsafe-no-fsync", *FAST_ELECTION),
+        *(real_binary("etcd"), f"--data-dir={directory}/{port}", "--unsafe-no-fsync", *FAST_ELECTION),
         *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}", f"--listen-peer-urls={peer}"),
         *Tls(files.cert, files.key, files.cacert).flags(),
         *(f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=default={peer}"),

@@ -16,7 +16,7 @@ HELM, RECOVERY, FROM_BITNAMI, UPGRADE = (
 def block(page, words):
     """Returns the only block that has these words in its text or title."""
     (found,) = [
-        one for one in re.findall(r"^```\w+( .*?)^```", page, re.DOTALL | re.MULTILINE) if words in one
+        block for block in re.findall(r"^```\w+( .*?)^```", page, re.DOTALL | re.MULTILINE) if words in block
     ]
     return found.partition("\n")[2].replace("\\\n", "")
 

@@ -15,12 +15,12 @@ class Node:
         self._container = container
         self._namespace = namespace
         self.storage_class = namespace.name
-        self._folder = f"/var/lib/{namespace.name}"
+        self._directory = f"/var/lib/{namespace.name}"
 
     def __enter__(self):
         name = self._namespace.name
         script = 'for one; do mkdir -p "$one"; mount -t tmpfs -o size=300m,mode=755 tmpfs "$one"; done'
-        self.run("sh", "-ec", script, "sh", *(f"{self._folder}/{name}-{n}" for n in range(_VOLUMES)))
+        self.run("sh", "-ec", script, "sh", *(f"{self._directory}/{name}-{n}" for n in range(_VOLUMES)))
         anywhere = {"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}
         self._namespace.apply(
             *(
@@ -32,7 +32,7 @@ class Node:
                         "storageClassName": name,
                         "capacity": {"storage": "2Gi"},
                         "accessModes": ["ReadWriteOnce"],
-                        "local": {"path": f"{self._folder}/{name}-{number}"},
+                        "local": {"path": f"{self._directory}/{name}-{number}"},
                         "nodeAffinity": {"required": {"nodeSelectorTerms": [anywhere]}},
                     },
                 }
@@ -46,7 +46,7 @@ class Node:
         namespace.kubectl("delete", "statefulsets,deployments,cronjobs,jobs", "--all")
         namespace.kubectl("delete", "pv,nodes", f"--selector=miniraft-test={namespace.name}", "--wait=false")
         namespace.kubectl("delete", "pods", "--all", "--grace-period=1")
-        self.run("sh", "-c", 'umount --quiet --lazy "$0"/*; rm -r "$0"', self._folder)
+        self.run("sh", "-c", 'umount --quiet --lazy "$0"/*; rm -r "$0"', self._directory)
 
     def run(self, *command, stdin=None):
         """Returns the output of a command in the node, which must succeed."""
@@ -64,7 +64,7 @@ class Node:
         """Returns the folder of a claim, once it has one."""
         namespace = namespace or self._namespace
         name = namespace.until(lambda: namespace.get("pvc", claim)["spec"].get("volumeName"), "a volume")
-        return f"{self._folder}/{name}"
+        return f"{self._directory}/{name}"
 
     def build_image(self, source, image):
         """Loads an image that is the tested one with other source files, which needs no download."""
@@ -77,8 +77,8 @@ class Node:
         source.mkdir()
         for program in programs:
             shutil.copy(program, source)
-        folder = "/opt/bitnami/etcd/bin"
-        self._build(source, image, f"COPY etcd* {folder}/\nENV PATH={folder}:$PATH\nWORKDIR /")
+        directory = "/opt/bitnami/etcd/bin"
+        self._build(source, image, f"COPY etcd* {directory}/\nENV PATH={directory}:$PATH\nWORKDIR /")
 
     def _build(self, source, image, steps):
         if f"/{image}\n" in self.run("ctr", "--namespace=k8s.io", "images", "list", "--quiet"):

@@ -66,7 +66,8 @@ class Release:
         pods = self.pods()
         statuses = {name: pods[name]["status"]["containerStatuses"][0] for name in names or pods}
         return {
-            name: one["containerID"] if "running" in one["state"] else None for name, one in statuses.items()
+            name: status["containerID"] if "running" in status["state"] else None
+            for name, status in statuses.items()
         }
 
     def are_updated(self, *names):
@@ -85,8 +86,8 @@ class Release:
         """Returns the first line with these words in the log of a pod."""
 
         def line():
-            logs = [self.namespace.run("kubectl", "logs", one).stdout for one in filter(None, (pod, or_in))]
-            return next((one for one in "".join(logs).splitlines() if words in one), None)
+            logs = [self.namespace.run("kubectl", "logs", name).stdout for name in filter(None, (pod, or_in))]
+            return next((line for line in "".join(logs).splitlines() if words in line), None)
 
         return self.namespace.until(line, f"{pod} to log {words!r}")
 
@@ -187,7 +188,7 @@ class Release:
 
     def _voters_if(self, names):
         members = json.loads(self.ask(names[0], "member", "list", "--write-out=json"))["members"]
-        ids = {one.get("name", ""): one["ID"] for one in members if not one.get("isLearner")}
+        ids = {member.get("name", ""): member["ID"] for member in members if not member.get("isLearner")}
         return len(members) == len(names) and sorted(ids) == names and ids
 
 
@@ -197,6 +198,7 @@ def _is_ready(pod, revision):
         "deletionTimestamp" not in metadata
         and metadata["labels"]["controller-revision-hash"] == revision
         and any(
-            one["type"] == "Ready" and one["status"] == "True" for one in pod["status"].get("conditions", ())
+            condition["type"] == "Ready" and condition["status"] == "True"
+            for condition in pod["status"].get("conditions", ())
         )
     )

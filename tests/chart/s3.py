@@ -3,7 +3,7 @@
 import shutil
 from pathlib import Path
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.requirements import require_program
 
 _KEYS = {"ACCESS_KEY_ID": "operator", "SECRET_ACCESS_KEY": "secret", "EC2_METADATA_DISABLED": "true"}
@@ -16,16 +16,16 @@ class S3:
     def __init__(self, namespace, node):
         require_program("weed")
         self._namespace, self._host = namespace, f"s3.{namespace.name}.svc.cluster.local"
-        self._authority = Authority(namespace.home / "s3")
-        issued = self._authority.issue("s3", (self._host,))
+        self._ca = CertificateAuthority(namespace.home / "s3")
+        issued = self._ca.issue("s3", (self._host,))
         namespace.kubectl(
             "create", "secret", "tls", "tls", "--cert", issued.cert_file, "--key", issued.key_file
         )
         self.give_secrets(namespace)
         namespace.create_claim("s3", node.storage_class)
         with Path(shutil.which("weed")).open("rb") as program:
-            folder = node.volume("s3", namespace)
-            node.run("sh", "-c", 'cat >"$0/weed" && chmod 755 "$0/weed"', folder, stdin=program)
+            directory = node.volume("s3", namespace)
+            node.run("sh", "-c", 'cat >"$0/weed" && chmod 755 "$0/weed"', directory, stdin=program)
         flags = ["-ip=127.0.0.1", "-s3", "-s3.ip.bind=0.0.0.0", "-dir=/tmp", "-master.telemetry=false"]
         flags += ["-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.minFreeSpace=0"]
         flags += ["-s3.port.https=8443", "-s3.cert.file=/tls/tls.crt", "-s3.key.file=/tls/tls.key"]
@@ -56,8 +56,8 @@ class S3:
         variables = _KEYS | {"ENDPOINT_URL": f"https://{self._host}:8443"}
         literals = [f"--from-literal=AWS_{name}={value}" for name, value in variables.items()]
         namespace.kubectl("create", "secret", "generic", "aws", *literals)
-        authority = f"--from-file=ca.crt={self._authority.cert_file}"
-        namespace.kubectl("create", "secret", "generic", "s3-ca", authority)
+        ca = f"--from-file=ca.crt={self._ca.cert_file}"
+        namespace.kubectl("create", "secret", "generic", "s3-ca", ca)
 
     def run(self, code):
         """Runs Python with boto3's client `s3`, and returns the finished process."""

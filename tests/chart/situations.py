@@ -89,7 +89,7 @@ def create_root_password(release):
 # Upgrades -------------------------------------------------------------------------------------
 def test_an_upgrade_waits_for_a_pod_that_is_down(store, node):
     ids = start(store)
-    mend = break_member(store, node, "store-0")
+    repair = break_member(store, node, "store-0")
     healthy = store.containers("store-1", "store-2")
     notes = store.helm("upgrade", image=MISSING_IMAGE)
     assert "Not ready before this upgrade: store-0." in notes
@@ -99,7 +99,7 @@ def test_an_upgrade_waits_for_a_pod_that_is_down(store, node):
     assert store.containers(*healthy) == healthy
 
     store.wait_for_state("store-0", "ErrImageNeverPull")
-    mend()
+    repair()
     store.namespace.helm("rollback", "store")
     assert store.settle(3) == ids
     assert store.containers("store-1").items() < healthy.items()
@@ -112,25 +112,25 @@ def test_a_pod_that_fails_during_a_restart_stops_it(store, node):
     store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 3600}}')
     store.namespace.kubectl("rollout", "restart", "statefulset/store")
     store.namespace.until(lambda: store.are_updated("store-2"), "store-2 to be replaced")
-    mend = break_member(store, node, "store-0")
+    repair = break_member(store, node, "store-0")
     store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 0}}')
     store.wait_for_line("store-1", "it waits for store-0")
     store.wait_for_write()
     assert store.containers("store-1") == last
 
     follow(store, re.search(r"`(kubectl delete pod \S+ --grace.*?)`", HELM)[1].replace("POD", "store-1"))
-    mend()
+    repair()
     assert store.settle(3) == ids
 
 
 def test_a_deleted_pod_waits_for_one_that_is_down(store, node):
     """As when a node manager deletes it, which the disruption budget does not prevent."""
     ids = start(store)
-    mend = break_member(store, node, "store-0")
+    repair = break_member(store, node, "store-0")
     store.namespace.kubectl("delete", "pod", "store-1", "--grace-period=86400", "--wait=false")
     store.wait_for_line("store-1", "it waits for store-0")
     store.wait_for_write()
-    mend()
+    repair()
     assert store.settle(3) == ids
 
 
@@ -178,7 +178,7 @@ def test_one_upgrade_changes_the_pods_and_their_number(store):
 
 
 @pytest.mark.parametrize("is_earlier", [False, True], ids=["this chart", "the earlier chart"])
-def test_an_upgrade_mends_a_first_install_with_a_wrong_image(store, tmp_path, is_earlier):
+def test_an_upgrade_fixes_a_first_install_with_a_wrong_image(store, tmp_path, is_earlier):
     create_root_password(store)
     if is_earlier:
         store.chart = export(EARLIER_RELEASE, tmp_path / "earlier") / "chart"
@@ -228,7 +228,7 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     store.chart = earlier / "chart"
     ids = start(store, image={"repository": "miniraft", "tag": EARLIER_RELEASE})
     store.chart = CHART
-    mend = break_member(store, node, "store-0")
+    repair = break_member(store, node, "store-0")
     assert "would lose its majority when this upgrade stops store-2" in store.refusal("upgrade", image=image)
 
     healthy = store.containers("store-1", "store-2")
@@ -237,7 +237,7 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     store.namespace.helm("upgrade", "store", CHART, "--reuse-values")
     store.wait_for_write()
     assert store.containers(*healthy) == healthy
-    mend()
+    repair()
     follow_manual(store, '"RollingUpdate"', UPGRADE)
     assert store.settle(3) == ids
     store.helm("upgrade", image=image)
@@ -281,7 +281,7 @@ def test_a_dependency_keeps_the_name_of_its_volumes(store, tmp_path):
         (parent / "Chart.yaml").write_text("{apiVersion: v2, name: parent, version: 1.0.0}")
         values = json.dumps({"miniraft": store.values | {"replicas": 1}})
         store.namespace.helm(verb, name, parent, "--values=-", stdin=values)
-        return [one["metadata"]["name"] for one in store.namespace.get("statefulsets")["items"]]
+        return [item["metadata"]["name"] for item in store.namespace.get("statefulsets")["items"]]
 
     assert deploy("install", "store", export(EARLIER_RELEASE, tmp_path / "earlier") / "chart") == ["store"]
     store.start_writer()
@@ -386,13 +386,13 @@ def test_a_pod_on_a_node_that_is_gone(store):
     tolerations = [{"key": namespace.name, "operator": "Exists"}]
     ids = start(store, tolerations=tolerations, affinity={"nodeAffinity": preferred})
     labels = {"kubernetes.io/os": "linux", "kubernetes.io/hostname": "gone", "miniraft-test": namespace.name}
-    room = {"cpu": "64", "memory": "64Gi", "pods": "10"}
+    capacity = {"cpu": "64", "memory": "64Gi", "pods": "10"}
     gone = {
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {"name": namespace.name, "labels": labels},
         "spec": {"taints": [{"key": namespace.name, "effect": "NoSchedule"}]},
-        "status": {"capacity": room, "conditions": [{"type": "Ready", "status": "True"}]},
+        "status": {"capacity": capacity, "conditions": [{"type": "Ready", "status": "True"}]},
     }
     namespace.apply(gone)
     namespace.until(lambda: len(namespace.get("node", namespace.name)["spec"]["taints"]) == 1, "the node")

@@ -55,7 +55,7 @@ def etcd(namespace, node):  # noqa: F811 (fixtures)
 
 def members(release):
     listed = json.loads(release.namespace.kubectl(*ETCDCTL, "member", "list", "--write-out=json"))["members"]
-    return {one["name"]: (one["ID"], *one["peerURLs"]) for one in listed}
+    return {member["name"]: (member["ID"], *member["peerURLs"]) for member in listed}
 
 
 def check_moved(release, before, domain):

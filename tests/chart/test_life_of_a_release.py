@@ -146,12 +146,12 @@ def renew_the_certificate(release):
 
 def install_on_the_kept_volumes(release):
     """The writer goes on with the certificate that it has."""
-    ids, authority = release.ids, _secrets(release)["etcd-ca"]
+    ids, ca = release.ids, _secrets(release)["etcd-ca"]
     _uninstall(release)
     assert "a restore never replaces data" in release.refusal("install", restore={"claim": "backups"})
     release.helm("install")
     assert release.settle(3) == ids
-    assert _secrets(release)["etcd-ca"] == authority
+    assert _secrets(release)["etcd-ca"] == ca
 
 
 def restore_from_a_backup(release):

@@ -54,12 +54,14 @@ def render(helm, *flags, **values):
     """Returns the objects by KIND/NAME."""
     done = helm("template", "store", "--namespace=apps", *flags, **values)
     assert done.returncode == 0, done.stderr
-    return {f"{one['kind']}/{one['metadata']['name']}": one for one in yaml.safe_load_all(done.stdout) if one}
+    return {
+        f"{item['kind']}/{item['metadata']['name']}": item for item in yaml.safe_load_all(done.stdout) if item
+    }
 
 
 def templates(objects):
     """Returns the templates of all pods."""
-    specs = [one["spec"].get("jobTemplate", one)["spec"] for one in objects.values() if "spec" in one]
+    specs = [item["spec"].get("jobTemplate", item)["spec"] for item in objects.values() if "spec" in item]
     return [spec["template"] for spec in specs if "template" in spec]
 
 
@@ -98,15 +100,20 @@ def test_own_secrets_replace_the_generated_ones(helm):
 
 
 def _mounted_secrets(objects):
-    return {one["secret"]["secretName"] for pod in pods(objects) for one in pod["volumes"] if "secret" in one}
+    return {
+        volume["secret"]["secretName"]
+        for pod in pods(objects)
+        for volume in pod["volumes"]
+        if "secret" in volume
+    }
 
 
 def test_the_service_monitor_selects_only_the_service_with_the_metrics(helm):
     objects = render(helm, **EVERYTHING)
     monitor = objects["ServiceMonitor/store"]
-    wanted = monitor["spec"]["selector"]["matchLabels"].items()
-    services = [one for one in objects.values() if one["kind"] == "Service"]
-    (service,) = [one for one in services if wanted <= one["metadata"]["labels"].items()]
+    selector = monitor["spec"]["selector"]["matchLabels"].items()
+    services = [item for item in objects.values() if item["kind"] == "Service"]
+    (service,) = [service for service in services if selector <= service["metadata"]["labels"].items()]
     assert monitor["spec"]["endpoints"][0]["port"] in [port["name"] for port in service["spec"]["ports"]]
     assert monitor["metadata"]["labels"]["release"] == "prometheus"
 
@@ -177,7 +184,7 @@ SET = (
 
 def test_values_mean_what_was_typed(helm):
     objects = render(helm, OWN_SECRETS, text=TYPED)
-    assert objects == render(helm, OWN_SECRETS, *(f"--set={one}" for one in SET))
+    assert objects == render(helm, OWN_SECRETS, *(f"--set={setting}" for setting in SET))
     template, service = objects["StatefulSet/store"]["spec"]["template"], objects["Service/store"]
     pod, member = template["spec"], template["spec"]["containers"][0]
     assert member["image"] == "host:5000/miniraft:20260101"

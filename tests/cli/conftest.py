@@ -1,7 +1,7 @@
 """These commands are tested on the same servers as etcdctl-py."""
 
 from tests.etcdctl_py.conftest import (  # noqa: F401
-    authority,
+    ca,
     mutual_tls_server,
     program,
     server,

@@ -34,7 +34,10 @@ def public_calls():
             if owner in _NOT_MADE:
                 continue
             waiting |= {
-                f"{owner}.{one}" for base in _PROTOCOLS if issubclass(kind, base) for one in _PROTOCOLS[base]
+                f"{owner}.{method}"
+                for base in _PROTOCOLS
+                if issubclass(kind, base)
+                for method in _PROTOCOLS[base]
             }
             for name in dir(kind):
                 found = inspect.getattr_static(kind, name)

@@ -123,12 +123,12 @@ def _running_loop():
 class Cluster:
     """Members `a`, `b` and `c`; they reach each other through `PeerNetwork`."""
 
-    def __init__(self, program, folder):
+    def __init__(self, program, directory):
         self.program = program
         self.command = [*PROGRAMS[program]()]
         # 3.4 always syncs, and without the flag a member that rejoins deposes the leader.
         self.command.append("--pre-vote" if program == "etcd-3.4" else "--unsafe-no-fsync")
-        self.folder = folder
+        self.directory = directory
         self.ports = {name: free_port() for name in "abc"}
         self._own_ports = {name: free_port() for name in "abc"} if grpc_proxy.IS_EVERYWHERE else self.ports
         self._proxies = contextlib.ExitStack()
@@ -146,7 +146,7 @@ class Cluster:
             self.start(name)
         for name, port in self._own_ports.items():
             if port != self.ports[name]:
-                proxy = grpc_proxy.running_proxy(f"127.0.0.1:{port}", self.folder, self.ports[name])
+                proxy = grpc_proxy.running_proxy(f"127.0.0.1:{port}", self.directory, self.ports[name])
                 self._proxies.enter_context(proxy)
         self.wait_for_leader()
         return self
@@ -163,9 +163,9 @@ class Cluster:
         url = f"http://127.0.0.1:{self._own_ports[name]}"
         peers = {other: f"http://127.0.0.1:{port}" for other, port in self.network.ports.items()}
         flags = member_flags(
-            name, self.folder / name, url, peers[name], listen_peer_url=listen, cluster=peers
+            name, self.directory / name, url, peers[name], listen_peer_url=listen, cluster=peers
         )
-        self.processes[name] = launch([*self.command, *flags, *FLAGS], self.folder / f"{name}.log")
+        self.processes[name] = launch([*self.command, *flags, *FLAGS], self.directory / f"{name}.log")
 
     def kill(self, name):
         process = self.processes.pop(name)
@@ -227,7 +227,7 @@ class Cluster:
         return until(new_leader, lambda: "\n".join(map(self.log, self.ports)))
 
     def log(self, name):
-        return (self.folder / f"{name}.log").read_text(errors="replace")[-2000:]
+        return (self.directory / f"{name}.log").read_text(errors="replace")[-2000:]
 
     def put(self, key, value):
         return self.retry(lambda client: client.put(key, value)).revision

@@ -214,9 +214,9 @@ class Trial:
             if self.method not in ("iterate", "enter", "acquire"):  # those may wait for the parent
                 outcomes.append(await self.outcome(self.repeat(0.01)))
             outcomes.append(await self.outcome(self.leave()))
-            for one in outcomes:
-                if isinstance(one, BaseException) and not isinstance(one, EtcdError | TimeoutError):
-                    raise one  # noqa: TRY301
+            for result in outcomes:
+                if isinstance(result, BaseException) and not isinstance(result, EtcdError | TimeoutError):
+                    raise result  # noqa: TRY301
             if not self.client._connection.closed.is_set():
                 assert (await _done(self.client.get("listed/a"))).text == "1"
             await _done(self.client.close())
@@ -288,7 +288,7 @@ class Trial:
 
     def background(self):
         tasks = () if self.is_blocking else asyncio.all_tasks() - {asyncio.current_task()}
-        return [*tasks, *(one for one in threading.enumerate() if one.name.startswith("etcd"))]
+        return [*tasks, *(thread for thread in threading.enumerate() if thread.name.startswith("etcd"))]
 
     async def until(self, condition):
         while not condition():

@@ -49,8 +49,8 @@ WAIT_SECONDS = 20
 @pytest.fixture(scope="module", params=PROGRAMS)
 def server(request, tmp_path_factory):
     """One member; its address and the name of its program."""
-    folder = tmp_path_factory.mktemp(request.param)
-    with running_server(folder, "--bcrypt-cost=4", program=PROGRAMS[request.param]()) as address:
+    directory = tmp_path_factory.mktemp(request.param)
+    with running_server(directory, "--bcrypt-cost=4", program=PROGRAMS[request.param]()) as address:
         yield address, request.param
 
 
@@ -98,13 +98,13 @@ def test_keys(run):
         await done(client.put("b", "3"))
         await done(client.put("c", "4"))
         everything = await done(client.get_range(prefix(""), limit=2))
-        assert [one.key for one in everything] == [b"a", b"b"]
+        assert [pair.key for pair in everything] == [b"a", b"b"]
         assert (everything.total, everything.more, everything.revision) == (3, True, second.revision + 2)
         newest = await done(client.get_range(key_range("a"), sort_by="mod", descending=True, keys_only=True))
-        assert [(one.key, one.value) for one in newest] == [(b"c", b""), (b"b", b""), (b"a", b"")]
+        assert [(pair.key, pair.value) for pair in newest] == [(b"c", b""), (b"b", b""), (b"a", b"")]
         assert (await done(client.get_range(key_range("a", "c"), count_only=True))).total == 2
         gone = await done(client.delete(key_range("b"), previous=True))
-        assert (gone.deleted, [one.text for one in gone.previous]) == (2, ["3", "4"])
+        assert (gone.deleted, [pair.text for pair in gone.previous]) == (2, ["3", "4"])
 
     run(scenario)
 
@@ -160,7 +160,7 @@ def test_a_watch(run):
             assert (changed.text, changed.previous.text, changed.created) == ("b", "a", False)
             assert watch.revision == created.revision  # it advances only after a whole transaction
             rest = [await done(watch.next(WAIT_SECONDS)) for _ in range(3)]
-            assert [(one.key, one.deleted) for one in rest] == [
+            assert [(event.key, event.deleted) for event in rest] == [
                 (b"w/2", False),
                 (b"w/1", True),
                 (b"w/2", True),
@@ -169,7 +169,7 @@ def test_a_watch(run):
             with pytest.raises(TimeoutError, match="nothing changed within"):
                 await done(watch.next(0.01))
             await done(client.put("w/3", "d"))
-            assert [one.text for one in await done(watch.read(WAIT_SECONDS))] == ["d"]
+            assert [event.text for event in await done(watch.read(WAIT_SECONDS))] == ["d"]
         assert await done(watch.next()) is None
         async with opened(client.watch("w/1", start=created.revision, puts=False)) as deletions:
             assert (await done(deletions.next(WAIT_SECONDS))).deleted
@@ -236,8 +236,8 @@ def test_closing_a_client_ends_its_pending_calls(server):
         running = [threads.submit(work) for work in (read, read, read, watch.next)]
         time.sleep(0.1)
         client.close()
-        for one in running:
-            assert isinstance(one.exception(WAIT_SECONDS), ClosedError)
+        for future in running:
+            assert isinstance(future.exception(WAIT_SECONDS), ClosedError)
     with pytest.raises(ClosedError):
         client.put("a", "1")
 
@@ -433,7 +433,7 @@ def test_a_learner_that_has_not_started_can_be_updated_but_not_promoted(run):
             with pytest.raises(RefusedError, match="in sync with leader"):
                 await done(client.cluster.promote(learner.id))
             members = await done(client.cluster.update(learner.id, urls))
-            assert [one.peer_urls for one in members if one.id == learner.id] == [urls]
+            assert [member.peer_urls for member in members if member.id == learner.id] == [urls]
         finally:
             await done(client.cluster.remove(learner.id))
 
@@ -518,7 +518,7 @@ def test_revoking_permissions_and_roles(run):
         await done(auth.permit("writer", "a", "READ"))
         await done(auth.permit("writer", prefix("a"), "WRITE"))
         await done(auth.forbid("writer", prefix("a")))
-        assert [one.access for one in await done(auth.permissions("writer"))] == ["READ"]
+        assert [permission.access for permission in await done(auth.permissions("writer"))] == ["READ"]
         await done(auth.add_user("bob", "secret"))
         await done(auth.grant_role("bob", "writer"))
         await done(auth.revoke_role("bob", "writer"))

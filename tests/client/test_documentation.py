@@ -79,12 +79,12 @@ def test_a_lock(cluster, client):
                 outcomes.append(None)  # may or may not have been sold
 
     shops = [threading.Thread(target=shop, daemon=True) for _ in range(2)]
-    for one in shops:
-        one.start()
+    for worker in shops:
+        worker.start()
     until(lambda: len(outcomes) > 4)
     cluster.kill(cluster.leader())
-    for one in shops:
-        one.join(PATIENCE_SECONDS)
+    for worker in shops:
+        worker.join(PATIENCE_SECONDS)
     assert client.get("stock/lamp").text == "0"
     assert outcomes.count(True) <= 20 <= outcomes.count(True) + outcomes.count(None)
 

@@ -24,7 +24,7 @@ from miniraft.client import (
 from miniraft.client import messages as pb
 from miniraft.client.environment import read_settings
 from miniraft.errors import Code
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.dns_server import dns_records
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
@@ -41,15 +41,15 @@ def set_variables(monkeypatch):
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
     """A member that requires client certificates: its address, and the variables for the files."""
-    folder = tmp_path_factory.mktemp("secure")
-    authority = Authority(folder)
+    directory = tmp_path_factory.mktemp("secure")
+    ca = CertificateAuthority(directory)
     own, ann = (
-        authority.issue("server", hosts=("127.0.0.1", "localhost", "good.test")),
-        authority.issue("ann"),
+        ca.issue("server", hosts=("127.0.0.1", "localhost", "good.test")),
+        ca.issue("ann"),
     )
-    tls = Tls(own.cert_file, own.key_file, authority.cert_file)
-    with running_server(folder, *FAST_ELECTION, program=PROGRAMS["miniraft"](), tls=tls) as address:
-        yield address, {"CACERT": authority.cert_file, "CERT": ann.cert_file, "KEY": ann.key_file}
+    tls = Tls(own.cert_file, own.key_file, ca.cert_file)
+    with running_server(directory, *FAST_ELECTION, program=PROGRAMS["miniraft"](), tls=tls) as address:
+        yield address, {"CACERT": ca.cert_file, "CERT": ann.cert_file, "KEY": ann.key_file}
 
 
 # Pickle and copy ----------------------------------------------------------------------------
@@ -85,7 +85,7 @@ def test_every_result_can_be_pickled_and_copied(etcd):
     for result in results:
         for clone in clones(result):
             assert (type(clone), clone) == (type(result), result)
-    assert {(one.revision, one.total, one.more) for one in clones(results[3])} == {
+    assert {(result.revision, result.total, result.more) for result in clones(results[3])} == {
         (results[1].revision, 2, True)
     }
     assert set(result_classes()) <= set(map(type, results))

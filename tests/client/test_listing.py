@@ -103,8 +103,8 @@ def test_a_listing_agrees_with_splitting_all_keys(client, separator):
     fill(client, keys)
     for folder in (b"", separator, b"a" + separator, b"\xff" + separator, b"none" + separator):
         parts = (name[len(folder) :].partition(separator) for name in keys if name.startswith(folder))
-        wanted = dict.fromkeys((folder + name + end, name, bool(end)) for name, end, _ in parts)
-        assert list(client.list_folder(folder, separator=separator)) == list(wanted)
+        expected = dict.fromkeys((folder + name + end, name, bool(end)) for name, end, _ in parts)
+        assert list(client.list_folder(folder, separator=separator)) == list(expected)
 
 
 def test_a_listing_does_not_read_what_is_in_the_folders(client, pages):

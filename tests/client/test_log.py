@@ -19,7 +19,9 @@ def logged(caplog):
     """Returns the client's messages so far."""
     caplog.set_level(logging.DEBUG, "miniraft.client")
     return lambda: [
-        f"{one.levelname} {one.message}" for one in caplog.records if one.name == "miniraft.client"
+        f"{record.levelname} {record.message}"
+        for record in caplog.records
+        if record.name == "miniraft.client"
     ]
 
 

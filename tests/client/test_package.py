@@ -50,7 +50,7 @@ def test_a_client_needs_no_grpcio(etcd):
 
 def test_every_class_that_a_method_takes_or_returns_can_be_imported():
     public = [getattr(miniraft.client, name) for name in miniraft.client.__all__]
-    assert [one.__name__ for one in public[1:]] == miniraft.client.__all__[1:]  # the first is KEEP
+    assert [item.__name__ for item in public[1:]] == miniraft.client.__all__[1:]  # the first is KEEP
     named = set()
     for kind in filter(inspect.isclass, public):
         for name, member in inspect.getmembers(kind):
@@ -168,7 +168,9 @@ def test_an_abandoned_watch_stops_its_threads(etcd):
             break
         deadline = time.monotonic() + PATIENCE_SECONDS
         # The server in this process starts threads too, when it first needs them.
-        while new := [one for one in threading.enumerate() if one not in before and "etcd" in one.name]:
+        while new := [
+            thread for thread in threading.enumerate() if thread not in before and "etcd" in thread.name
+        ]:
             assert time.monotonic() < deadline, new
             time.sleep(0.01)
 

@@ -22,34 +22,34 @@ BUMP = ("--bump-revision=1000000000", "--mark-compacted")
 class Member:
     """A cluster of one, which comes back at the same address with other data."""
 
-    def __init__(self, program, folder):
-        self.program, self.folder = program, folder
+    def __init__(self, program, directory):
+        self.program, self.directory = program, directory
         self.url, self.peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
-        self.identity = ["--name=m", f"--data-dir={folder / 'data'}", f"--initial-cluster=m={self.peer}"]
+        self.identity = ["--name=m", f"--data-dir={directory / 'data'}", f"--initial-cluster=m={self.peer}"]
         self.identity.append(f"--initial-advertise-peer-urls={self.peer}")
         self.client = Client(self.url, timeout=PATIENCE_SECONDS).idempotent()
 
     def start(self, *flags):
         urls = [f"--{kind}-client-urls={self.url}" for kind in ("listen", "advertise")]
         command = [*PROGRAMS[self.program](), *self.identity, *urls, f"--listen-peer-urls={self.peer}"]
-        with (self.folder / "log").open("ab") as log:
+        with (self.directory / "log").open("ab") as log:
             self.process = start([*command, *FAST_ELECTION, "--unsafe-no-fsync", *flags], log, None)
 
     def wipe(self):
         self.process.kill()
         self.process.wait()
-        shutil.rmtree(self.folder / "data", ignore_errors=True)
+        shutil.rmtree(self.directory / "data", ignore_errors=True)
 
     def back_up(self):
         with self.client.maintenance.snapshot() as pieces:
-            (self.folder / "backup.db").write_bytes(b"".join(pieces))
+            (self.directory / "backup.db").write_bytes(b"".join(pieces))
 
     def restore(self, *flags):
         self.wipe()
         tool = (
             real_binary("etcdutl") if self.program == "etcd" else Path(sys.executable).with_name("etcdutl-py")
         )
-        command = [tool, "snapshot", "restore", self.folder / "backup.db", *self.identity, *flags]
+        command = [tool, "snapshot", "restore", self.directory / "backup.db", *self.identity, *flags]
         subprocess.run(command, check=True, capture_output=True)
         self.start()
 

@@ -39,8 +39,10 @@ ENDS_AT_ONCE = {
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("member")
-    with running_server(folder, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS["miniraft"]()) as address:
+    directory = tmp_path_factory.mktemp("member")
+    with running_server(
+        directory, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS["miniraft"]()
+    ) as address:
         yield address
 
 

@@ -40,14 +40,14 @@ def test_the_parts_survive_an_exception_a_sum_and_a_copy():
 
 
 def test_a_flag_in_a_path_is_not_taken_for_advice(tmp_path):
-    folder = tmp_path / "--data-dir {}"
-    first = DataDirectory(folder)
+    directory = tmp_path / "--data-dir {}"
+    first = DataDirectory(directory)
     with pytest.raises(DataDirectoryError) as refused:
-        DataDirectory(folder)
+        DataDirectory(directory)
     first.release()
     assert str(refused.value).endswith("of its own with --data-dir")
     said = EMBEDDED.say(str(refused.value))
-    assert said.startswith(f"{folder}: another process")
+    assert said.startswith(f"{directory}: another process")
     assert said.endswith("of its own with folder=")
 
 
@@ -71,10 +71,10 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
 
 def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):
     config = load(["--force-new-cluster"], {}).config
-    folder = DataDirectory(tmp_path)
+    directory = DataDirectory(tmp_path)
     with pytest.raises(BootstrapError, match=r"--force-new-cluster creates .* or omit the flag") as refused:
-        asyncio.run(bootstrap(config, folder, None, None))
-    folder.release()
+        asyncio.run(bootstrap(config, directory, None, None))
+    directory.release()
     for words in (words_of(*POD), EMBEDDED):
         said = words.say(with_remedy(refused.value, "data"))
         assert said.startswith("the file force-new-cluster creates a cluster")

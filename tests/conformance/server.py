@@ -72,12 +72,12 @@ class Server:
 
 
 @contextlib.contextmanager
-def both_running(folder, *flags):
+def both_running(directory, *flags):
     """Yields the real etcd and a miniraft member, as Servers."""
     etcd = (str(real_binary("etcd")),)
     with (
-        running_server(folder / "real", *FAST_ELECTION, *flags, program=etcd) as real,
-        running_server(folder / "ours", *flags, program=MINIRAFT) as ours,
+        running_server(directory / "real", *FAST_ELECTION, *flags, program=etcd) as real,
+        running_server(directory / "ours", *flags, program=MINIRAFT) as ours,
     ):
         pair = Server(real), Server(ours)
         yield pair

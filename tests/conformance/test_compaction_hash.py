@@ -27,7 +27,9 @@ class Pair:
 
     def delete(self, key, range_end=b""):
         request = rpc.DeleteRangeRequest(key=key, range_end=range_end)
-        self.same_revision("DeleteRange", lambda one: run(self.keyspace.delete_range_in_steps(one)), request)
+        self.same_revision(
+            "DeleteRange", lambda deletion: run(self.keyspace.delete_range_in_steps(deletion)), request
+        )
 
     def same_revision(self, name, own, request):
         assert self.client.call(name, request).header.revision == own(request).revision

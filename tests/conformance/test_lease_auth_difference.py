@@ -90,13 +90,13 @@ def comparable(answer):
 
 
 @contextlib.contextmanager
-def two_servers(folder, *flags):
+def two_servers(directory, *flags):
     """The real etcd and ours, with the same users."""
     with contextlib.ExitStack() as resources:
-        (folder / "etcd").mkdir()
-        real = resources.enter_context(running_etcd(folder / "etcd", *FAST_BCRYPT, *flags))
+        (directory / "etcd").mkdir()
+        real = resources.enter_context(running_etcd(directory / "etcd", *FAST_BCRYPT, *flags))
         ours = resources.enter_context(
-            running_server(folder / "ours", *FAST_BCRYPT, *flags, program=MINIRAFT)
+            running_server(directory / "ours", *FAST_BCRYPT, *flags, program=MINIRAFT)
         )
         pair = Server(real), Server(ours)
         for server in pair:

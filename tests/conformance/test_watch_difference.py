@@ -213,12 +213,12 @@ class Example:
     def _write(self, request, protocol=GRPC):
         return same(self._servers, request, protocol).header.revision
 
-    def _create(self, wanted):
-        start = wanted.start if wanted.offset is None else max(1, self._revision + wanted.offset)
+    def _create(self, creation):
+        start = creation.start if creation.offset is None else max(1, self._revision + creation.offset)
         self._furthest_start = max(self._furthest_start, start)
         for pair in self._pairs:
             for stream in pair:
-                stream.create(**wanted.options, start_revision=start)
+                stream.create(**creation.options, start_revision=start)
         if 0 < start <= self._compacted_to:
             self._settle()  # or its id would be free again on one server earlier than on the other
 

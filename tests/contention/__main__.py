@@ -33,9 +33,9 @@ def main():
         PROGRAMS[program]()
     except (pytest.skip.Exception, pytest.fail.Exception) as missing:
         parser.error(missing.msg)
-    folder, began = Path(tempfile.mkdtemp(prefix=f"miniraft-contention-{seed}-")), time.monotonic()
-    print(f"{program}, seed {seed}; notes and logs are in {folder} until it has passed", flush=True)
-    with Cluster(program, folder) as cluster, Director(cluster, folder, seed) as director:
+    directory, began = Path(tempfile.mkdtemp(prefix=f"miniraft-contention-{seed}-")), time.monotonic()
+    print(f"{program}, seed {seed}; notes and logs are in {directory} until it has passed", flush=True)
+    with Cluster(program, directory) as cluster, Director(cluster, directory, seed) as director:
         found = director.run(
             lambda: time.monotonic() - began < 60 * options.minutes,
             lambda summary: print(f"{time.monotonic() - began:4.0f} s: {summary}", flush=True),
@@ -45,7 +45,7 @@ def main():
         print(*found, f"FAILED. Repeat: {again}{' --etcd' * options.etcd}", sep="\n")
         return 1
     print(f"passed: {director.summary()}; no lease or key is left")
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return 0
 
 

@@ -53,11 +53,11 @@ def complete(work):
 
 
 class Contender:
-    def __init__(self, folder, endpoints, seed):
-        self.folder = Path(folder)
+    def __init__(self, directory, endpoints, seed):
+        self.directory = Path(directory)
         self.endpoints = endpoints
         self.random = random.Random(seed)
-        self.notes = os.open(self.folder / "notes", os.O_WRONLY | os.O_APPEND)
+        self.notes = os.open(self.directory / "notes", os.O_WRONLY | os.O_APPEND)
         self.parent_id, self.process_id = os.getppid(), os.getpid()
         self.client = self.condition = self.task = None
         self.is_interruptible = self.wants_fork = False
@@ -68,7 +68,7 @@ class Contender:
         os.write(self.notes, line.encode() + b"\n")
 
     def goes_on(self):
-        return os.getppid() == self.parent_id and not (self.folder / "stop").exists()
+        return os.getppid() == self.parent_id and not (self.directory / "stop").exists()
 
     def new_lock(self):
         self.condition = None
@@ -114,7 +114,7 @@ class Contender:
     def order(self):
         """The number of the director's order to stay in the lock, if there is one."""
         with contextlib.suppress(FileNotFoundError):
-            return (self.folder / "stay").read_text()
+            return (self.directory / "stay").read_text()
 
     def fork(self, lock):
         self.wants_fork = False

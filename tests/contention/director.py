@@ -27,9 +27,9 @@ _ROOT = Path(__file__).parents[2]
 class Director:
     """Each fault waits for what it needs to see, so a slow machine only makes a run longer."""
 
-    def __init__(self, cluster, folder, seed):
+    def __init__(self, cluster, directory, seed):
         self.cluster = cluster
-        self.folder = folder
+        self.directory = directory
         self.seed = seed
         self.random = random.Random(seed)
         self.faults = Counter()
@@ -40,7 +40,7 @@ class Director:
         self._read_bytes = 0
 
     def __enter__(self):
-        (self.folder / "notes").touch()
+        (self.directory / "notes").touch()
         self._first_revision = self.cluster.put("contention/begin", "")
         return self
 
@@ -86,7 +86,7 @@ class Director:
         """Until another process has the lock."""
         paused = holder["process"], self._any()
         self._signal(signal.SIGSTOP, *paused)
-        self._wait_for("held", (self.folder / "stay").unlink)  # the next holder may be there already
+        self._wait_for("held", (self.directory / "stay").unlink)  # the next holder may be there already
         self._signal(signal.SIGCONT, *paused)
 
     def kill_holder(self, holder):
@@ -120,8 +120,8 @@ class Director:
         endpoints = ",".join(self.cluster.endpoints)
         for kind in kinds:
             command = [sys.executable, "-W", "ignore:This process", "-m", "tests.contention.contender", kind]
-            command += [self.folder, endpoints, f"{self.seed} {next(self._numbers)}"]
-            with (self.folder / "errors").open("ab") as errors:
+            command += [self.directory, endpoints, f"{self.seed} {next(self._numbers)}"]
+            with (self.directory / "errors").open("ab") as errors:
                 process = subprocess.Popen(command, cwd=_ROOT, stderr=errors, start_new_session=True)
             self.processes[process.pid] = process, kind
         self._wait_for_all("started")
@@ -139,7 +139,7 @@ class Director:
 
     @contextlib.contextmanager
     def _holder(self):
-        order, file = str(next(self._numbers)), self.folder / "stay"
+        order, file = str(next(self._numbers)), self.directory / "stay"
         try:
             yield self._wait_for("stays", lambda: file.write_text(order), order=order)
         finally:
@@ -147,10 +147,10 @@ class Director:
 
     def _wait_for(self, kind, action=lambda: None, **fields):
         """Does an action and returns the next note of a kind."""
-        known, wanted = len(self._read()), {"kind": kind, **fields}.items()
+        known, expected = len(self._read()), {"kind": kind, **fields}.items()
         action()
         return until(
-            lambda: next((note for note in self._read()[known:] if note.items() >= wanted), None),
+            lambda: next((note for note in self._read()[known:] if note.items() >= expected), None),
             lambda: f"no note {kind!r}; the queue: {self.cluster.client.get_range(prefix(LOCK))}",
             2 * PATIENCE_SECONDS,
         )
@@ -166,8 +166,8 @@ class Director:
 
     def _read(self):
         for process, _ in self.processes.values():
-            assert process.poll() is None, (self.folder / "errors").read_text()[-3000:]
-        with (self.folder / "notes").open("rb") as file:
+            assert process.poll() is None, (self.directory / "errors").read_text()[-3000:]
+        with (self.directory / "notes").open("rb") as file:
             file.seek(self._read_bytes)
             lines = [line for line in file if line.endswith(b"\n")]
         self._read_bytes += sum(map(len, lines))
@@ -175,7 +175,7 @@ class Director:
         return self.notes
 
     def _finish(self):
-        (self.folder / "stop").touch()
+        (self.directory / "stop").touch()
         self.cluster.heal()
         self._wait_for_all("idle")
         client = self.cluster.client

@@ -40,9 +40,9 @@ def wal(request):
     return request.param
 
 
-def contents_of(folder):
-    paths = sorted(folder.rglob("*"))
-    return [(path.relative_to(folder), path.is_file() and path.read_bytes()) for path in paths]
+def contents_of(directory):
+    paths = sorted(directory.rglob("*"))
+    return [(path.relative_to(directory), path.is_file() and path.read_bytes()) for path in paths]
 
 
 @contextmanager
@@ -133,7 +133,7 @@ def states_after(copies, wal, *, twice=False):
         with crashes(copy) as again:
             state = start(copy, wal)
         if twice:
-            assert {start(one, wal) for one in again} == {state}
+            assert {start(copy, wal) for copy in again} == {state}
         if states[-1:] != [state]:
             states.append(state)
     return states
@@ -190,10 +190,10 @@ def test_a_new_directory(base, wal):
 
 
 def write_etcds(base, wal):
-    for folder, files in ((base / "data" / "member", ETCDS_FILES), (base / wal, ETCDS_LOG)):
+    for directory, files in ((base / "data" / "member", ETCDS_FILES), (base / wal, ETCDS_LOG)):
         for name, data in files.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_bytes(data)
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_bytes(data)
 
 
 def replace_etcds(base, wal, index=7):
@@ -269,7 +269,7 @@ def test_a_crash_while_the_renames_are_undone(base):
         assert_nothing_old_is_used(copy, "log")
 
 
-def interrupt_takeover(base, wal, before_rename):
+def interrupt_migration(base, wal, before_rename):
     write_etcds(base, wal)
     with failing_rename(before_rename, SystemExit()), pytest.MonkeyPatch.context() as patch:
         patch.setattr(Staging, "undo", lambda _: None)
@@ -278,7 +278,7 @@ def interrupt_takeover(base, wal, before_rename):
 
 
 def test_an_earlier_release_had_moved_the_old_log_first(base):
-    interrupt_takeover(base, "log", 1)
+    interrupt_migration(base, "log", 1)
     (base / "data" / "restored.tmp" / "old-log-in-place").unlink()
     (base / "log" / "member.etcd").mkdir()
     for name in ETCDS_LOG:
@@ -293,7 +293,7 @@ def test_an_earlier_release_had_moved_the_old_log_first(base):
 @pytest.mark.parametrize("is_wanted", [False, True])
 def test_new_data_is_in_doubt_if_the_old_was_removed(base, wal, is_wanted):
     """As to add the member again, after etcd has run for a while."""
-    interrupt_takeover(base, wal, 1)
+    interrupt_migration(base, wal, 1)
     shutil.rmtree(base / "data" / "member")
     for name in ETCDS_LOG:
         (base / wal / name).unlink(missing_ok=True)
@@ -310,7 +310,7 @@ def test_new_data_is_in_doubt_if_the_old_was_removed(base, wal, is_wanted):
 
 @pytest.mark.parametrize(("unwanted", "state"), [("member", 7), ("restored.tmp", "etcd's")])
 def test_new_data_is_in_doubt_if_etcd_has_begun_anew(base, unwanted, state):
-    interrupt_takeover(base, wal := "data/member/wal", 2)
+    interrupt_migration(base, wal := "data/member/wal", 2)
     write_etcds(base, wal)
     with pytest.raises(InDoubtError, match="Move the one that you do not want"):
         replace_etcds(base, wal)

@@ -11,27 +11,27 @@ from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 
 
-def test_a_fresh_folder_gets_etcds_layout_for_this_user_only(tmp_path):
-    folder = DataDirectory(tmp_path / "data")
-    assert folder.wal == tmp_path / "data" / "member" / "wal"
-    assert folder.store_file == tmp_path / "data" / "member" / "snap" / "db"
-    for path in (folder.root, folder.wal, folder.snapshots):
+def test_a_fresh_directory_gets_etcds_layout_for_this_user_only(tmp_path):
+    directory = DataDirectory(tmp_path / "data")
+    assert directory.wal == tmp_path / "data" / "member" / "wal"
+    assert directory.store_file == tmp_path / "data" / "member" / "snap" / "db"
+    for path in (directory.root, directory.wal, directory.snapshots):
         assert path.stat().st_mode & 0o777 == 0o700
-    folder.release()
+    directory.release()
     DataDirectory(tmp_path / "data").release()
 
 
 def test_the_log_may_live_elsewhere(tmp_path):
-    folder = DataDirectory(tmp_path / "data", tmp_path / "log")
-    assert folder.wal == tmp_path / "log"
-    assert folder.wal.is_dir()
-    folder.release()
+    directory = DataDirectory(tmp_path / "data", tmp_path / "log")
+    assert directory.wal == tmp_path / "log"
+    assert directory.wal.is_dir()
+    directory.release()
 
 
 def test_a_signal_while_a_thread_creates_the_keyspace_leaves_none(tmp_path, monkeypatch):
     """Opened after its removal, it would come back without tables, and the next start would fail."""
-    folder = DataDirectory(tmp_path)
-    releasing = threading.Thread(target=folder.release)
+    directory = DataDirectory(tmp_path)
+    releasing = threading.Thread(target=directory.release)
 
     def open_after_signal(*arguments, **options):
         releasing.start()
@@ -39,10 +39,10 @@ def test_a_signal_while_a_thread_creates_the_keyspace_leaves_none(tmp_path, monk
         return OpenFile(*arguments, **options)
 
     monkeypatch.setattr(lmdb_store, "OpenFile", open_after_signal)
-    folder.open_keyspace().close()
+    directory.open_keyspace().close()
     releasing.join()
     with pytest.raises(OSError, match="was released"):
-        folder.open_keyspace()
+        directory.open_keyspace()
     assert not (tmp_path / "member").exists()
 
 
@@ -53,40 +53,40 @@ def test_an_aborted_start_removes_only_what_it_created(tmp_path):
     log_elsewhere.release()
     for root, existed in ((tmp_path / "data", False), (log_elsewhere.root, True)):
         for has_log in (True, False):
-            folder = DataDirectory(root)
+            directory = DataDirectory(root)
             if has_log:
-                (folder.wal / "0000000000000000-0000000000000002.wal").touch()
-                folder.discard()
-            folder.release()
+                (directory.wal / "0000000000000000-0000000000000002.wal").touch()
+                directory.discard()
+            directory.release()
             assert not list(root.rglob("*.wal"))
-            assert folder.store_file.exists() is existed
+            assert directory.store_file.exists() is existed
             assert (root / "member").exists() is existed
     DataDirectory(log_elsewhere.root, log_elsewhere.wal).release()
     assert log_elsewhere.store_file.exists()
 
 
 def test_a_member_whose_log_was_lost_keeps_its_keyspace(tmp_path):
-    folder = DataDirectory(tmp_path)
-    folder.keep()
-    folder.store_file.write_text("the keyspace")
-    folder.release()
-    assert folder.store_file.exists()
+    directory = DataDirectory(tmp_path)
+    directory.keep()
+    directory.store_file.write_text("the keyspace")
+    directory.release()
+    assert directory.store_file.exists()
 
 
 def test_an_aborted_start_removes_the_certificates_it_created(tmp_path):
     for certificates_existed in (False, True):
-        folder = DataDirectory(tmp_path)
+        directory = DataDirectory(tmp_path)
         (tmp_path / "fixtures" / "peer").mkdir(parents=True, exist_ok=True)
-        folder.release()
+        directory.release()
         assert (tmp_path / "fixtures").exists() is certificates_existed
         (tmp_path / "fixtures").mkdir(exist_ok=True)
 
 
-def test_a_folder_in_use_is_refused_with_the_pid_of_its_owner(tmp_path):
-    folder = DataDirectory(tmp_path)
+def test_a_directory_in_use_is_refused_with_the_pid_of_its_owner(tmp_path):
+    directory = DataDirectory(tmp_path)
     with pytest.raises(DataDirectoryError, match=r"another process \(pid \d+\).*--data-dir"):
         DataDirectory(tmp_path)
-    folder.release()
+    directory.release()
 
 
 def test_the_data_of_a_real_etcd_is_refused_and_left_alone(tmp_path):
@@ -133,29 +133,29 @@ def test_temporary_files_left_by_a_crash_are_removed(tmp_path):
         (snap / name).write_bytes(b"half")
     received = snap / "received-0000000000000005-0000000000000001.db"
     received.write_bytes(b"whole")
-    folder = DataDirectory(tmp_path)
+    directory = DataDirectory(tmp_path)
     assert [path.name for path in snap.iterdir()] == [received.name]
-    folder.remove_received()
+    directory.remove_received()
     assert list(snap.iterdir()) == []
-    folder.release()
+    directory.release()
 
 
 def test_a_received_snapshot_replaces_the_store(tmp_path):
-    folder = DataDirectory(tmp_path)
+    directory = DataDirectory(tmp_path)
     metadata = SnapshotMetadata(5, 1, ConfigState((1,)))
-    incoming = folder.snapshots / "incoming-01-1.snapshot.tmp"
+    incoming = directory.snapshots / "incoming-01-1.snapshot.tmp"
     incoming.write_bytes(b"new")
-    folder.store_file.write_bytes(b"old")
-    kept = folder.keep_received(incoming, metadata)
-    assert kept == folder.received_file(metadata)
+    directory.store_file.write_bytes(b"old")
+    kept = directory.keep_received(incoming, metadata)
+    assert kept == directory.received_file(metadata)
     assert not incoming.exists()
-    folder.put_in_place(kept)
-    assert folder.store_file.read_bytes() == b"new"
+    directory.put_in_place(kept)
+    assert directory.store_file.read_bytes() == b"new"
     assert not kept.exists()
-    folder.release()
+    directory.release()
 
 
-def test_a_folder_that_cannot_be_made_names_the_flag(tmp_path):
+def test_a_directory_that_cannot_be_made_names_the_flag(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(DataDirectoryError, match="--data-dir"):
         DataDirectory(tmp_path / "file" / "data")

@@ -7,7 +7,7 @@ import pytest
 
 from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.datadir.room import NoRoomError
+from miniraft.datadir.space import OutOfSpaceError
 from miniraft.storage.log.records import WalError
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
 from miniraft.storage.store import Bucket
@@ -22,8 +22,8 @@ DISK_BYTES = 4 << 20
 @pytest.fixture
 def small_disk(tmp_path, other_programs):
     """A file system of 4 MiB."""
-    with mounted_disk(tmp_path / "small", DISK_BYTES) as folder:
-        yield folder
+    with mounted_disk(tmp_path / "small", DISK_BYTES) as directory:
+        yield directory
 
 
 def test_no_space_for_a_new_log(small_disk):
@@ -86,14 +86,14 @@ def test_no_space_for_a_commit_or_a_copy(small_disk):
     commit_all(store)
     before = list(store.scan(Bucket.KEY))
     fill(small_disk, 300_000)
-    with pytest.raises(NoRoomError, match="No space left") as raised:
+    with pytest.raises(OutOfSpaceError, match="No space left") as raised:
         store.committed_state().copy_to(small_disk / "copy")
     assert raised.value.errno == errno.ENOSPC
     assert list(store.scan(Bucket.KEY)) == before  # the store is still usable after a failed copy
     for number in range(100, 300):
         store.put(Bucket.KEY, number.to_bytes(8, "big"), incompressible(5000))
     commit = store.begin_commit()
-    with pytest.raises(NoRoomError, match="No space left") as raised:
+    with pytest.raises(OutOfSpaceError, match="No space left") as raised:
         commit.write()
     assert raised.value.errno == errno.ENOSPC
     store.close()
@@ -115,7 +115,7 @@ def test_a_commit_without_space_can_be_repeated(small_disk):
         store.put(Bucket.KEY, b"%02d" % attempt, b"meanwhile")
         store.delete(Bucket.KEY, b"%02d" % (attempt - 2))
         expected = {b"%02d" % number: b"meanwhile" for number in (attempt - 1, attempt) if number >= 0}
-        with pytest.raises(NoRoomError):
+        with pytest.raises(OutOfSpaceError):
             commit.write()
         store.retract_commit()
         assert dict(store.scan(Bucket.KEY)) == expected

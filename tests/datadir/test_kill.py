@@ -75,11 +75,11 @@ def value(index):
 @pytest.mark.parametrize("seed", [1, 2])
 def test_everything_reported_durable_survives_kill(tmp_path, seed):
     random_ = random.Random(seed)
-    folder = tmp_path / "wal"
-    create_log(RealDisk(folder), METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES).close()
+    directory = tmp_path / "wal"
+    create_log(RealDisk(directory), METADATA, BOOTSTRAP, segment_bytes=SEGMENT_BYTES).close()
     for round_ in range(5):
         child = subprocess.Popen(
-            [sys.executable, "-c", CHILD, str(folder), str(round_)],
+            [sys.executable, "-c", CHILD, str(directory), str(round_)],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             cwd=ROOT,
@@ -91,7 +91,7 @@ def test_everything_reported_durable_survives_kill(tmp_path, seed):
             assert not child.stderr.read()
         assert child.returncode == -signal.SIGKILL
         durable_index = int(reported[-1].split()[1])
-        log, recovered = open_log(RealDisk(folder), METADATA, segment_bytes=SEGMENT_BYTES)
+        log, recovered = open_log(RealDisk(directory), METADATA, segment_bytes=SEGMENT_BYTES)
         log.close()
         assert recovered.entries[-1].index >= durable_index
         assert [entry.data for entry in recovered.entries] == [

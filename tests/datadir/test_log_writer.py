@@ -10,7 +10,7 @@ from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.log_writer import _LARGE_BYTES, LogWriter, merge
 from miniraft.datadir.syncs import Syncs
 from miniraft.member.effects import Persist
-from miniraft.member.monitoring.figures import StorageFigures
+from miniraft.member.monitoring.counters import StorageMetrics
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import HardState, SnapshotMetadata
 from miniraft.storage.log.write_ahead_log import create_log, open_log
@@ -181,21 +181,21 @@ def test_stop_writes_what_was_submitted_and_closes_the_log():
 
 def test_writes_and_syncs_are_measured():
     async def scenario():
-        seconds, figures = [], StorageFigures()
-        harness = Harness(on_synced=seconds.append, figures=figures)
+        seconds, metrics = [], StorageMetrics()
+        harness = Harness(on_synced=seconds.append, metrics=metrics)
         harness.log.gate.release(1000)
         harness.writer.submit(persist(1, entries(1, 1, data=b"x" * 1000)))
         await eventually(lambda: harness.durable == [1])
         harness.writer.submit_snapshot(SnapshotMetadata(1, 1, CONFIG), harness.report(harness.done))
         await eventually(lambda: harness.done)
         await harness.stop()
-        assert len(seconds) == figures.log_sync_seconds.count == 2
+        assert len(seconds) == metrics.log_sync_seconds.count == 2
         assert 0 <= seconds[0] < 10
-        assert sum(seconds) == figures.log_sync_seconds.sum
-        assert figures.log_write_seconds.count == 2
-        assert figures.log_written_bytes == harness.log.bytes_written > 1000
-        assert figures.snapshot_sync_seconds.count == figures.snapshot_save_seconds.count == 1
-        assert figures.snapshot_sync_seconds.sum <= figures.snapshot_save_seconds.sum
+        assert sum(seconds) == metrics.log_sync_seconds.sum
+        assert metrics.log_write_seconds.count == 2
+        assert metrics.log_written_bytes == harness.log.bytes_written > 1000
+        assert metrics.snapshot_sync_seconds.count == metrics.snapshot_save_seconds.count == 1
+        assert metrics.snapshot_sync_seconds.sum <= metrics.snapshot_save_seconds.sum
 
     asyncio.run(scenario())
 
@@ -204,9 +204,9 @@ def test_writes_and_syncs_are_measured():
 class RealDiskHarness(Harness):
     """A LogWriter on a real folder, with small segments."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         self.loop = asyncio.get_running_loop()
-        self.disk = RealDisk(folder)
+        self.disk = RealDisk(directory)
         self.log = create_log(self.disk, METADATA, BOOTSTRAP, segment_bytes=4000)
         self.durable, self.failures, self.done = [], [], []
         self.writer = LogWriter(self.log, self.report(self.durable), self.report(self.failures))

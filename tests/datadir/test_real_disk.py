@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.datadir import disk as disk_module
-from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.storage.log.recovery import read_log
 from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, METADATA, entries
@@ -25,7 +25,7 @@ def disk(tmp_path):
     return RealDisk(tmp_path / "member" / "wal")
 
 
-def test_folders_and_files_are_for_their_owner_only(disk, tmp_path):
+def test_directories_and_files_are_for_their_owner_only(disk, tmp_path):
     disk.create("a").close()
     assert (tmp_path / "member").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "member" / "wal").stat().st_mode & 0o777 == 0o700
@@ -42,7 +42,7 @@ def test_files_are_listed_read_renamed_and_removed(disk):
     assert disk.list() == ["a", "b"]
     assert disk.read("b") == b"hello world"
     disk.rename("b", "a")
-    disk.sync_folder()
+    disk.sync_directory()
     assert disk.list() == ["a"]
     assert disk.read("a") == b"hello world"
     with pytest.raises(FileExistsError):
@@ -132,11 +132,11 @@ log.sync()
 """
 
 
-def syncs(folder, mode):
+def syncs(directory, mode):
     require(shutil.which("strace") is not None, "strace", "install the package strace")
     calls = "trace=fsync,fdatasync,pwrite64,rename,ftruncate"
     finished = subprocess.run(
-        ["strace", "-y", "-s", "0", "-e", calls, sys.executable, "-Bc", SYNCING, str(folder), mode],
+        ["strace", "-y", "-s", "0", "-e", calls, sys.executable, "-Bc", SYNCING, str(directory), mode],
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
@@ -147,9 +147,9 @@ def syncs(folder, mode):
     found = []
     for line in finished.stderr.splitlines():
         call = line.split("(")[0]
-        if f"<{folder}>" in line:
+        if f"<{directory}>" in line:
             found.append("folder sync")
-        elif call == "rename" or f"<{folder}/" in line:
+        elif call == "rename" or f"<{directory}/" in line:
             found.append(call)
     return found
 
@@ -180,20 +180,20 @@ def test_a_log_on_a_real_disk_can_be_reopened_and_appended_to(disk):
 
 
 # The lock ---------------------------------------------------------------------------------
-def test_a_folder_has_one_owner_at_a_time(tmp_path):
-    lock = FolderLock(tmp_path / "data")
+def test_a_directory_has_one_owner_at_a_time(tmp_path):
+    lock = DirectoryLock(tmp_path / "data")
     with pytest.raises(BlockingIOError, match=rf"\(pid {os.getpid()}\).*stop it, or .* --data-dir") as raised:
-        FolderLock(tmp_path / "data")
+        DirectoryLock(tmp_path / "data")
     assert raised.value.filename == str(tmp_path / "data")
     lock.release()
-    FolderLock(tmp_path / "data").release()
+    DirectoryLock(tmp_path / "data").release()
 
 
 def test_the_lock_is_released_when_its_process_dies(tmp_path):
     script = (
         "import sys, time; from pathlib import Path\n"
-        "from miniraft.datadir.disk import FolderLock\n"
-        "lock = FolderLock(Path(sys.argv[1])); print('locked', flush=True); time.sleep(60)\n"
+        "from miniraft.datadir.disk import DirectoryLock\n"
+        "lock = DirectoryLock(Path(sys.argv[1])); print('locked', flush=True); time.sleep(60)\n"
     )
     holder = subprocess.Popen(
         [sys.executable, "-c", script, str(tmp_path)], stdout=subprocess.PIPE, text=True, cwd=ROOT
@@ -201,9 +201,9 @@ def test_the_lock_is_released_when_its_process_dies(tmp_path):
     try:
         assert holder.stdout.readline() == "locked\n"
         with pytest.raises(BlockingIOError, match=f"pid {holder.pid}"):
-            FolderLock(tmp_path)
+            DirectoryLock(tmp_path)
     finally:
         holder.kill()
         holder.wait()
         holder.stdout.close()
-    FolderLock(tmp_path).release()
+    DirectoryLock(tmp_path).release()

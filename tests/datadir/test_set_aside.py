@@ -34,9 +34,9 @@ def test_copies_give_way_oldest_first_to_two_keyspaces_and_the_log(tmp_path, mon
         former.set_aside()
     copies = former.copies()
 
-    def free_disk_bytes(_folder):
+    def free_disk_bytes(_directory):
         return SPARE_BYTES + free_bytes + 1_000 * (2 - len(former.copies()))
 
     monkeypatch.setattr(set_aside, "free_disk_bytes", free_disk_bytes)
-    assert former.make_room(former.bytes_to_heal()) == copies[: 2 - left]
+    assert former.free_disk_space(former.bytes_to_heal()) == copies[: 2 - left]
     assert former.copies() == copies[2 - left :]

@@ -13,12 +13,14 @@ _OURS = ("ETCD", "MINIRAFT", "PYTHON", "VIRTUAL_ENV", "MAKE", "COMPOSE", "PYTEST
 ENVIRONMENT = {key: value for key, value in os.environ.items() if not key.startswith(_OURS)}
 
 
-def make_clone(folder):
+def make_clone(directory):
     """Clones the repository, including uncommitted changes."""
-    subprocess.run(["git", "clone", "--quiet", ROOT, folder], check=True, timeout=300)
+    subprocess.run(["git", "clone", "--quiet", ROOT, directory], check=True, timeout=300)
     changed = subprocess.run(["git", "diff", "HEAD", "--binary"], cwd=ROOT, capture_output=True, check=True)
     if changed.stdout:
-        subprocess.run(["git", "apply", "--whitespace=nowarn"], cwd=folder, input=changed.stdout, check=True)
+        subprocess.run(
+            ["git", "apply", "--whitespace=nowarn"], cwd=directory, input=changed.stdout, check=True
+        )
 
 
 def run_typist(clone, environment, *arguments, wrapper=(), shell="bash"):

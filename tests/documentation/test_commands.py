@@ -35,22 +35,24 @@ os.execvp(sys.argv[1], sys.argv[1:])
 _START = """#!/bin/sh\n'''exec' "{}" "$0" "$@"\n' '''"""
 
 
-def prepare_environment(folder):
+def prepare_environment(directory):
     """Creates the clone's .venv in a second, with the clone's code and the packages of this environment."""
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder / ".venv"], check=True, timeout=500)
-    (packages,) = (folder / ".venv").glob("lib/python*/site-packages")
-    (packages / "a.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
-    programs = folder / ".venv" / "bin"
+    subprocess.run(
+        [sys.executable, "-m", "venv", "--without-pip", directory / ".venv"], check=True, timeout=500
+    )
+    (packages,) = (directory / ".venv").glob("lib/python*/site-packages")
+    (packages / "a.pth").write_text(f"{directory}\n{sysconfig.get_path('purelib')}\n")
+    programs = directory / ".venv" / "bin"
     for program in Path(sys.executable).parent.iterdir():
         if program.name in ("pip", "pytest", "miniraft", "miniraft-certs", "etcdctl-py", "etcdutl-py"):
             first, _, rest = program.read_text().partition("\n")
             assert first.startswith("#!")
             (programs / program.name).write_text(f"{_START.format(programs / 'python')}\n{rest}")
             (programs / program.name).chmod(0o755)
-    (folder / ".venv" / "installed").touch()
+    (directory / ".venv" / "installed").touch()
     # Without this, the first three members on each page would all compile the code.
     subprocess.run(
-        [sys.executable, "-m", "compileall", "-q", "miniraft", "etcdctl_py"], cwd=folder, check=True
+        [sys.executable, "-m", "compileall", "-q", "miniraft", "etcdctl_py"], cwd=directory, check=True
     )
 
 
@@ -59,10 +61,10 @@ def clone(tmp_path_factory, other_programs):
     """A clone in which `make cluster` needs no installation, because the namespace has no network access."""
     wrapper = subprocess.run([*_IN_NAMESPACE, "true"], capture_output=True, timeout=300)
     require(wrapper.returncode == 0, "a network namespace", "run as root or allow user namespaces, on Linux")
-    folder = tmp_path_factory.mktemp("fresh") / "my projects" / "miniraft"
-    make_clone(folder)
-    prepare_environment(folder)
-    return folder
+    directory = tmp_path_factory.mktemp("fresh") / "my projects" / "miniraft"
+    make_clone(directory)
+    prepare_environment(directory)
+    return directory
 
 
 def run_page(clone, *arguments, shell=""):

@@ -17,7 +17,7 @@ from miniraft.client import Client
 from miniraft.common.version import SERVER_VERSION
 from tests.documentation.clones import ROOT
 from tests.documentation.pages import blocks
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
@@ -31,9 +31,9 @@ PROGRAMS = Path(sys.executable).parent
 class Machines:
     """Stands in for the machines of the page: a folder for each, and a port for each address."""
 
-    def __init__(self, folder):
-        self.folder = folder
-        self.authority = Authority(folder / "ca")
+    def __init__(self, directory):
+        self.directory = directory
+        self.ca = CertificateAuthority(directory / "ca")
         self.processes = []
         self._port = functools.cache(lambda _machine, _port: free_port())
 
@@ -46,25 +46,25 @@ class Machines:
             return re.sub(r"/(?:etc|var)/.*", lambda found: self._file(name, found[0]), word)
 
         self.processes.append(
-            launch([program, *map(move, arguments)], self.folder / f"{name}.log", **variables)
+            launch([program, *map(move, arguments)], self.directory / f"{name}.log", **variables)
         )
 
     def _file(self, name, path):
         """Returns the place of a file, and creates it if it is a certificate or key."""
-        file = self.folder / name / path.lstrip("/")
+        file = self.directory / name / path.lstrip("/")
         file.parent.mkdir(parents=True, exist_ok=True)
         if file.name == "ca.crt":
-            shutil.copy(self.authority.cert_file, file)
+            shutil.copy(self.ca.cert_file, file)
         elif file.suffix and not file.exists():
-            issued = self.authority.issue(name, valid_days=365)
+            issued = self.ca.issue(name, valid_days=365)
             shutil.copy(issued.cert_file, file.with_suffix(".crt"))
             shutil.copy(issued.key_file, file.with_suffix(".key"))
         return str(file)
 
     def client(self, name):
-        issued = self.authority.issue("client")
+        issued = self.ca.issue("client")
         url = f"https://{self.address(name, '127.0.0.1', 2379)}"
-        files = {"cacert": self.authority.cert_file, "cert": issued.cert_file, "key": issued.key_file}
+        files = {"cacert": self.ca.cert_file, "cert": issued.cert_file, "key": issued.key_file}
         return Client(url, timeout=PATIENCE_SECONDS, **files)
 
     def stop(self):
@@ -83,7 +83,7 @@ class Machines:
             process.wait()
 
     def logs(self):
-        return "".join(log.read_text()[-2000:] for log in self.folder.glob("*.log"))
+        return "".join(log.read_text()[-2000:] for log in self.directory.glob("*.log"))
 
 
 @pytest.fixture
@@ -94,11 +94,11 @@ def machines(tmp_path):
     print(machines.logs())
 
 
-def start_units(machines, folder, program=None):
+def start_units(machines, directory, program=None):
     """Starts the unit on three machines, and waits until each has told systemd that it is ready."""
     (line,) = re.findall(r"^ExecStart=(.*)$", BLOCKS["ini"].replace("\\\n", " "), re.MULTILINE)
     written, *arguments = shlex.split(line)
-    path = str(folder / "notify")
+    path = str(directory / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(path)
         systemd.settimeout(2 * PATIENCE_SECONDS)

@@ -60,7 +60,7 @@ class Shell:
     It is interactive, because a prompt reads `#` and `!` otherwise than a script does. Commands get no input.
     """
 
-    def __init__(self, folder, environment, default="bash"):
+    def __init__(self, directory, environment, default="bash"):
         self.name = chosen_shell(default)
         self._mark = f"--- {os.getpid()} ended with"
         self._process = subprocess.Popen(
@@ -68,7 +68,7 @@ class Shell:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            cwd=folder,
+            cwd=directory,
             env=environment,
             start_new_session=True,  # or it would take over the terminal of the tests
         )
@@ -100,7 +100,7 @@ class Shell:
 class OccupiedTerminal:
     """A terminal that is occupied by a program. Its output is read continuously."""
 
-    def __init__(self, shell, words, environment, folder, leave):
+    def __init__(self, shell, words, environment, directory, leave):
         self.words = words
         self._leave = leave  # the key that stops the program
         self._master, slave = os.openpty()
@@ -111,7 +111,7 @@ class OccupiedTerminal:
             stdout=slave,
             stderr=slave,
             env=environment,
-            cwd=folder,
+            cwd=directory,
             start_new_session=True,
         )
         os.close(slave)
@@ -155,10 +155,10 @@ class OccupiedTerminal:
 class Typist:
     """Runs code blocks in several terminals."""
 
-    def __init__(self, folder, environment):
-        self.folder = folder
+    def __init__(self, directory, environment):
+        self.directory = directory
         self.environment = environment
-        self.shell = Shell(folder, environment)
+        self.shell = Shell(directory, environment)
         self.occupied = []  # terminals
         self.printed = ""
 
@@ -171,7 +171,7 @@ class Typist:
         elif block.kind == "text" and not matches(block.text, self.printed):
             raise Broken(f"expected output:\n{block.text}actual output:\n{self.printed}")
         elif block.kind == "python" and (name := re.match(r"# (\S+\.py)\n", block.text)):
-            (self.folder / name[1]).write_text(block.text)
+            (self.directory / name[1]).write_text(block.text)
 
     def type(self, command):
         """Runs one command and checks its result."""
@@ -210,7 +210,7 @@ class Typist:
         environment = self.environment | {"PATH": path, "TERM": "xterm"}
         if words.startswith("etcdctl"):
             environment |= dict(line.split("=", 1) for line in variables.splitlines() if "=" in line)
-        self.occupied.append(OccupiedTerminal(self.shell.name, words, environment, self.folder, leave))
+        self.occupied.append(OccupiedTerminal(self.shell.name, words, environment, self.directory, leave))
         self.occupied[-1].wait_until(ready)
 
     def leave(self):
@@ -221,9 +221,9 @@ class Typist:
             raise Broken("\n".join(filter(None, problems)))
 
 
-def run_page(page, folder, environment, section=""):
+def run_page(page, directory, environment, section=""):
     """Runs a whole page or one section."""
-    typist = Typist(folder, environment)
+    typist = Typist(directory, environment)
     try:
         if f"{_INSTALL.name}#a-local-cluster)" in page.read_text():
             for block in blocks(_INSTALL.read_text()):
@@ -239,10 +239,10 @@ def run_page(page, folder, environment, section=""):
 
 def main():
     """Runs the command; returns its exit code."""
-    page, folder, *section = sys.argv[1:]
+    page, directory, *section = sys.argv[1:]
     try:
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-        run_page(Path(page), Path(folder), environment, *section)
+        run_page(Path(page), Path(directory), environment, *section)
     except Broken as problem:
         print(f"BROKEN: {problem}")
         return 1

@@ -99,12 +99,12 @@ def _random_command(random):
     return [verb, *(["-d"] if verb == "up" else []), *names]
 
 
-def _walk(walk, seed, folder):
+def _walk(walk, seed, directory):
     random = Random(seed)
     root = ROOT
     sizes = [random.choice([3, 5])]
     if seed % 2:
-        root = folder / "released"
+        root = directory / "released"
         sizes = _RELEASED_SIZES[seed // 2 % len(_RELEASED_SIZES)]
         archive = subprocess.check_output(["git", "archive", _RELEASE], cwd=ROOT)
         with tarfile.open(fileobj=io.BytesIO(archive)) as files:
@@ -129,18 +129,18 @@ def main(seeds):
     for seed in seeds:
         print(f"seed {seed}", flush=True)
         with tempfile.TemporaryDirectory() as temporary:
-            folder = Path(temporary)
+            directory = Path(temporary)
             page_port, *ports = free_ports(6)
             ports_by_name = dict(zip(NAMES, ports, strict=True))
             cluster = ComposeCluster(
-                f"miniraft-walk-{page_port}", _FILES[5], ports_by_name, page_port, folder
+                f"miniraft-walk-{page_port}", _FILES[5], ports_by_name, page_port, directory
             )
-            own_image = folder / "image.json"  # so that a build in another clone does not replace it
+            own_image = directory / "image.json"  # so that a build in another clone does not replace it
             services = {name: {"image": "miniraft-walk"} for name in (*NAMES, "certs", "view")}
             own_image.write_text(json.dumps({"services": services}))
             walk = Walk(cluster, [own_image])
             try:
-                _walk(walk, seed, folder)
+                _walk(walk, seed, directory)
             finally:
                 cluster.destroy()
         print(f"seed {seed}: one cluster ID, and all {len(walk.acknowledged)} acknowledged keys", flush=True)

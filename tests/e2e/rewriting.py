@@ -55,7 +55,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10)
     seconds = 60 * parser.parse_args().minutes
-    with tempfile.TemporaryDirectory() as folder, Patient(Path(folder), MINIRAFT, 3, *FLAGS) as cluster:
+    with tempfile.TemporaryDirectory() as directory, Patient(Path(directory), MINIRAFT, 3, *FLAGS) as cluster:
         written_bytes, refusals = rewrite(cluster.client, seconds)
         turns = sorted(
             (start["ts"], end["ts"])
@@ -63,7 +63,7 @@ def main():
             for start, end in zip(events(member, "defragmenting"), events(member, DONE), strict=False)
         )
     assert refusals, "the quota was never reached: run for longer"
-    assert all(one[1] <= later[0] for one, later in itertools.pairwise(turns)), "two defragmented at once"
+    assert all(turn[1] <= later[0] for turn, later in itertools.pairwise(turns)), "two defragmented at once"
     print(
         f"No operator was needed: {written_bytes / QUOTA_BYTES:.0f} times the quota written, "
         f"{len(turns)} defragmentations, {len(refusals)} alarms of at most {max(refusals):.0f} s."

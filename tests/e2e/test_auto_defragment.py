@@ -44,7 +44,7 @@ def fill_with_keys_that_stay(client):
     """Writes one new key for every two rewrites, until NOSPACE. After a compaction, no page is empty."""
     with suppress(NoSpaceError):
         for number in range(1000):
-            keys = [f"hot/{one}" if one % 3 else f"kept/{number}/{one}" for one in range(120)]
+            keys = [f"hot/{index}" if index % 3 else f"kept/{number}/{index}" for index in range(120)]
             client.transaction(then=[put(key, incompressible(300)) for key in keys])
 
 
@@ -61,7 +61,7 @@ def test_the_steps_in_the_log_end_the_alarm(tmp_path):
         client.put("key", "again")
 
 
-def test_one_member_waits_for_room_and_then_ends_the_alarm(tmp_path):
+def test_one_member_waits_for_space_and_then_ends_the_alarm(tmp_path):
     with Patient(tmp_path, MINIRAFT, 1, *FLAGS, AUTO) as cluster:
         client, (member,) = cluster.client, cluster.members
         fill_with_keys_that_stay(client)
@@ -77,15 +77,15 @@ def test_one_member_waits_for_room_and_then_ends_the_alarm(tmp_path):
 
 
 def test_turns_with_tls_users_and_a_learner_only_once_the_cluster_is_whole(tmp_path):
-    folder = tmp_path / "certificates"
-    make_certificates(f"--out={folder}", *(f"--member=n{number}" for number in range(1, 5)))
+    directory = tmp_path / "certificates"
+    make_certificates(f"--out={directory}", *(f"--member=n{number}" for number in range(1, 5)))
     flags = (*FLAGS, AUTO, "--bcrypt-cost=4", "--strict-reconfig-check=false", "--max-learners=2")
-    with Patient(tmp_path, MINIRAFT, 2, *flags, certificates=folder) as cluster:
+    with Patient(tmp_path, MINIRAFT, 2, *flags, certificates=directory) as cluster:
         client, (leader, follower) = cluster.client, cluster.by_role()
         learner = cluster.new_member("n3")
         added = cluster.run("member", "add", "n3", "--learner", f"--peer-urls={learner.peer_url}")
         cluster.join(learner, added.out.decode())
-        until(lambda: all(one.client_urls for one in client.cluster.members()), "the learner to start")
+        until(lambda: all(member.client_urls for member in client.cluster.members()), "the learner to start")
         absent = client.cluster.add([f"https://127.0.0.1:{learner.spare_port}"], learner=True)
         client.compact(fill(client))
         client.auth.add_user("root", "secret")

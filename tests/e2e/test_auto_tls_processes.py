@@ -28,8 +28,8 @@ class AutoTlsCluster(TlsCluster):
     def fixtures(self):
         """Returns the content of every certificate and key file by its path in the cluster's folder."""
         return {
-            str(path.relative_to(self.folder)): path.read_bytes()
-            for path in sorted(self.folder.glob("*/fixtures/*/*.pem"))
+            str(path.relative_to(self.directory)): path.read_bytes()
+            for path in sorted(self.directory.glob("*/fixtures/*/*.pem"))
         }
 
     def events(self, name, message):
@@ -57,23 +57,23 @@ def test_generated_files_are_laid_out_as_in_etcd(cluster):
     kinds = [f"{name}/fixtures/{side}" for name in NAMES for side in ("client", "peer")]
     assert list(cluster.fixtures()) == [f"{kind}/{file}.pem" for kind in kinds for file in ("cert", "key")]
     for kind in kinds:
-        folder = cluster.folder / kind
-        modes = [stat.S_IMODE(path.stat().st_mode) for path in (folder, folder / "key.pem")]
+        directory = cluster.directory / kind
+        modes = [stat.S_IMODE(path.stat().st_mode) for path in (directory, directory / "key.pem")]
         assert modes == [0o700, 0o600]
-        certificate = x509.load_pem_x509_certificate((folder / "cert.pem").read_bytes())
+        certificate = x509.load_pem_x509_certificate((directory / "cert.pem").read_bytes())
         assert certificate.subject.rfc4514_string() == certificate.issuer.rfc4514_string() == "O=etcd"
         assert (certificate.not_valid_after_utc - certificate.not_valid_before_utc).days == 2 * 365
     (warning, _) = cluster.events("n1", "automatically generate certificates")
     assert warning["level"] == "warn"
     assert warning["certificate-validity-bound-not-after"]
     created = [line["path"] for line in cluster.events("n1", "created cert file")]
-    assert created == [str(cluster.folder / f"n1/fixtures/{side}/cert.pem") for side in ("peer", "client")]
+    assert created == [str(cluster.directory / f"n1/fixtures/{side}/cert.pem") for side in ("peer", "client")]
 
 
 @pytest.mark.programs
 def test_a_client_can_trust_the_certificate_as_its_ca(cluster):
     program = PROGRAMS["etcdctl-3.5"]()
-    own, other = (str(cluster.folder / name / "fixtures/client/cert.pem") for name in ("n1", "n2"))
+    own, other = (str(cluster.directory / name / "fixtures/client/cert.pem") for name in ("n1", "n2"))
     endpoint, *_ = cluster.flags("n1")
     cluster.flags = lambda *_: [endpoint, f"--cacert={own}", "--command-timeout=2s"]
     try:
@@ -98,13 +98,13 @@ def test_a_restart_reuses_the_certificates(cluster):
     assert cluster.run(program, "get", "kept", "--print-value-only") == "over the restart\n"
 
 
-def test_snapshot_restore_into_the_folder_of_a_failed_first_start(cluster):
+def test_snapshot_restore_into_the_directory_of_a_failed_first_start(cluster):
     """etcd fails here: it leaves the certificates and an empty keyspace behind."""
     program = PROGRAMS["etcdctl-py"]()
-    snapshot = cluster.folder / "snapshot.db"
+    snapshot = cluster.directory / "snapshot.db"
     cluster.run(program, "snapshot", "save", str(snapshot), names=["n1"])
     cluster.kill("n3")
-    shutil.rmtree(cluster.folder / "n3")
+    shutil.rmtree(cluster.directory / "n3")
     cluster.start("n3")
     assert cluster.processes["n3"].wait(PATIENCE_SECONDS) == 1
     assert "has already been bootstrapped" in cluster.log("n3")

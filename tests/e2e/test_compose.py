@@ -181,7 +181,7 @@ def test_the_page_shows_a_killed_leader_and_a_split_of_five(healthy):
 
         def logs_agree():
             rows = page.locator("#logs tbody tr").evaluate_all(_ENTRIES)
-            is_applied = len(rows) == 5 and rows[0] and all("and applied" in one for one in rows[0])
+            is_applied = len(rows) == 5 and rows[0] and all("and applied" in cell for cell in rows[0])
             return is_applied and rows.count(rows[0]) == 5
 
         until(logs_agree, lambda: page.inner_text("#logs"))
@@ -320,15 +320,18 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
 
 def test_backup_and_restore_with_the_real_tools(healthy):
     """As in docs/operating/docker.md, with etcdctl on the host and etcdutl mounted into the containers."""
-    folder = healthy.folder
+    directory = healthy.directory
     healthy.put("n1", "restored", "yes")
     tls = ("--cacert=ca.crt", "--cert=client.crt", "--key=client.key")
     save = ("snapshot", "save", "backup.db", f"--endpoints=https://127.0.0.1:{healthy.ports['n1']}", *tls)
-    subprocess.run([real_binary("etcdctl"), *save], cwd=folder, check=True, timeout=PATIENCE_SECONDS)
-    (folder / "backup.db").chmod(0o644)  # for the containers' user
+    subprocess.run([real_binary("etcdctl"), *save], cwd=directory, check=True, timeout=PATIENCE_SECONDS)
+    (directory / "backup.db").chmod(0o644)  # for the containers' user
     healthy.put("n1", "restored", "no")
     healthy.compose("kill")
-    mounts = (f"-v{real_binary('etcdutl')}:/usr/local/bin/etcdutl:ro", f"-v{folder}/backup.db:/backup.db:ro")
+    mounts = (
+        f"-v{real_binary('etcdutl')}:/usr/local/bin/etcdutl:ro",
+        f"-v{directory}/backup.db:/backup.db:ro",
+    )
     restore = (
         "rm -r $ETCD_DATA_DIR && etcdutl snapshot restore /backup.db --data-dir $ETCD_DATA_DIR "
         "--name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER "

@@ -33,7 +33,7 @@ def test_a_follower_takes_writes_after_a_restart_with_an_earlier_clock(tmp_path)
         assert len(others[0].keys()) == 3
 
 
-def test_an_old_copy_of_the_only_voter_names_a_remedy_that_works(tmp_path):
+def test_a_stale_directory_of_the_only_voter_names_a_remedy_that_works(tmp_path):
     with Processes(tmp_path) as processes:
         voter = processes.new("n1")
         voter.start(initial_cluster(voter))

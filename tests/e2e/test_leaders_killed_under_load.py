@@ -87,7 +87,7 @@ def test_requests_to_followers_survive_the_death_of_the_leader(tmp_path):
             retry_until(
                 lambda: len({member.status().leader for member in members}) == 1, "all follow one leader"
             )
-            leader = next(one for one in members if one.is_leader())
+            leader = next(member for member in members if member.is_leader())
             others = [client for name, client in clients.items() if name != leader.name]
             for client in others:
                 client.must_succeed.set()

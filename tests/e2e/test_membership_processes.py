@@ -56,8 +56,8 @@ def join(contact, joining, others):
     )
 
 
-def id_of(contact, wanted):
-    return next(member.ID for member in contact.members() if list(member.peerURLs) == [wanted.peer_url])
+def id_of(contact, target):
+    return next(member.ID for member in contact.members() if list(member.peerURLs) == [target.peer_url])
 
 
 @pytest.mark.slow

@@ -26,7 +26,7 @@ class Operator:
     """Runs a cluster, and remembers what it has acknowledged."""
 
     def __init__(self, processes):
-        self.folder = processes.folder
+        self.directory = processes.directory
         self.members = [processes.new(f"n{number}") for number in (1, 2, 3)]
         self.written = set()
         self.stopped_at = 0  # the end of the log that was last copied
@@ -45,8 +45,8 @@ class Operator:
             self.write(member)
         for member in self.members:
             assert retry_until(member.keys, "a read").keys() == self.written
-            listed = {one.name: list(one.peerURLs) for one in member.members()}
-            assert listed == {one.name: [one.peer_url] for one in self.members}
+            listed = {listed.name: list(listed.peerURLs) for listed in member.members()}
+            assert listed == {member.name: [member.peer_url] for member in self.members}
             assert "Traceback" not in member.log()
 
     def stop(self, *members):
@@ -63,7 +63,7 @@ class Operator:
         retry_until(contact.status, f"{contact.name} serves")
 
         def unless_too_early():
-            done = subprocess.run(command, capture_output=True, text=True, cwd=self.folder)
+            done = subprocess.run(command, capture_output=True, text=True, cwd=self.directory)
             return None if "etcdserver: unhealthy cluster" in done.stderr else done
 
         done = until(unless_too_early, "the members have been connected for long enough")
@@ -85,7 +85,7 @@ class Operator:
                 "s.db",
                 *flags,
             ]
-            subprocess.run(command, check=True, capture_output=True, cwd=self.folder)
+            subprocess.run(command, check=True, capture_output=True, cwd=self.directory)
 
     def add(self, member, contact):
         """Adds a member, and starts it on an empty directory."""
@@ -125,7 +125,7 @@ def fix_in_log(member, text):
 def held_index(member, witness):
     """Returns how far the witness knows a member's log to have reached."""
     known = asyncio.run(describe_peer(witness.peer_url, TlsOptions(), PATIENCE_SECONDS * 1000)).members
-    return next(one.held_index for one in known if one.name == member.name)
+    return next(listed.held_index for listed in known if listed.name == member.name)
 
 
 @pytest.fixture
@@ -152,10 +152,10 @@ def test_a_wiped_member_is_replaced(running, state):
 
 
 @pytest.mark.parametrize("has_keyspace", [True, False])
-def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(running, has_keyspace):
+def test_a_stale_directory_elects_no_peer_that_lacks_a_write_and_then_catches_up(running, has_keyspace):
     witness, leaving, copied = running.members
     running.stop(copied)
-    shutil.copytree(copied.data, running.folder / "copy")
+    shutil.copytree(copied.data, running.directory / "copy")
     running.write(witness)
     beyond_the_copy = witness.status().raftIndex
     running.start(copied)
@@ -164,7 +164,7 @@ def test_an_old_copy_elects_no_peer_that_lacks_a_write_and_then_catches_up(runni
     running.write(copied)  # only two members have this one
     running.stop(leaving, copied)
     shutil.rmtree(copied.data)
-    shutil.copytree(running.folder / "copy", copied.data)
+    shutil.copytree(running.directory / "copy", copied.data)
     if not has_keyspace:  # with the witness's, its log is as long as the witness expects
         (copied.data / "member" / "snap" / "db").unlink()
     running.start(witness, copied)
@@ -193,7 +193,7 @@ def restart_and_report(operator, member):
     operator.start(member)
     operator.write(member)
     for witness in operator.members:
-        until(lambda one=witness: held_index(member, one) > operator.stopped_at, "the member's report")
+        until(lambda asked=witness: held_index(member, asked) > operator.stopped_at, "the member's report")
 
 
 def stop_and_back_up(operator, member):

@@ -17,7 +17,7 @@ def test_existing_directories_heal_and_grow_and_a_member_added_by_hand_stays(tmp
         n1, n2, _ = first
 
         def listed():
-            return {one.name: (one.ID, one.isLearner) for one in n2.members()}
+            return {member.name: (member.ID, member.isLearner) for member in n2.members()}
 
         for member in first:
             member.start(initial_cluster(*first), "new", "--strict-reconfig-check=false")
@@ -37,7 +37,7 @@ def test_existing_directories_heal_and_grow_and_a_member_added_by_hand_stays(tmp
         for member in (n1, grown):
             assert retry_until(member.keys, lambda: n1.log()[-2000:]) == {b"a": b""}
         after = retry_until(
-            lambda: (now := listed()) and not any(one[1] for one in now.values()) and now, "voters"
+            lambda: (now := listed()) and not any(member[1] for member in now.values()) and now, "voters"
         )
         assert sorted(after) == ["n1", "n2", "n3", "n4", "n5"]
         assert [name for name in sorted(before) if before[name] != after[name]] == ["n1"]

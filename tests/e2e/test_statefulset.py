@@ -88,7 +88,10 @@ def test_nothing_is_guessed_without_a_majority(pods):
         assert pods.settle() == first
     with pods.client(2) as client:
         moved = {pods.peer_url(ordinal) for ordinal in range(3)}
-        until(lambda: {url for one in client.cluster.members() for url in one.peer_urls} == moved, pods.logs)
+        until(
+            lambda: {url for member in client.cluster.members() for url in member.peer_urls} == moved,
+            pods.logs,
+        )
     assert "member update" not in pods.log(0)
     writer.acknowledged.add(b"key/last")
     with pods.client(2) as client:
@@ -109,7 +112,7 @@ def test_nothing_is_guessed_without_a_majority(pods):
         later.check()
 
 
-def test_a_backup_founds_a_cluster_once(pods):
+def test_a_backup_bootstraps_a_cluster_once(pods):
     def restore():
         flags = ["--name=db-0", f"--data-dir={pods.data(0)}", f"--initial-cluster=db-0={pods.peer_url(0)}"]
         flags.append(f"--initial-advertise-peer-urls={pods.peer_url(0)}")
@@ -124,7 +127,7 @@ def test_a_backup_founds_a_cluster_once(pods):
         ]
         subprocess.run(command, check=True, capture_output=True)
 
-    backup = pods.folder / "backup.db"
+    backup = pods.directory / "backup.db"
     pods.enable_users()
     pods.api.status = 500
     pods.start(0)

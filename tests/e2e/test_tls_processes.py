@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
@@ -27,9 +27,9 @@ def program(request):
 def test_every_program_works_against_every_member(cluster, program):
     cluster.wait_leader()
     for name in NAMES:
-        one = [name]
-        assert cluster.run(program, "put", f"/tls/{name}", "value", names=one) == "OK\n"
-        assert cluster.run(program, "get", f"/tls/{name}", names=one) == f"/tls/{name}\nvalue\n"
+        only = [name]
+        assert cluster.run(program, "put", f"/tls/{name}", "value", names=only) == "OK\n"
+        assert cluster.run(program, "get", f"/tls/{name}", names=only) == f"/tls/{name}\nvalue\n"
     keys = cluster.run(program, "get", "/tls/", "--prefix", "--keys-only", names=["n3"])
     assert keys == "/tls/n1\n\n/tls/n2\n\n/tls/n3\n\n"
     txn = 'value("/tls/n1") = "value"\n\nput /tls/txn yes\n\nput /tls/txn no\n\n'
@@ -93,7 +93,7 @@ def test_writes_without_a_majority_fail_with_no_leader(cluster):
 
 def test_tls_errors_name_the_missing_or_rejected_certificate(cluster, tmp_path):
     endpoint = f"--endpoints=https://127.0.0.1:{cluster.client_ports['n1']}"
-    foreign = Authority(tmp_path / "other").issue("stranger")
+    foreign = CertificateAuthority(tmp_path / "other").issue("stranger")
     attempts = {
         "certificate": [endpoint, f"--cacert={cluster.ca}"],
         "authority": [endpoint],

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.tls_cluster import NAMES, PROGRAMS, TlsCluster
 
@@ -16,14 +16,14 @@ SUITE = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
 class StrictCluster(TlsCluster):
     """A TlsCluster limited to TLS 1.2 and few cipher suites, with revocation lists and allowed names."""
 
-    def __init__(self, folder):
-        super().__init__(folder)
-        self.authority = Authority(folder / "strict", "strict ca")
-        self.ca = self.authority.cert_file
-        self.server = self.authority.issue("kubernetes")
-        self.client = self.authority.issue("admin", ("admin.example",))
-        self.crl_file = folder / "revoked.pem"
-        self.authority.revoke(self.crl_file)
+    def __init__(self, directory):
+        super().__init__(directory)
+        self.strict_ca = CertificateAuthority(directory / "strict", "strict ca")
+        self.ca = self.strict_ca.cert_file
+        self.server = self.strict_ca.issue("kubernetes")
+        self.client = self.strict_ca.issue("admin", ("admin.example",))
+        self.crl_file = directory / "revoked.pem"
+        self.strict_ca.revoke(self.crl_file)
 
     def command(self, name):
         return [
@@ -77,8 +77,8 @@ def test_a_client_certificate_still_names_the_user(cluster):
 
 
 def test_clients_with_a_wrong_name_or_a_revoked_certificate_are_rejected(cluster):
-    wrong_name = cluster.authority.issue("guest", ("guest.example",))
-    revoked = cluster.authority.issue("revoked", ("admin.example",))
+    wrong_name = cluster.strict_ca.issue("guest", ("guest.example",))
+    revoked = cluster.strict_ca.issue("revoked", ("admin.example",))
     endpoint = f"--endpoints=https://127.0.0.1:{cluster.client_ports['n1']}"
 
     def can_read(client):
@@ -92,7 +92,7 @@ def test_clients_with_a_wrong_name_or_a_revoked_certificate_are_rejected(cluster
 
     assert can_read(revoked)
     assert not can_read(wrong_name)
-    cluster.authority.revoke(cluster.crl_file, revoked)
+    cluster.strict_ca.revoke(cluster.crl_file, revoked)
     assert not can_read(revoked)
     lines = [json.loads(line) for line in cluster.log("n1").splitlines() if line.startswith("{")]
     rejections = [line["msg"] for line in lines if "rejected connection on client endpoint" in line["msg"]]
@@ -101,7 +101,7 @@ def test_clients_with_a_wrong_name_or_a_revoked_certificate_are_rejected(cluster
 
 
 def test_a_peer_with_a_wrong_common_name_is_rejected(cluster):
-    other = cluster.authority.issue("imposter")
+    other = cluster.strict_ca.issue("imposter")
     cluster.kill("n3")
     right, cluster.server = cluster.server, other
     try:

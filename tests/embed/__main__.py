@@ -23,17 +23,17 @@ EXTRA_FAULTS, BAD_DEPLOYMENTS = 6, 3
 
 
 def run(releases, seed):
-    folder = Path(tempfile.mkdtemp(prefix=f"miniraft-embed-{seed}-"))
-    director = Deployer(folder, seed, releases) if releases else Director(folder, seed)
+    directory = Path(tempfile.mkdtemp(prefix=f"miniraft-embed-{seed}-"))
+    director = Deployer(directory, seed, releases) if releases else Director(directory, seed)
     try:
         found = director.run(BAD_DEPLOYMENTS if releases else EXTRA_FAULTS)
     except Exception:  # noqa: BLE001 (the other seeds go on)
         found = [traceback.format_exc()]
     if found:
-        print(f"seed {seed} FAILED after {director.faults}; see {folder}", *found, sep="\n", flush=True)
+        print(f"seed {seed} FAILED after {director.faults}; see {directory}", *found, sep="\n", flush=True)
         return False
     print(f"seed {seed} passed: {director.summary}", flush=True)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return True
 
 

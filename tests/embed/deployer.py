@@ -14,7 +14,7 @@ import time
 from typing import NamedTuple
 
 from miniraft.embed import check_ready, new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import MemberDirectory
 from tests.embed.director import NAMES, Director
 from tests.embed.helpers import ROOT, copy_as_release, started_releases, wait_until_none_is_left
 from tests.embed.hosts import TAKEN_PORT, Hosts
@@ -25,14 +25,14 @@ RELEASES = ("90.0.0", "91.0.0", "92.0.0")
 _COUNTER = f"import runpy; runpy.run_path({str(ROOT / 'tests/embed/counter.py')!r}, run_name='__main__')"
 
 
-def make_releases(folder):
+def make_releases(directory):
     """Returns the line that imports each release. `broken` cannot be loaded, and `failing` cannot start."""
-    lines = {release: copy_as_release(folder / release, release) for release in RELEASES}
+    lines = {release: copy_as_release(directory / release, release) for release in RELEASES}
     for name, text in {"broken": "import a_missing_package", "failing": "main = lambda: sys.exit(1)"}.items():
-        lines[name] = copy_as_release(folder / name, "99.0.0")
-        with (folder / name / "miniraft" / "embed" / "member.py").open("a") as file:
+        lines[name] = copy_as_release(directory / name, "99.0.0")
+        with (directory / name / "miniraft" / "embed" / "member.py").open("a") as file:
             print(text, file=file)
-    compileall.compile_dir(folder, quiet=1)
+    compileall.compile_dir(directory, quiet=1)
     return lines
 
 
@@ -50,8 +50,8 @@ class Version(NamedTuple):
 class Deployer(Director):
     """One run. `workers` has the good worker of each host."""
 
-    def __init__(self, folder, seed, releases):
-        super().__init__(folder, seed)
+    def __init__(self, directory, seed, releases):
+        super().__init__(directory, seed)
         self.releases, self.hosts, self.started = releases, Hosts(NAMES), []
         members = {name: f"{address}:2380" for name, address in self.hosts.addresses.items()}
         self.good = Version(RELEASES[0], members, self.secret)
@@ -60,7 +60,7 @@ class Deployer(Director):
         """Deploys a good version, and this many bad ones. Returns what is wrong."""
         plan = [self.deploy_good, *[self.deploy_bad] * extra_faults]
         self.random.shuffle(plan)
-        (self.folder / "notes").touch()
+        (self.directory / "notes").touch()
         with self.hosts:
             try:
                 self.workers = {name: self.start(name, self.good) for name in NAMES}
@@ -69,11 +69,11 @@ class Deployer(Director):
                     deploy()
                     self.wait_until_whole()
                 for name in NAMES:
-                    check_ready(self.folder / name, can_lose=1, wait=PATIENCE_SECONDS)
+                    check_ready(self.directory / name, can_lose=1, wait=PATIENCE_SECONDS)
                 found = self.judge()
             finally:
                 self.end(self.started)
-        wait_until_none_is_left(self.folder)
+        wait_until_none_is_left(self.directory)
         return found
 
     def deploy_good(self):
@@ -125,21 +125,21 @@ class Deployer(Director):
         self.end(bad.values())
 
     def running_releases(self):
-        folders = [self.folder / name for name in NAMES]
-        labels = {Folder(folder).read_status().release for folder in folders}
-        return labels | {started_releases(folder)[-1] for folder in folders}
+        directories = [self.directory / name for name in NAMES]
+        labels = {MemberDirectory(directory).read_status().release for directory in directories}
+        return labels | {started_releases(directory)[-1] for directory in directories}
 
     def start(self, name, version):
         source = self.releases[version.release] + _COUNTER
-        command = [sys.executable, "-c", source, self.folder, name, json.dumps(version.members)]
-        with (self.folder / f"{name}.log").open("a") as log:
+        command = [sys.executable, "-c", source, self.directory, name, json.dumps(version.members)]
+        with (self.directory / f"{name}.log").open("a") as log:
             environment = os.environ | {"SECRET": version.secret}
             worker = subprocess.Popen([*self.hosts.on(name), *command], cwd=ROOT, env=environment, stderr=log)
         self.started.append(worker)
         return worker
 
     def enters(self, worker):
-        mark = self.folder / f"entered-{worker.pid}"
+        mark = self.directory / f"entered-{worker.pid}"
         until(lambda: mark.exists() or worker.poll() is not None, "a worker neither enters nor ends")
         return mark.exists()
 

@@ -16,7 +16,7 @@ from random import Random
 
 from miniraft.client import Client, prefix
 from miniraft.embed import new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import MemberDirectory
 from tests.embed.helpers import ROOT, addresses, processes_in, wait_until_none_is_left
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
@@ -39,8 +39,8 @@ def verdict(count, counts, notes):
 class Director:
     """One run. A fault is a generator that yields while it lasts."""
 
-    def __init__(self, folder, seed):
-        self.folder, self.random = folder, Random(seed)
+    def __init__(self, directory, seed):
+        self.directory, self.random = directory, Random(seed)
         self.members, self.secret = addresses(NAMES), new_secret()
         self.workers = {}
         self.faults = []
@@ -49,10 +49,10 @@ class Director:
     def run(self, extra_faults):
         """Applies each kind of fault once, and this many more. Returns what is wrong."""
         repeatable = [self.kill_worker, self.kill_member, self.pause_worker, self.pause_member]
-        plan = [*repeatable, self.hold_gil, self.lose_folder]
+        plan = [*repeatable, self.hold_gil, self.lose_directory]
         plan += self.random.choices([*repeatable, self.kill_everything], k=extra_faults)
         self.random.shuffle(plan)
-        (self.folder / "notes").touch()
+        (self.directory / "notes").touch()
         try:
             self.start_workers()
             self.wait_until_whole()
@@ -62,7 +62,7 @@ class Director:
         finally:
             self.signal_members(NAMES, signal.SIGCONT)
             self.kill_workers(NAMES)
-        wait_until_none_is_left(self.folder)
+        wait_until_none_is_left(self.directory)
         return found
 
     def apply(self, plan):
@@ -109,16 +109,16 @@ class Director:
         self.signal_members(name, signal.SIGCONT)
 
     def hold_gil(self, name):
-        (self.folder / f"hold-gil-{name}").touch()  # the next time that it has the lock
+        (self.directory / f"hold-gil-{name}").touch()  # the next time that it has the lock
         yield
 
-    def lose_folder(self, name):
+    def lose_directory(self, name):
         """While the instance runs, or with its machine."""
         if self.random.random() < 0.5:
             self.kill_workers(name)
             self.signal_members(name, signal.SIGKILL)
         with contextlib.suppress(FileNotFoundError):
-            shutil.rmtree((self.folder / name).rename(self.folder / "lost"), ignore_errors=True)
+            shutil.rmtree((self.directory / name).rename(self.directory / "lost"), ignore_errors=True)
         yield
         self.start_workers()
 
@@ -129,8 +129,8 @@ class Director:
                 continue
             if number in self.workers and self.workers[number].returncode != -signal.SIGKILL:
                 self.faults.append(f"({name} has failed to start)")
-            arguments = [self.folder, name, json.dumps(self.members)]
-            with (self.folder / f"{name}.log").open("a") as log:
+            arguments = [self.directory, name, json.dumps(self.members)]
+            with (self.directory / f"{name}.log").open("a") as log:
                 self.workers[number] = subprocess.Popen(
                     [sys.executable, "-m", "tests.embed.counter", *arguments],
                     cwd=ROOT,
@@ -146,20 +146,20 @@ class Director:
 
     def signal_members(self, names, number):
         places = [*names, "lost"] if number == signal.SIGCONT else names
-        for pid in (pid for place in places for pid in processes_in(self.folder / place)):
+        for pid in (pid for place in places for pid in processes_in(self.directory / place)):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
 
     # The result -------------------------------------------------------------------------------
     def client(self, name):
         """It does not count as a user of the member."""
-        return Client([Folder(self.folder / name).socket_url], timeout=PATIENCE_SECONDS)
+        return Client([MemberDirectory(self.directory / name).socket_url], timeout=PATIENCE_SECONDS)
 
     def notes(self):
-        return dict(line.split() for line in (self.folder / "notes").read_text().splitlines())
+        return dict(line.split() for line in (self.directory / "notes").read_text().splitlines())
 
     def wait_until_whole(self):
-        until(lambda: not any(self.folder.glob("hold-gil-*")), "the GIL has not been held")
+        until(lambda: not any(self.directory.glob("hold-gil-*")), "the GIL has not been held")
         earlier = self.notes()
 
         def counting():
@@ -169,10 +169,12 @@ class Director:
         everyone = {worker.pid for worker in self.workers.values()}
         until(lambda: counting() >= everyone, lambda: f"only {counting()} of the workers {everyone} count")
         with self.client("a") as client:
-            until(lambda: sum(not one.is_learner for one in client.cluster.members()) == 3, "three voters")
+            until(
+                lambda: sum(not member.is_learner for member in client.cluster.members()) == 3, "three voters"
+            )
 
     def judge(self):
-        (self.folder / "enough").touch()
+        (self.directory / "enough").touch()
         notes, found = self.notes(), []
         for name in NAMES:
             with self.client(name) as client:

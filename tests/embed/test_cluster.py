@@ -33,13 +33,13 @@ def error_of(client):
 class Instances:
     """The instances a to d of a program, all in this process."""
 
-    def __init__(self, folder):
-        self.folder, self.secret, self.addresses = folder, new_secret(), addresses("abcd")
+    def __init__(self, directory):
+        self.directory, self.secret, self.addresses = directory, new_secret(), addresses("abcd")
         self.running = {}
 
     def make(self, name, names, **changed):
-        members = {one: self.addresses[one] for one in names}
-        arguments = {"folder": self.folder / name, "name": name, "members": members, "secret": self.secret}
+        members = {name: self.addresses[name] for name in names}
+        arguments = {"folder": self.directory / name, "name": name, "members": members, "secret": self.secret}
         return EmbeddedEtcd(**arguments | changed)
 
     def start(self, name, names, **changed):
@@ -60,9 +60,11 @@ class Instances:
     def wait_for_voters(self, name, names):
         def voters():
             members = self.client(name).cluster.members()
-            return "".join(sorted(one.name for one in members if not one.is_learner))
+            return "".join(sorted(member.name for member in members if not member.is_learner))
 
-        until(lambda: voters() == names, lambda: f"the voters are {voters()}: {log_of(self.folder / name)}")
+        until(
+            lambda: voters() == names, lambda: f"the voters are {voters()}: {log_of(self.directory / name)}"
+        )
 
     def expect_refusal(self, name, names, pattern, **changed):
         """A start waits only briefly for the others. If they answer later, requests have the error."""
@@ -119,32 +121,34 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.expect_refusal("d", "abd", "another cluster than that of a .* move the folder away")
 
 
-def check_that_only_the_secret_gives_access(instances, folder):
+def check_that_only_the_secret_gives_access(instances, directory):
     script = 'eval "$("$0" -m miniraft embed env "$1")" && "$0" -m etcdctl_py endpoint health --cluster'
-    tools = subprocess.run(["sh", "-c", script, sys.executable, folder / "a"], capture_output=True, text=True)
+    tools = subprocess.run(
+        ["sh", "-c", script, sys.executable, directory / "a"], capture_output=True, text=True
+    )
     assert (tools.stdout + tools.stderr).count("is healthy") == 3, tools.stderr
 
     member = instances.client("a").cluster.members()[0]
-    without_certificate = ssl.create_default_context(cafile=folder / "a" / "embed" / "ca.crt")
+    without_certificate = ssl.create_default_context(cafile=directory / "a" / "embed" / "ca.crt")
     stranger = Client(member.client_urls, ssl_context=without_certificate)
     with stranger, pytest.raises(EtcdError, match="certificate"):
         stranger.get("k")
 
-    files = [Path(f"/proc/{member_of(folder / 'a')}/cmdline"), *(folder / "a" / "embed").iterdir()]
+    files = [Path(f"/proc/{member_of(directory / 'a')}/cmdline"), *(directory / "a" / "embed").iterdir()]
     digits = os.fsencode(instances.secret.partition("-")[2])
     assert [file for file in files if file.is_file() and digits in file.read_bytes()] == []
 
 
-def check_that_mistakes_are_refused(instances, folder):
-    with EmbeddedEtcd(folder / "other") as other:  # a folder without data would give way to any cluster
+def check_that_mistakes_are_refused(instances, directory):
+    with EmbeddedEtcd(directory / "other") as other:  # a folder without data would give way to any cluster
         other.client.within(PATIENCE_SECONDS).put("k", "v")
     newcomer = functools.partial(instances.expect_refusal, "d", "abcd")
     newcomer("secret differs from that of a .*: give all instances the same", secret=new_secret())
-    newcomer("another cluster than that of a .*: correct the folder", folder=folder / "other")
+    newcomer("another cluster than that of a .*: correct the folder", folder=directory / "other")
     for words, mistake in {  # which the folder alone reveals
         "which has another secret: correct the secret": instances.make("a", "abc", secret=new_secret()),
-        "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=folder / "a"),
-        "give name=, members= and secret= as before": EmbeddedEtcd(folder / "a"),
+        "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=directory / "a"),
+        "give name=, members= and secret= as before": EmbeddedEtcd(directory / "a"),
     }.items():
         with pytest.raises(EmbedError, match=words):
             mistake.start()
@@ -158,7 +162,9 @@ def nat():
 
 def test_a_member_is_moved_only_to_where_it_answers_also_behind_nat(instances, nat):
     def addresses_listed():
-        return {one.name: one.peer_urls[0].removeprefix("https://") for one in client.cluster.members()}
+        return {
+            member.name: member.peer_urls[0].removeprefix("https://") for member in client.cluster.members()
+        }
 
     right = {name: instances.addresses[name] for name in "abc"}
     for name in "abc":

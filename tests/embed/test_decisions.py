@@ -7,7 +7,7 @@ import pytest
 from miniraft.embed import EmbeddedEtcd, new_secret
 from miniraft.embed.members import agreed_list, peer_urls
 from miniraft.embed.trouble import Answer, History, Own, refusal, trouble
-from miniraft.member.healing.decisions import Change, Sighting, Situation, Wanted, next_step
+from miniraft.member.healing.decisions import Change, DesiredMembers, Sighting, Situation, next_step
 from miniraft.member.membership.member_list import MemberInfo
 
 SECRET = new_secret()
@@ -88,13 +88,13 @@ def settle(voters, lists):
     """Returns the voters once the leader has nothing to do. `lists`: of the running instances, like "abc"."""
     members, leader = [listed(name) for name in voters], next(name for name in voters if name in lists)
     while True:
-        names = [one.name for one in members if not one.is_learner]
+        names = [member.name for member in members if not member.is_learner]
         assert 2 * len(lists.keys() & names) > len(names), "the majority is lost"
         agreed = agreed_list([lists[name] for name in names if name in lists], len(names))
-        wanted = Wanted({name: urls(name) for name in agreed or names}, is_complete=bool(agreed))
-        empty = {name: Sighting(is_empty=True) for name in lists.keys() - {one.name for one in members}}
-        step = next_step(wanted, Situation(ord(leader), members, set(map(ord, lists)), empty))
-        others = [one for one in members if one.name != step.name]
+        desired = DesiredMembers({name: urls(name) for name in agreed or names}, is_complete=bool(agreed))
+        empty = {name: Sighting(is_empty=True) for name in lists.keys() - {member.name for member in members}}
+        step = next_step(desired, Situation(ord(leader), members, set(map(ord, lists)), empty))
+        others = [member for member in members if member.name != step.name]
         if step.change is Change.NONE:
             return "".join(sorted(names))
         if step.change is Change.HAND_OVER:
@@ -132,8 +132,8 @@ def test_a_member_that_is_down_counts_against_a_list():
 
 @pytest.mark.parametrize(("is_complete", "change"), [(True, Change.MOVE), (False, Change.NONE)])
 def test_only_a_complete_list_moves_a_member(is_complete, change):
-    wanted = Wanted({"a": urls("a"), "b": urls("elsewhere")}, is_complete=is_complete)
-    step = next_step(wanted, Situation(ord("a"), [listed("a"), listed("b")], {ord("a"), ord("b")}, {}))
+    desired = DesiredMembers({"a": urls("a"), "b": urls("elsewhere")}, is_complete=is_complete)
+    step = next_step(desired, Situation(ord("a"), [listed("a"), listed("b")], {ord("a"), ord("b")}, {}))
     assert step.change is change
 
 

@@ -14,7 +14,7 @@ from cryptography import x509
 
 from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import MemberDirectory
 from miniraft.embed.interpreter import member_command
 from miniraft.embed.locks import FileLock, is_free
 from miniraft.embed.secret import issue
@@ -60,49 +60,49 @@ def writes(etcd):
     return etcd.client.within(PATIENCE_SECONDS).idempotent().put("k", "v").revision > 1
 
 
-def instance(folder, address, listen=None):
-    return EmbeddedEtcd(folder, name="a", members={"a": address}, secret=SECRET, listen=listen)
+def instance(directory, address, listen=None):
+    return EmbeddedEtcd(directory, name="a", members={"a": address}, secret=SECRET, listen=listen)
 
 
 # Settings -----------------------------------------------------------------------------------
 @pytest.mark.slow
 def test_a_process_that_cannot_enter_leaves_the_member_running(tmp_path):
-    folder, address = tmp_path / "data", addresses("a")["a"]
+    directory, address = tmp_path / "data", addresses("a")["a"]
     broken = copy_as_release(tmp_path / "broken", "99.0.0")
     (tmp_path / "broken" / "miniraft" / "server" / "server.py").write_text("import a_missing_package")
-    with instance(folder, address) as etcd, socket.create_server(("127.0.0.1", 0)) as taken:
+    with instance(directory, address) as etcd, socket.create_server(("127.0.0.1", 0)) as taken:
         assert writes(etcd)
-        before = member_of(folder), Folder(folder).read_settings()
+        before = member_of(directory), MemberDirectory(directory).read_settings()
         for wrong in (f"127.0.0.1:{taken.getsockname()[1]}", address.replace("127.0.0.1", "192.0.2.1")):
             with pytest.raises(EmbedError, match=f"cannot listen on {wrong} .* in members="):
-                instance(folder, wrong).start()
+                instance(directory, wrong).start()
             with pytest.raises(EmbedError, match=f"cannot listen on {wrong} .* port in listen=$"):
-                instance(folder, address, listen=wrong).start()
+                instance(directory, address, listen=wrong).start()
         with pytest.raises(EmbedError, match=r"mistyped\.invalid, the new address of a, is not known here"):
-            instance(folder, address.replace("127.0.0.1", "mistyped.invalid")).start()
+            instance(directory, address.replace("127.0.0.1", "mistyped.invalid")).start()
         arguments = json.dumps({"name": "a", "members": {"a": address}, "secret": SECRET})
-        with program(broken + WORKER, folder, arguments) as worker:
+        with program(broken + WORKER, directory, arguments) as worker:
             assert "cannot load the member (ModuleNotFoundError" in worker.stdout.readline()
-        assert (member_of(folder), Folder(folder).read_settings()) == before
+        assert (member_of(directory), MemberDirectory(directory).read_settings()) == before
         assert writes(etcd)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_killed", [False, True], ids=["refused", "killed"])
 def test_the_last_good_settings_come_back_after_a_trial(tmp_path, is_killed):
-    folder, failing = Folder(tmp_path / "data"), copy_as_release(tmp_path / "failing", "99.0.0")
+    directory, failing = MemberDirectory(tmp_path / "data"), copy_as_release(tmp_path / "failing", "99.0.0")
     with (tmp_path / "failing" / "miniraft" / "embed" / "member.py").open("a") as file:
         ending = "os.kill(int(os.environ['WORKER']), 9)" if is_killed else "sys.exit('it fails')"
         file.write(f"def main(): {ending}\n")
     failing += "import os; os.environ['WORKER'] = str(os.getpid())"
-    with EmbeddedEtcd(folder.root) as etcd:
+    with EmbeddedEtcd(directory.root) as etcd:
         assert writes(etcd)
-        good = folder.read_settings()
+        good = directory.read_settings()
         arguments = json.dumps({"name": "a", "members": addresses("ab"), "secret": SECRET})
-        with program(failing + WORKER, folder.root, arguments) as worker:
+        with program(failing + WORKER, directory.root, arguments) as worker:
             assert worker.stdout.read().endswith("ends with: it fails\n") != is_killed
         assert writes(etcd)
-        assert folder.read_settings() == good
+        assert directory.read_settings() == good
 
 
 def test_certificates_hold_whatever_a_clock_says():
@@ -114,9 +114,9 @@ def test_certificates_hold_whatever_a_clock_says():
 
 @pytest.mark.slow
 def test_recorded_certificates_are_not_trusted_at_the_next_start(tmp_path):
-    folder, etcd = Folder(tmp_path), instance(tmp_path, addresses("a")["a"])
+    directory, etcd = MemberDirectory(tmp_path), instance(tmp_path, addresses("a")["a"])
     with etcd:
-        folder.write_settings(folder.read_settings()._replace(certificates=("no", "longer", "valid")))
+        directory.write_settings(directory.read_settings()._replace(certificates=("no", "longer", "valid")))
     with etcd:
         assert writes(etcd)
 
@@ -124,26 +124,26 @@ def test_recorded_certificates_are_not_trusted_at_the_next_start(tmp_path):
 # Releases -----------------------------------------------------------------------------------
 @pytest.mark.slow
 def test_the_member_has_the_new_release_whatever_old_workers_do(tmp_path):
-    folder, old = tmp_path / "data", copy_as_release(tmp_path / "old", "0.0.1") + WORKER
-    with program(old, folder) as first:
+    directory, old = tmp_path / "data", copy_as_release(tmp_path / "old", "0.0.1") + WORKER
+    with program(old, directory) as first:
         assert first.stdout.readline() == "entered\n"
-        with program(WORKER, folder) as new:
+        with program(WORKER, directory) as new:
             assert new.stdout.readline() == "entered\n"
             new.send_signal(signal.SIGSTOP)  # so the old worker is the first to miss the member
-            os.kill(member_of(folder), signal.SIGKILL)
-            wait_until_none_is_left(folder)
+            os.kill(member_of(directory), signal.SIGKILL)
+            wait_until_none_is_left(directory)
             ask(first, "__import__('time').sleep(0.5)")
             new.send_signal(signal.SIGCONT)
             assert ask(first, "client.put('k', 'v').revision") == "2"
-            assert started_releases(folder) == ["0.0.1", RELEASE, RELEASE]
+            assert started_releases(directory) == ["0.0.1", RELEASE, RELEASE]
 
-            with program(old, folder) as late:  # as when the old server replaces a worker
+            with program(old, directory) as late:  # as when the old server replaces a worker
                 assert late.stdout.readline() == "entered\n"
-                assert started_releases(folder)[3:] == ["0.0.1"]
+                assert started_releases(directory)[3:] == ["0.0.1"]
             first.kill()
-            until(lambda: started_releases(folder)[4:] == [RELEASE], lambda: started_releases(folder))
+            until(lambda: started_releases(directory)[4:] == [RELEASE], lambda: started_releases(directory))
             assert ask(new, "client.get('k').text") == "v"
-    wait_until_none_is_left(folder)
+    wait_until_none_is_left(directory)
 
 
 # The program's process ------------------------------------------------------------------------
@@ -178,9 +178,9 @@ def test_the_last_write_succeeds_when_all_processes_of_a_service_are_told_to_sto
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT):
             os.kill(member, number)
         assert etcd.client.within(PATIENCE_SECONDS).put("k", "last").revision == 3
-        assert "received signal" not in Folder(tmp_path).log_file.read_text()
+        assert "received signal" not in MemberDirectory(tmp_path).log_file.read_text()
         assert processes_in(tmp_path) == [member]
-    assert '"stopped"' in Folder(tmp_path).log_file.read_text()
+    assert '"stopped"' in MemberDirectory(tmp_path).log_file.read_text()
 
 
 DAEMON = """
@@ -206,7 +206,7 @@ def test_a_daemon_without_standard_streams_has_one_member_that_stops_cleanly(tmp
     with program(DAEMON, tmp_path) as daemon:
         assert daemon.stdout.read() == "2\n"
     assert started_releases(tmp_path / "data") == [RELEASE]
-    assert '"stopped"' in Folder(tmp_path / "data").log_file.read_text()
+    assert '"stopped"' in MemberDirectory(tmp_path / "data").log_file.read_text()
 
 
 def test_a_lock_whose_descriptor_was_closed_is_taken_again_and_closes_no_other_file(tmp_path):

@@ -25,18 +25,18 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.programs, needs_linux("finds processes in /proc")]
 
 
-def install(folder, *servers):
-    """Returns the environment of a Python with the servers, and with a wheel of this checkout in `folder`."""
+def install(directory, *servers):
+    """Returns the environment of a Python with the servers, and a wheel of this checkout in `directory`."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     needs = (*project["project"]["dependencies"], *project["build-system"]["requires"])
     python = venv_python("embed", *servers, *needs)
-    build = [python, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
+    build = [python, "-m", "hatchling", "build", "--target", "wheel", "--directory", directory]
     subprocess.run(build, cwd=ROOT, check=True, capture_output=True)
-    (wheel,) = folder.glob("*.whl")
+    (wheel,) = directory.glob("*.whl")
     pip = [sys.executable, "-m", "pip", "--python", python, "install", "--no-index", "--no-deps"]
-    subprocess.run([*pip, "--no-compile", "--target", folder, wheel], check=True, capture_output=True)
-    programs = f"{folder / 'bin'}:{python.parent}:{os.environ['PATH']}"
-    return plain_environment() | {"PYTHONPATH": str(folder), "PATH": programs}
+    subprocess.run([*pip, "--no-compile", "--target", directory, wheel], check=True, capture_output=True)
+    programs = f"{directory / 'bin'}:{python.parent}:{os.environ['PATH']}"
+    return plain_environment() | {"PYTHONPATH": str(directory), "PATH": programs}
 
 
 def reporter(port):

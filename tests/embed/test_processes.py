@@ -15,7 +15,7 @@ import pytest
 from miniraft.client import AsyncClient, ClosedError
 from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
-from miniraft.embed.folder import Folder, Settings
+from miniraft.embed.directory import EmbedSettings, MemberDirectory
 from miniraft.embed.interpreter import member_command
 from tests.embed.helpers import addresses, member_of, program, wait_until_none_is_left
 from tests.support.patience import PATIENCE_SECONDS
@@ -56,24 +56,24 @@ def ask(worker):
 
 
 def test_alone_it_keeps_its_data_for_both_kinds_of_client_and_logs(tmp_path, caplog):
-    folder = tmp_path / ("a name, too long for a socket " * 3)
+    directory = tmp_path / ("a name, too long for a socket " * 3)
     caplog.set_level(logging.INFO, "miniraft.embed")
-    with EmbeddedEtcd(folder) as etcd:
+    with EmbeddedEtcd(directory) as etcd:
         etcd.client.within(PATIENCE_SECONDS).put("k", "v")
-        private = [folder / "embed", folder / "member", Folder(folder).socket.parent]
-        assert {stat.S_IMODE(one.stat().st_mode) for one in private} == {0o700}
-    assert member_of(folder) is None
+        private = [directory / "embed", directory / "member", MemberDirectory(directory).socket.parent]
+        assert {stat.S_IMODE(file.stat().st_mode) for file in private} == {0o700}
+    assert member_of(directory) is None
     assert "ready to serve client requests" in caplog.messages
     with pytest.raises(ClosedError):
         etcd.client.get("k")
 
     async def read():
-        async with EmbeddedEtcd(folder) as etcd:
+        async with EmbeddedEtcd(directory) as etcd:
             assert isinstance(etcd.client, AsyncClient)
             return await etcd.client.within(PATIENCE_SECONDS).get("k")
 
     assert asyncio.run(read()).text == "v"
-    assert member_of(folder) is None
+    assert member_of(directory) is None
     shutil.rmtree(private[-1])
 
 
@@ -128,22 +128,22 @@ def test_a_cancelled_start_leaves_no_member(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_start_goes_on_if_the_folder_is_lost_meanwhile(tmp_path):
-    folder = tmp_path / "data"
-    with program(WORKER, folder) as worker:
+def test_a_start_goes_on_if_the_directory_is_lost_meanwhile(tmp_path):
+    directory = tmp_path / "data"
+    with program(WORKER, directory) as worker:
         assert ask(worker) == "imported"
-        os.kill(member := until(lambda: member_of(folder)), signal.SIGSTOP)
-        folder.rename(tmp_path / "lost")
+        os.kill(member := until(lambda: member_of(directory)), signal.SIGSTOP)
+        directory.rename(tmp_path / "lost")
         os.kill(member, signal.SIGCONT)
         assert ask(worker) == "2"
     wait_until_none_is_left(tmp_path)
 
 
 @pytest.mark.slow
-def test_a_member_whose_folder_was_lost_leaves_the_successor_alone(tmp_path):
-    successor = Folder(tmp_path / "data")
+def test_a_member_whose_directory_was_lost_leaves_the_successor_alone(tmp_path):
+    successor = MemberDirectory(tmp_path / "data")
     successor.make()
-    successor.write_settings(Settings("default", {}, "", RELEASE))
+    successor.write_settings(EmbedSettings("default", {}, "", RELEASE))
     successor.member_lock.touch()
     before = set(successor.root.rglob("*"))
     with_late_watchman = "member._Watchman.run = lambda self: None; member.main()"
@@ -169,13 +169,13 @@ def test_a_port_in_use_is_an_error_with_the_remedy(tmp_path):
         assert member_of(tmp_path)
 
 
-def test_a_folder_that_cannot_be_made_is_an_error_with_the_remedy(tmp_path):
+def test_a_directory_that_cannot_be_made_is_an_error_with_the_remedy(tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(EmbedError, match="choose a folder on a local disk"):
         EmbeddedEtcd(tmp_path / "file").start()
 
 
-def test_a_private_folder_that_leads_elsewhere_is_refused(tmp_path):
+def test_a_private_directory_that_leads_elsewhere_is_refused(tmp_path):
     (tmp_path / "embed").symlink_to(tmp_path)
     with pytest.raises(EmbedError, match="is not a folder of this user"):
         EmbeddedEtcd(tmp_path).start()

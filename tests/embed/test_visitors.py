@@ -8,7 +8,7 @@ import pytest
 
 from miniraft.client import UnavailableError
 from miniraft.embed import EmbeddedEtcd, EmbedError, check_ready, connect, new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import MemberDirectory
 from tests.embed.helpers import addresses, member_of, wait_until_not_ready
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -28,19 +28,19 @@ def test_a_visitor_starts_and_writes_nothing(tmp_path, visit):
 
 @pytest.mark.slow
 def test_a_visitor_finds_the_member_without_its_tmp_and_does_not_keep_it(tmp_path):
-    folder = Folder(tmp_path / ("a name, too long for a socket " * 3))
-    with EmbeddedEtcd(folder.root):
-        before = member_of(folder.root), folder.read_settings()
-        assert check_ready(folder.root, wait=PATIENCE_SECONDS) == 0
-        wait_until_not_ready(folder.root, "can lose 0 of its members, not 1: that needs more members", 1)
-        shutil.rmtree(folder.socket.parent, ignore_errors=True)  # as if it were cleaned, or private
-        client = connect(folder.root)
+    directory = MemberDirectory(tmp_path / ("a name, too long for a socket " * 3))
+    with EmbeddedEtcd(directory.root):
+        before = member_of(directory.root), directory.read_settings()
+        assert check_ready(directory.root, wait=PATIENCE_SECONDS) == 0
+        wait_until_not_ready(directory.root, "can lose 0 of its members, not 1: that needs more members", 1)
+        shutil.rmtree(directory.socket.parent, ignore_errors=True)  # as if it were cleaned, or private
+        client = connect(directory.root)
         assert client.within(PATIENCE_SECONDS).put("k", "v").revision == 2
-        assert (member_of(folder.root), folder.read_settings()) == before
+        assert (member_of(directory.root), directory.read_settings()) == before
     with client, pytest.raises(UnavailableError):
         client.within(0.3).get("k")
-    assert member_of(folder.root) is None
-    shutil.rmtree(folder.socket.parent)
+    assert member_of(directory.root) is None
+    shutil.rmtree(directory.socket.parent)
 
 
 @pytest.mark.slow

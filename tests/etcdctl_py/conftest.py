@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import ComparedServers
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
@@ -23,13 +23,13 @@ def program(request):
 
 
 @contextlib.contextmanager
-def running_compared_servers(folder, *flags):
+def running_compared_servers(directory, *flags):
     """Yields servers whose answers are identical."""
     with contextlib.ExitStack() as stack:
         yield ComparedServers(
             *(
                 stack.enter_context(
-                    running_server(folder / name, *_SAME_IDS, *flags, program=PROGRAMS[kind]())
+                    running_server(directory / name, *_SAME_IDS, *flags, program=PROGRAMS[kind]())
                 )
                 for name, kind in (("reference", "etcd"), ("etcd", "etcd"), ("miniraft", "miniraft"))
             )
@@ -51,15 +51,15 @@ def server(program, tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def authority(tmp_path_factory):
+def ca(tmp_path_factory):
     """The CA that issues the certificates."""
-    return Authority(tmp_path_factory.mktemp("ca"))
+    return CertificateAuthority(tmp_path_factory.mktemp("ca"))
 
 
 @pytest.fixture(scope="module")
-def tls_server(program, tmp_path_factory, authority):
+def tls_server(program, tmp_path_factory, ca):
     """A server that speaks TLS and asks for no client certificate."""
-    issued = authority.issue("server")
+    issued = ca.issue("server")
     with running_server(
         tmp_path_factory.mktemp("tls"), program=program, tls=Tls(issued.cert_file, issued.key_file)
     ) as address:
@@ -67,9 +67,9 @@ def tls_server(program, tmp_path_factory, authority):
 
 
 @pytest.fixture(scope="module")
-def mutual_tls_server(program, tmp_path_factory, authority):
+def mutual_tls_server(program, tmp_path_factory, ca):
     """A server that speaks TLS and asks for a client certificate."""
-    issued = authority.issue("mutual")
-    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+    issued = ca.issue("mutual")
+    tls = Tls(issued.cert_file, issued.key_file, ca.cert_file)
     with running_server(tmp_path_factory.mktemp("mtls"), program=program, tls=tls) as address:
         yield address

@@ -109,8 +109,8 @@ def test_command_exists_with_its_flags(path, flags):
     shown = ours.out.decode()
     assert ours.code == 0, ours.error_text
     assert shown.startswith(f"NAME:\n\t{path} - "), "the help is that of another command"
-    wanted = {*flags.split(), *DEFAULTS.get(path, "").replace("'", '"').split()}
-    assert wanted <= shown_flags(shown), f"missing: {sorted(wanted - shown_flags(shown))}"
+    expected = {*flags.split(), *DEFAULTS.get(path, "").replace("'", '"').split()}
+    assert expected <= shown_flags(shown), f"missing: {sorted(expected - shown_flags(shown))}"
 
 
 def test_global_flags_exist():

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from miniraft.client.transport.diagnosis import HEALTHY, find_cause
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import as_in_3_5, run_ours, run_real
 from tests.support.free_ports import free_port
 from tests.support.member_processes import Processes, initial_cluster
@@ -185,9 +185,9 @@ def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
         assert f"https://{address}" in stderr
 
 
-def test_https_to_a_port_that_speaks_http(server, authority):
+def test_https_to_a_port_that_speaks_http(server, ca):
     brief = ("--dial-timeout", "500ms")  # miniraft waits for the end of what looks like a request
-    for flags in (("--cacert", authority.cert_file), ("--insecure-transport=false",)):
+    for flags in (("--cacert", ca.cert_file), ("--insecure-transport=false",)):
         stderr, _ = failure("--endpoints", server, "get", "k", *flags, *brief)
         assert "expects http" in stderr
         assert f"http://{server}" in stderr
@@ -204,8 +204,8 @@ def test_https_to_a_port_that_waits_for_http(monkeypatch):
         assert took_seconds < PATIENCE_SECONDS, "the command waited for a second handshake"
 
 
-def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_path, authority):
-    issued = authority.issue("server")
+def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_path, ca):
+    issued = ca.issue("server")
     with Processes(tmp_path) as processes:
         member = processes.new("m1")
         url = f"https://{member.client}"
@@ -214,11 +214,11 @@ def test_a_timeout_on_a_port_with_both_schemes_is_not_blamed_on_the_scheme(tmp_p
             initial_cluster(member), "new", f"--listen-client-urls={url},http://{member.client}", *flags
         )
         member.keys()
-        assert find_cause(url, (authority.cert_file, None, None), timed_out=True) is HEALTHY
+        assert find_cause(url, (ca.cert_file, None, None), timed_out=True) is HEALTHY
 
 
-def test_an_unknown_authority(tls_server, tmp_path):
-    untrusted = Authority(tmp_path, "stranger")
+def test_an_unknown_ca(tls_server, tmp_path):
+    untrusted = CertificateAuthority(tmp_path, "stranger")
     stderr, _ = failure("--endpoints", tls_server, "--cacert", untrusted.cert_file, "get", "k")
     assert f"authority unknown to {untrusted.cert_file}" in stderr
     assert "that signed the server's with --cacert" in stderr
@@ -227,15 +227,15 @@ def test_an_unknown_authority(tls_server, tmp_path):
 
 
 def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(
-    mutual_tls_server, authority, tmp_path, monkeypatch
+    mutual_tls_server, ca, tmp_path, monkeypatch
 ):
     """The peer port is guessed from its number: etcd's default is 2380."""
     connect, port = socket.create_connection, int(mutual_tls_server.rpartition(":")[2])
     monkeypatch.setattr(
         socket, "create_connection", lambda _, *rest, **named: connect(("127.0.0.1", port), *rest, **named)
     )
-    untrusted = Authority(tmp_path)
-    for cacert in (untrusted.cert_file, authority.cert_file):
+    untrusted = CertificateAuthority(tmp_path)
+    for cacert in (untrusted.cert_file, ca.cert_file):
         at_peer_port, at_client_port = (
             failure("--endpoints", f"https://127.0.0.1:{number}", "--cacert", cacert, "get", "k")[0]
             for number in (22380, 22379)
@@ -244,33 +244,33 @@ def test_a_certificate_error_on_a_peer_port_suggests_the_client_url(
         assert "peer port" not in at_client_port
 
 
-def test_a_certificate_for_another_name(program, tmp_path, authority):
-    issued = authority.issue("elsewhere", ("10.0.0.1", "etcd.example"))
+def test_a_certificate_for_another_name(program, tmp_path, ca):
+    issued = ca.issue("elsewhere", ("10.0.0.1", "etcd.example"))
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
-        stderr, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
+        stderr, _ = failure("--endpoints", address, "--cacert", ca.cert_file, "get", "k")
         assert "not for 127.0.0.1" in stderr
         assert "10.0.0.1, etcd.example" in stderr
         ours = run_ours("--endpoints", f"https://{address}", "--insecure-skip-tls-verify", "put", "k", "v")
         assert ours.out == b"OK\n"
 
 
-def test_an_expired_certificate(program, tmp_path, authority):
-    issued = authority.issue("expired", valid_days=1, started_days_ago=3)
+def test_an_expired_certificate(program, tmp_path, ca):
+    issued = ca.issue("expired", valid_days=1, started_days_ago=3)
     with running_server(tmp_path, program=program, tls=Tls(issued.cert_file, issued.key_file)) as address:
-        stderr, _ = failure("--endpoints", address, "--cacert", authority.cert_file, "get", "k")
+        stderr, _ = failure("--endpoints", address, "--cacert", ca.cert_file, "get", "k")
         assert "has expired" in stderr
 
 
-def test_a_missing_client_certificate(mutual_tls_server, authority):
-    stderr, _ = failure("--endpoints", mutual_tls_server, "--cacert", authority.cert_file, "get", "k")
+def test_a_missing_client_certificate(mutual_tls_server, ca):
+    stderr, _ = failure("--endpoints", mutual_tls_server, "--cacert", ca.cert_file, "get", "k")
     assert "asks for a client certificate" in stderr
     assert "--cert and --key" in stderr
 
 
-def test_a_rejected_client_certificate(mutual_tls_server, authority, tmp_path):
-    untrusted = Authority(tmp_path, "stranger").issue("stranger")
+def test_a_rejected_client_certificate(mutual_tls_server, ca, tmp_path):
+    untrusted = CertificateAuthority(tmp_path, "stranger").issue("stranger")
     stderr, _ = failure(
-        *("--endpoints", mutual_tls_server, "--cacert", authority.cert_file),
+        *("--endpoints", mutual_tls_server, "--cacert", ca.cert_file),
         *("--cert", untrusted.cert_file, "--key", untrusted.key_file, "put", "k", "v"),
     )
     assert "rejects the client certificate" in stderr
@@ -282,14 +282,14 @@ def same_output(*words):
 
 
 @pytest.mark.programs
-def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, authority):
+def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, ca):
     """Over the JSON gateway it would not be."""
-    issued, root, ann = (authority.issue(name) for name in ("guarded", "root", "ann"))
-    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+    issued, root, ann = (ca.issue(name) for name in ("guarded", "root", "ann"))
+    tls = Tls(issued.cert_file, issued.key_file, ca.cert_file)
     with running_server(tmp_path, "--bcrypt-cost", "4", program=program, tls=tls) as address:
 
         def run(user, *words, tool=run_ours):
-            files = ("--cacert", authority.cert_file, "--cert", user.cert_file, "--key", user.key_file)
+            files = ("--cacert", ca.cert_file, "--cert", user.cert_file, "--key", user.key_file)
             return tool("--endpoints", address, *files, *words)
 
         for words in ("role add r", "role grant-permission r read k", "user add ann --no-password"):
@@ -303,11 +303,11 @@ def test_a_certificate_is_enough_to_authenticate_a_user(program, tmp_path, autho
 
 
 @pytest.mark.programs
-def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, authority):
-    client = authority.issue("client")
+def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, ca):
+    client = ca.issue("client")
     identity = ("--cert", client.cert_file, "--key", client.key_file)
     for address, more in ((tls_server, ()), (mutual_tls_server, identity)):
-        flags = ("--endpoints", address, "--cacert", authority.cert_file, *more)
+        flags = ("--endpoints", address, "--cacert", ca.cert_file, *more)
         assert run_ours(*flags, "put", "k", "v").out == b"OK\n"
         for words in (
             ("get", "k", "-w", "json"),
@@ -321,8 +321,8 @@ def test_tls_and_mutual_tls_work(tls_server, mutual_tls_server, authority):
 
 
 @pytest.mark.parametrize("kind", ["mismatched key", "not PEM", "swapped", "missing", "encrypted"])
-def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kind):
-    client, other = authority.issue("client"), authority.issue("other")
+def test_certificate_files_that_cannot_work(tls_server, ca, tmp_path, kind):
+    client, other = ca.issue("client"), ca.issue("other")
     text = tmp_path / "text"
     text.write_text("no certificate")
     encrypted = tmp_path / "encrypted.pem"
@@ -346,7 +346,7 @@ def test_certificate_files_that_cannot_work(tls_server, authority, tmp_path, kin
             "--endpoints",
             tls_server,
             "--cacert",
-            authority.cert_file,
+            ca.cert_file,
             "--cert",
             cert,
             "--key",
@@ -376,10 +376,10 @@ def test_a_server_that_accepts_and_never_responds(monkeypatch):
         assert "TLS handshake" in stderr
 
 
-def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(authority, monkeypatch):
+def test_silence_after_the_handshake_is_not_reported_as_a_handshake_failure(ca, monkeypatch):
     monkeypatch.setattr("miniraft.client.transport.diagnosis._ANSWER_TIMEOUT_SECONDS", 0.2)
-    with handshake_only(authority.issue("silent")) as address:
-        flags = ("--cacert", authority.cert_file, "--command-timeout", "300ms")
+    with handshake_only(ca.issue("silent")) as address:
+        flags = ("--cacert", ca.cert_file, "--command-timeout", "300ms")
         stderr, _ = failure("--endpoints", address, *flags, "get", "k")
         assert "accepts connections but does not answer" in stderr
         assert "handshake" not in stderr

@@ -21,20 +21,20 @@ PATIENT = f"--command-timeout={PATIENCE_SECONDS}s"
 
 
 @pytest.fixture(scope="module")
-def listeners(tmp_path_factory, authority, other_programs):
+def listeners(tmp_path_factory, ca, other_programs):
     """A real etcd with two ports and three sockets; yields the values for the spellings below."""
-    folder = tmp_path_factory.mktemp("listeners")
-    issued = authority.issue("listeners", ("localhost", "127.0.0.1", "proven.test"))
+    directory = tmp_path_factory.mktemp("listeners")
+    issued = ca.issue("listeners", ("localhost", "127.0.0.1", "proven.test"))
     tls_port, plain_port = free_port(), free_port()
-    urls = f"http://127.0.0.1:{plain_port},https://127.0.0.1:{tls_port},unix://{folder}/s,unix://{folder}/n:1"
+    urls = f"http://127.0.0.1:{plain_port},https://127.0.0.1:{tls_port},unix://{directory}/s,unix://{directory}/n:1"
     tls = Tls(issued.cert_file, issued.key_file).flags()
     with contextlib.ExitStack() as stack:
         with pytest.MonkeyPatch.context() as patch:  # the first port is the one that is waited for
             patch.setattr(server_under_test, "free_port", iter((plain_port, free_port())).__next__)
             stack.enter_context(
-                running_etcd(folder, f"--listen-client-urls={urls},unixs://{folder}/localhost", *tls)
+                running_etcd(directory, f"--listen-client-urls={urls},unixs://{directory}/localhost", *tls)
             )
-        yield {"port": plain_port, "tls": tls_port, "folder": folder, "closed": free_port()}
+        yield {"port": plain_port, "tls": tls_port, "directory": directory, "closed": free_port()}
 
 
 @pytest.mark.parametrize(
@@ -54,8 +54,8 @@ def listeners(tmp_path_factory, authority, other_programs):
         "[127.0.0.1]:{port}",
         "127.0.0.1:+0{port}",
         "LOCALHOST:{port}",
-        "unix:{folder}/s",
-        "unix://{folder}/s",
+        "unix:{directory}/s",
+        "unix://{directory}/s",
         "unix:s",
         "unix:n:1",
         "unix://n:1",
@@ -69,16 +69,16 @@ def listeners(tmp_path_factory, authority, other_programs):
         "127.0.0.1:{port} --insecure-skip-tls-verify",
     ],
 )
-def test_spellings_of_an_endpoint(listeners, authority, spelling, monkeypatch):
-    monkeypatch.chdir(listeners["folder"])
-    endpoints, _, flag = spelling.format(**listeners, ca=authority.cert_file).partition(" --")
+def test_spellings_of_an_endpoint(listeners, ca, spelling, monkeypatch):
+    monkeypatch.chdir(listeners["directory"])
+    endpoints, _, flag = spelling.format(**listeners, ca=ca.cert_file).partition(" --")
     words = ("--endpoints", endpoints, *([f"--{flag}"] if flag else []), PATIENT, "put", "k", "v")
     assert run_real(*words).out == b"OK\n"
     ours = run_ours(*words)
     assert ours.out == b"OK\n", ours.error_text
 
 
-def test_the_server_decides_where_a_command_line_is_used_with_and_without_tls(listeners, authority):
+def test_the_server_decides_where_a_command_line_is_used_with_and_without_tls(listeners, ca):
     """Two of these work since etcdctl 3.6, the last has always worked with etcdctl-py."""
     for words in (
         (
@@ -86,13 +86,13 @@ def test_the_server_decides_where_a_command_line_is_used_with_and_without_tls(li
             "--insecure-skip-tls-verify",
         ),
         (f"--endpoints=127.0.0.1:{listeners['tls']}", "--insecure-skip-tls-verify"),
-        (f"--endpoints=unix://{listeners['folder']}/s", "--cacert", authority.cert_file),
+        (f"--endpoints=unix://{listeners['directory']}/s", "--cacert", ca.cert_file),
     ):
         assert run_ours(*words, "put", "k", "v").out == b"OK\n"
 
 
-def test_certificates_never_fall_back_to_a_port_without_tls(listeners, authority):
-    flags = ("--cacert", authority.cert_file, "--insecure-skip-tls-verify")
+def test_certificates_never_fall_back_to_a_port_without_tls(listeners, ca):
+    flags = ("--cacert", ca.cert_file, "--insecure-skip-tls-verify")
     ours = run_ours(f"--endpoints=127.0.0.1:{listeners['port']}", *flags, "get", "k")
     assert "expects http" in ours.last_error
 
@@ -136,14 +136,14 @@ def test_an_abstract_socket():
             assert connection.getpeername() == listener.getsockname()
 
 
-def test_endpoints_from_the_dns(listeners, authority, monkeypatch):
+def test_endpoints_from_the_dns(listeners, ca, monkeypatch):
     plain, secure = ([(0, 0, listeners[port], "localhost.")] for port in ("port", "tls"))
     records = {"_etcd-client._tcp.plain.test": plain, "_etcd-client-b._tcp.plain.test": secure}
     for domain in ("proven.test", "other.test"):
         records |= {f"_etcd-client-ssl._tcp.{domain}": secure, f"_etcd-client._tcp.{domain}": plain}
 
     def run(*flags):
-        return run_ours(*flags, "--cacert", authority.cert_file, PATIENT, "endpoint", "health")
+        return run_ours(*flags, "--cacert", ca.cert_file, PATIENT, "endpoint", "health")
 
     with dns_records(monkeypatch, records):
         assert run("-d", "plain.test").out.startswith(b"http://localhost:%d is healthy" % listeners["port"])

@@ -114,11 +114,11 @@ def test_the_hexadecimal_member_list_has_the_fields_of_3_5_and_3_7(address):
     assert voter["clientURLs"] == voter["clientURLS"] != []
 
 
-def test_certificates_and_keys_may_be_pipes(tmp_path, authority):
-    issued = authority.issue("piped")
-    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+def test_certificates_and_keys_may_be_pipes(tmp_path, ca):
+    issued = ca.issue("piped")
+    tls = Tls(issued.cert_file, issued.key_file, ca.cert_file)
     with running_server(tmp_path, program=MINIRAFT, tls=tls) as address:
-        flags = f'--cacert <(cat "{authority.cert_file}") --cert <(cat "{issued.cert_file}")'
+        flags = f'--cacert <(cat "{ca.cert_file}") --cert <(cat "{issued.cert_file}")'
         assert bash(address, f'"$@" {flags} --key <(cat "{issued.key_file}") put a b') == "OK\n"
 
 

@@ -188,7 +188,7 @@ def test_check_datascale(server, monkeypatch):
     assert ours.out.decode().splitlines()[-1].startswith("PASS: Approximate")
 
 
-def test_a_snapshot_replaces_no_device_or_folder(server, tmp_path):
+def test_a_snapshot_replaces_no_device_or_directory(server, tmp_path):
     ours = run_ours("--endpoints", server, "snapshot", "save", str(tmp_path))
     assert ours.error_text.startswith(f"Error: {tmp_path} is not a regular file\n")
     assert list(tmp_path.iterdir()) == []

@@ -10,7 +10,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from tests.conformance.server import Server
 from tests.storage.keyspace.helpers import delete_operation, put_operation
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import run_ours, run_real, running
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
@@ -63,10 +63,10 @@ def sites(tmp_path_factory, other_programs):
         }
 
 
-def mirror(folder, tool, source, target, *flags):
+def mirror(directory, tool, source, target, *flags):
     """Runs the mirror in the background."""
     words = ("--endpoints", source.address, "make-mirror", target.address, *flags)
-    return running(folder, *words, real=tool == "etcdctl")
+    return running(directory, *words, real=tool == "etcdctl")
 
 
 def wait_until_holds(run, place, pairs):
@@ -243,20 +243,20 @@ class SiteWithAuth(Site):
 @pytest.fixture(scope="module", params=KINDS)
 def secured(request, tmp_path_factory, other_programs):
     """Yields a server with mutual TLS, its client's files, and a server of the other kind with users."""
-    authority = Authority(tmp_path_factory.mktemp("authority"))
-    client, server = authority.issue("client"), authority.issue("server")
+    ca = CertificateAuthority(tmp_path_factory.mktemp("authority"))
+    client, server = ca.issue("client"), ca.issue("server")
     other = KINDS[KINDS[0] == request.param]
     with (
         running_server(
             tmp_path_factory.mktemp("tls"),
-            tls=Tls(server.cert_file, server.key_file, authority.cert_file),
+            tls=Tls(server.cert_file, server.key_file, ca.cert_file),
             program=PROGRAMS[request.param](),
         ) as tls_address,
         running_server(
             tmp_path_factory.mktemp("users"), "--bcrypt-cost", "4", program=PROGRAMS[other]()
         ) as address,
     ):
-        files = {"cacert": authority.cert_file, "cert": client.cert_file, "key": client.key_file}
+        files = {"cacert": ca.cert_file, "cert": client.cert_file, "key": client.key_file}
         yield tls_address, files, SiteWithAuth(address)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.cli.console import Console
-from miniraft.datadir.disk import FolderLock
+from miniraft.datadir.disk import DirectoryLock
 from miniraft.tools.migrate.etcdutl import commands as etcdutl
 from tests.support.etcdctl import assert_equal, run_ours, run_process, run_real, with_key_count
 from tests.support.free_ports import free_port
@@ -31,9 +31,9 @@ def saved(address, path):
 @pytest.fixture(scope="module")
 def snapshot(tmp_path_factory):
     """A miniraft snapshot, for tests in which the kind of server does not matter."""
-    folder = tmp_path_factory.mktemp("snapshot")
-    with running_server(folder, program=MINIRAFT) as address:
-        return saved(address, folder / "snapshot.db")
+    directory = tmp_path_factory.mktemp("snapshot")
+    with running_server(directory, program=MINIRAFT) as address:
+        return saved(address, directory / "snapshot.db")
 
 
 @pytest.fixture(scope="module")
@@ -64,16 +64,16 @@ def test_status_is_shown_alike(each_snapshot, output_format):
 
 
 @pytest.mark.programs
-def test_status_draws_a_table_of_the_same_figures(each_snapshot):
+def test_status_draws_a_table_of_the_same_values(each_snapshot):
     path = str(each_snapshot)
-    figures = with_key_count(run_real("snapshot", "status", path).out, 1).decode().strip().split(", ")
+    metrics = with_key_count(run_real("snapshot", "status", path).out, 1).decode().strip().split(", ")
     ours = run_process("--write-out=table", "snapshot", "status", path)
     rule, head, _, cells, _ = ours.out.decode().splitlines()
     assert set(rule) == {"+", "-"}
     assert [cell.strip() for cell in head.strip("|").split("|")] == [
         *("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE")
     ]
-    assert [cell.strip() for cell in cells.strip("|").split("|")] == figures
+    assert [cell.strip() for cell in cells.strip("|").split("|")] == metrics
 
 
 @pytest.mark.programs
@@ -208,8 +208,8 @@ def test_restore_passes_on_every_flag(each_snapshot, tmp_path):
     assert list(log.iterdir())
     assert f"revision {before + 1000}" in ours.error_text
     start = ours.error_text.splitlines()[-1]
-    wanted = (f"'--data-dir={data}'", f"--wal-dir={log}", "--name=a", cluster, "token=salt", peer)
-    assert all(text in start for text in wanted), start
+    expected = (f"'--data-dir={data}'", f"--wal-dir={log}", "--name=a", cluster, "token=salt", peer)
+    assert all(text in start for text in expected), start
 
 
 # --- the drill ---
@@ -218,10 +218,10 @@ def test_restore_passes_on_every_flag(each_snapshot, tmp_path):
 class ControlPlane:
     """One member with TLS for its clients, started as a static pod starts it."""
 
-    def __init__(self, folder, authority):
-        self.folder = folder
-        self.authority_file = authority.cert_file
-        self.pair = authority.issue("controlplane")
+    def __init__(self, directory, ca):
+        self.directory = directory
+        self.ca_file = ca.cert_file
+        self.pair = ca.issue("controlplane")
         self.client = f"https://127.0.0.1:{free_port()}"
         self.peer = f"http://127.0.0.1:{free_port()}"
 
@@ -233,9 +233,9 @@ class ControlPlane:
             *(f"--listen-peer-urls={self.peer}", f"--initial-advertise-peer-urls={self.peer}"),
             *(f"--initial-cluster=controlplane={self.peer}", "--client-cert-auth=true"),
             *(f"--cert-file={self.pair.cert_file}", f"--key-file={self.pair.key_file}"),
-            f"--trusted-ca-file={self.authority_file}",
+            f"--trusted-ca-file={self.ca_file}",
         ]
-        process = launch(command, self.folder / "member.log")
+        process = launch(command, self.directory / "member.log")
         try:
             self._wait(process)
             yield
@@ -250,7 +250,7 @@ class ControlPlane:
     def _wait(self, process):
         limit = time.monotonic() + PATIENCE_SECONDS
         while (answer := self.etcdctl("get", "x", check=False)).code != 0:
-            log = (self.folder / "member.log").read_text(errors="replace")[-2000:]
+            log = (self.directory / "member.log").read_text(errors="replace")[-2000:]
             assert process.poll() is None, log
             assert time.monotonic() < limit, answer.error_text + log
             time.sleep(0.1)
@@ -258,7 +258,7 @@ class ControlPlane:
     def etcdctl(self, *words, check=True):
         """Runs etcdctl-py with the flags that Kubernetes courses use."""
         flags = (
-            *(f"--endpoints={self.client}", f"--cacert={self.authority_file}"),
+            *(f"--endpoints={self.client}", f"--cacert={self.ca_file}"),
             *(f"--cert={self.pair.cert_file}", f"--key={self.pair.key_file}"),
         )
         outcome = run_process(*words[:2], *flags, *words[2:], environment={"ETCDCTL_API": "3"})
@@ -267,9 +267,9 @@ class ControlPlane:
 
 
 @pytest.mark.slow
-def test_the_backup_and_restore_drill(tmp_path, authority):
+def test_the_backup_and_restore_drill(tmp_path, ca):
     """Put, save, status, lose the data, restore with --data-dir alone, start on it as before, get."""
-    machine = ControlPlane(tmp_path, authority)
+    machine = ControlPlane(tmp_path, ca)
     backup, restored = str(tmp_path / "backup.db"), str(tmp_path / "etcd-from-backup")
     with machine.running(tmp_path / "etcd"):
         machine.etcdctl("put", "pod", "running")
@@ -325,7 +325,7 @@ def test_defrag_waits_for_the_directory_as_long_as_timeout_says(snapshot, tmp_pa
     assert (
         run_ours("snapshot", "restore", str(snapshot), "--data-dir", str(tmp_path), run=etcdutl.run).code == 0
     )
-    words, lock = ("defrag", "--data-dir", str(tmp_path)), FolderLock(tmp_path)
+    words, lock = ("defrag", "--data-dir", str(tmp_path)), DirectoryLock(tmp_path)
     for flags in ((), ("--timeout=200ms",)):
         assert "another process" in run_ours(*words, *flags, run=etcdutl.run).last_error
     monkeypatch.setattr(etcdutl.time, "sleep", lambda _: lock.release())

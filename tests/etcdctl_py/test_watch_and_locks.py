@@ -157,14 +157,14 @@ def test_a_watch_resumes_when_the_member_restarts(program, tmp_path):
 class RestartableMember:
     """A member that keeps its address and data across restarts."""
 
-    def __init__(self, folder, program):
+    def __init__(self, directory, program):
         self.address = f"127.0.0.1:{free_port()}"
         self.environment = {"ETCDCTL_USER": "root:secret"}
-        self._folder = folder
+        self._directory = directory
         client, peer = f"http://{self.address}", f"http://127.0.0.1:{free_port()}"
         self._command = (
             *program,
-            *("--name", "m1", "--data-dir", str(folder / "data"), "--log-level", "warn"),
+            *("--name", "m1", "--data-dir", str(directory / "data"), "--log-level", "warn"),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             *("--initial-cluster", f"m1={peer}", "--bcrypt-cost", "4"),
@@ -175,7 +175,7 @@ class RestartableMember:
 
     @contextlib.contextmanager
     def serving(self):
-        process = launch(self._command, self._folder / "log")
+        process = launch(self._command, self._directory / "log")
         try:
             until(lambda: self.run("get", "x").code == 0)
             yield

@@ -9,8 +9,8 @@ from tests.support.tls_cluster import TlsCluster
 @pytest.fixture(scope="module")
 def single(tmp_path_factory):
     """The `host:port` of one member."""
-    folder = tmp_path_factory.mktemp("single")
-    with running_server(folder, program=MINIRAFT, own_flags=("--log-level", "warn")) as address:
+    directory = tmp_path_factory.mktemp("single")
+    with running_server(directory, program=MINIRAFT, own_flags=("--log-level", "warn")) as address:
         yield address
 
 

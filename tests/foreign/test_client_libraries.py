@@ -12,7 +12,7 @@ from tests.support.venvs import plain_environment, venv_python
 
 pytestmark = pytest.mark.programs
 
-FOLDER = Path(__file__).parent / "programs"
+DIRECTORY = Path(__file__).parent / "programs"
 # The requirements of each; python-etcd3's generated messages need an old protobuf.
 LIBRARIES = {
     "etcd3gw": ("etcd3gw==2.7.0",),
@@ -27,7 +27,7 @@ def run_all(library, server):
     """Runs every scenario of the library's program; a failure is reported and the rest still run."""
     python = venv_python(library, *LIBRARIES[library])
     program = "etcd3" if library == "pyetcd" else library  # they have the same interface
-    command = [python, FOLDER / f"{program}_program.py", json.dumps(server)]
+    command = [python, DIRECTORY / f"{program}_program.py", json.dumps(server)]
     done = subprocess.run(
         command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, env=plain_environment()
     )

@@ -24,20 +24,20 @@ READY = "ready to serve client requests"
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory):
     """An environment whose PATH finds our programs under etcd's names first."""
-    folder = tmp_path_factory.mktemp("bin")
+    directory = tmp_path_factory.mktemp("bin")
     for name, module in (("etcd", "miniraft"), ("etcdctl", "etcdctl_py")):
-        wrapper = folder / name
+        wrapper = directory / name
         wrapper.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m {module} "$@"\n')
         wrapper.chmod(0o755)
     own = plain_environment()
-    return own | {"PATH": f"{folder}:{own['PATH']}", "PYTHONPATH": str(ROOT), "ETCDCTL_API": "3"}
+    return own | {"PATH": f"{directory}:{own['PATH']}", "PYTHONPATH": str(ROOT), "ETCDCTL_API": "3"}
 
 
 class Harness:
     """The part of such a suite that starts members and runs commands."""
 
-    def __init__(self, folder, environment, size):
-        self.folder = folder
+    def __init__(self, directory, environment, size):
+        self.directory = directory
         self.environment = environment
         base = free_ports(2 * size)[0]
         self.clients = [f"http://localhost:{base + 2 * n}" for n in range(size)]
@@ -54,7 +54,7 @@ class Harness:
             f"--listen-peer-urls={self.peers[number]}",
             f"--initial-advertise-peer-urls={self.peers[number]}",
             "--initial-cluster-token=new",
-            f"--data-dir={self.folder / str(number)}",
+            f"--data-dir={self.directory / str(number)}",
             "--snapshot-count=100000",
             f"--initial-cluster={cluster}",
             "--initial-cluster-state=new",
@@ -63,7 +63,7 @@ class Harness:
         )
 
     def spawn(self, *command):
-        return Terminal(*command, environment=self.environment, folder=self.folder)
+        return Terminal(*command, environment=self.environment, directory=self.directory)
 
     def etcdctl(self, *words):
         """Spawns an etcdctl command with all members as endpoints."""

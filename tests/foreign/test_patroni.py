@@ -17,24 +17,24 @@ pytestmark = pytest.mark.programs
 
 
 @pytest.fixture
-def folder():
+def directory():
     """A folder that the PostgreSQL user can access, unlike pytest's."""
-    folder = Path(tempfile.mkdtemp(prefix="miniraft-patroni-"))
-    folder.chmod(0o755)
-    yield folder
-    shutil.rmtree(folder)
+    directory = Path(tempfile.mkdtemp(prefix="miniraft-patroni-"))
+    directory.chmod(0o755)
+    yield directory
+    shutil.rmtree(directory)
 
 
 @pytest.fixture
-def cluster(folder):
-    with TlsCluster(folder / "etcd") as cluster:
+def cluster(directory):
+    with TlsCluster(directory / "etcd") as cluster:
         yield cluster
 
 
 @pytest.fixture
-def instances(folder, cluster):
+def instances(directory, cluster):
     programs, account = postgres_programs(), Account()
-    home = folder / "postgres"
+    home = directory / "postgres"
     home.mkdir()
     account.give(home)
     files = {"cacert": cluster.ca, "cert": cluster.client.cert_file, "key": cluster.client.key_file}
@@ -57,7 +57,8 @@ def wait_for(condition, instances):
 
     def logs():
         return "\n".join(
-            f"{one.name}: {one.status()}\n{one.log_path.read_text()[-3000:]}" for one in instances
+            f"{instance.name}: {instance.status()}\n{instance.log_path.read_text()[-3000:]}"
+            for instance in instances
         )
 
     return until(condition, logs, 2 * PATIENCE_SECONDS)

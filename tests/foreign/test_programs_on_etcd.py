@@ -104,20 +104,20 @@ def test_seaweedfs_keeps_writing_while_each_member_is_restarted(tls_cluster, tmp
     flags = [f"-{name}.port={port}" for name, port in ports.items()]
     flags += [f"-{name}.port.grpc={free_port()}" for name in ports]
     flags += ["-filer.saveToFilerLimit=1024"]  # small files are in etcd, content and all
-    folder = f"http://127.0.0.1:{ports['filer']}/fruit"
+    directory = f"http://127.0.0.1:{ports['filer']}/fruit"
     finished = Event()
 
     def write(worker):
         """Writes files until all members are back; returns how many."""
         number = 0
         while not finished.is_set():
-            status, content = ask(f"{folder}/{worker}-{number}", b"%d" % number)
+            status, content = ask(f"{directory}/{worker}-{number}", b"%d" % number)
             assert status == 201, content
             number += 1
         return number
 
     with running(tmp_path, "weed", "server", "-ip=127.0.0.1", "-dir=.", "-filer", *flags):
-        until(lambda: ask(f"{folder}/ready", b"yes")[0] == 201)
+        until(lambda: ask(f"{directory}/ready", b"yes")[0] == 201)
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(write, worker) for worker in range(4)]
             try:
@@ -132,4 +132,4 @@ def test_seaweedfs_keeps_writing_while_each_member_is_restarted(tls_cluster, tmp
         for worker, writer in enumerate(writers):
             assert writer.result()
             for number in range(writer.result()):
-                assert ask(f"{folder}/{worker}-{number}") == (200, b"%d" % number)
+                assert ask(f"{directory}/{worker}-{number}") == (200, b"%d" % number)

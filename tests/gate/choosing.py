@@ -90,10 +90,10 @@ def _places(path: str) -> tuple[str, ...]:
 def _readers_of(path: str, texts: Mapping[str, str]) -> set[str]:
     """The modules that may read a file: the tests that name it, and those of the package that it is in."""
     name = PurePosixPath(path).name
-    found = {one for one, text in texts.items() if one.startswith("tests/") and name in text}
-    for folder in PurePosixPath(path).parents:
-        if f"{folder}/__init__.py" in texts:
-            return found | {one for one in texts if PurePosixPath(one).parent == folder}
+    found = {file for file, text in texts.items() if file.startswith("tests/") and name in text}
+    for directory in PurePosixPath(path).parents:
+        if f"{directory}/__init__.py" in texts:
+            return found | {file for file in texts if PurePosixPath(file).parent == directory}
     return found
 
 
@@ -149,9 +149,9 @@ def _named(path: str, nodes: list[ast.AST]) -> Iterator[str]:
 
 def _used_without_a_name(path: str, texts: Mapping[str, str]) -> Iterator[str]:
     """A test uses the conftest.py above it; a package that computes imports may use all of itself."""
-    folder = PurePosixPath(path).parent
+    directory = PurePosixPath(path).parent
     if path.startswith("tests/"):
         if PurePosixPath(path).name.startswith("test_"):
             yield from (f"{above}/conftest.py" for above in PurePosixPath(path).parents)
-    elif path == "etcdctl_py/cli.py" or ("import_module(" in texts[path] and folder.name != "miniraft"):
-        yield from (other for other in texts if other.startswith(f"{folder}/"))
+    elif path == "etcdctl_py/cli.py" or ("import_module(" in texts[path] and directory.name != "miniraft"):
+        yield from (other for other in texts if other.startswith(f"{directory}/"))

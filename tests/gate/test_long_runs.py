@@ -10,7 +10,7 @@ PASSES = long_runs.Tester("passes", ("-c pass",))
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path, monkeypatch):
+def directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("MINIRAFT_REQUIRE_ALL", raising=False)
 

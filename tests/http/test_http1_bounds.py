@@ -181,21 +181,21 @@ def test_writers_can_see_a_slow_reader():
     request = client.last
     request.exchange.start(200, ())
     written = 0
-    while request.exchange.has_room:
+    while request.exchange.has_capacity:
         request.exchange.write(b"x" * KIB)
         written += KIB
     assert written <= 64 * KIB
     client.connection.writing_paused()
     assert client.receive() == b"", "output stays buffered while the socket is full"
-    assert request.room_calls == 0
+    assert request.capacity_calls == 0
     client.connection.writing_resumed()
     assert len(client.receive()) > written
-    assert request.room_calls == 1
+    assert request.capacity_calls == 1
     client.connection.writing_paused()
-    assert not request.exchange.has_room
+    assert not request.exchange.has_capacity
     client.connection.writing_resumed()
     assert client.receive() == b""
-    assert request.room_calls == 2
+    assert request.capacity_calls == 2
 
 
 def test_a_client_that_reads_nothing_is_disconnected():

@@ -53,7 +53,7 @@ class ConsumedRequest(Request):
         elif self.head.path == "/large" and ended:
             self.exchange.start(200, ())
             self.left = len(LARGE)
-            self.room_available()
+            self.capacity_available()
         elif self.head.path == "/echo" and ended:
             answer = {"method": self.head.method.decode(), "size": self.size, "query": self.head.query}
             self.exchange.respond(200, ((b"content-type", b"application/json"),), json.dumps(answer).encode())
@@ -66,8 +66,8 @@ class ConsumedRequest(Request):
         if ended:
             self.exchange.end()
 
-    def room_available(self):
-        while self.left and self.exchange.has_room:
+    def capacity_available(self):
+        while self.left and self.exchange.has_capacity:
             self.exchange.write(LARGE[:16384])
             self.left -= 16384
             if not self.left:

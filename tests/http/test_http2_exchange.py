@@ -29,7 +29,7 @@ class Receiver:
     def body_received(self, data, *, ended):
         self.events.append((data, ended))
 
-    def room_available(self):
+    def capacity_available(self):
         self.events.append("room")
 
     def client_gone(self):
@@ -101,15 +101,15 @@ def test_head_responses_have_no_body(server):
     assert end == Frame(DATA, END_STREAM, 1, b"")
 
 
-def test_room_available_after_window_updates(server):
+def test_capacity_available_after_window_updates(server):
     server.send(request())
     (exchange,) = server.opened
     exchange.start(200, [])
     exchange.write(b"x" * 65_536)
     server.take()
-    assert not exchange.has_room
+    assert not exchange.has_capacity
     server.send(frame(WINDOW_UPDATE, 0, 0, number(20_000)), frame(WINDOW_UPDATE, 0, 1, number(1000)))
-    assert exchange.has_room
+    assert exchange.has_capacity
     assert exchange.receiver.events[1:] == ["room"]
 
 

@@ -61,15 +61,15 @@ def test_6_9_1_a_stream_respects_its_window():
     stream.send_headers(RESPONSE)
     body = bytes(range(256)) * 400
     stream.send_data(body)
-    assert not stream.has_room
+    assert not stream.has_capacity
     first = server.take()
     assert bodies(first) == {1: 65_535}
     assert server.take() == []
     then = server.send(window_update(1, 1), window_update(1, 9)) + server.send(window_update(1, 100_000))
     assert b"".join(sent.payload for sent in first[1:] + then) == body
     assert [len(sent.payload) for sent in then[:1]] == [10], "both window updates must be combined"
-    assert stream.has_room
-    assert stream.room_calls == 1
+    assert stream.has_capacity
+    assert stream.capacity_calls == 1
 
 
 def test_6_9_1_all_streams_respect_the_connection_window():
@@ -108,7 +108,7 @@ def test_6_9_2_a_window_can_become_negative():
     assert bodies(server.send(window_update(1, 1))) == {1: 1}
     assert bodies(server.send(settings(window=10_050))) == {1: 50}
     assert bodies(server.send(settings(window=65_535))) == {1: 49}
-    assert stream.room_calls == 1
+    assert stream.capacity_calls == 1
 
 
 def test_6_5_2_frames_stay_short_with_a_large_frame_size():
@@ -237,7 +237,7 @@ def test_unread_streams_leave_part_of_the_window_to_responses():
         stream.send_data(b"x" * 60_000)
     taken = sum(bodies(server.take()).values())
     assert taken == 65_535 - 16 * KIB
-    assert not any(stream.has_room for stream in streams[:-1])
+    assert not any(stream.has_capacity for stream in streams[:-1])
     for _ in range(3):
         server.send(headers(server.connection._last_stream_id + 2))
         server.opened[-1].send_end(b"y" * 5000)
@@ -253,12 +253,12 @@ def test_a_complete_response_may_use_the_reserved_window():
     assert bodies(server.take()) == {3: 1001}
 
 
-def test_room_available_may_write_immediately():
+def test_capacity_available_may_write_immediately():
     class Source(Recorder):
         left = 50
 
-        def room_available(self):
-            while self.has_room and self.left:
+        def capacity_available(self):
+            while self.has_capacity and self.left:
                 self.left -= 1
                 self.send_data(b"x" * 20_000)
             if not self.left and self.is_writable:
@@ -266,7 +266,7 @@ def test_room_available_may_write_immediately():
 
     server = Server(preface=PREFACE + settings(window=2**30) + PLENTY, stream=Source)
     server.send(headers(1))
-    server.opened[0].room_available()
+    server.opened[0].capacity_available()
     assert sum(bodies(server.take() + server.take()).values()) == 1_000_000
     assert not server.connection.streams
 
@@ -278,13 +278,13 @@ def test_output_stays_buffered_while_the_socket_is_full():
     stream.send_data(b"x" * 100)
     other.send_end(b"y" * 100, trailers=TRAILERS)
     assert server.send(frame(PING, 0, 0, b"12345678"), headers(5), window_update(0, 100)) == []
-    assert not stream.has_room
+    assert not stream.has_capacity
     calls = server.calls
     server.connection.writing_resumed()
     assert server.calls == calls + 1
     assert bodies(sent := server.take()) == {1: 100, 3: 100}
     assert PING in [sent.kind for sent in sent]
-    assert stream.room_calls == 1
+    assert stream.capacity_calls == 1
 
 
 def test_a_client_that_sends_but_never_reads_is_disconnected():
@@ -349,11 +349,11 @@ def test_ten_thousand_unread_watches_share_one_event():
     references = sys.getrefcount(event)
     for number_of_event in range(5):
         for stream in server.opened:
-            if stream.has_room:
+            if stream.has_capacity:
                 stream.send_data(b"%d" % number_of_event, event)
         while server.take():
             pass
-    assert not any(stream.has_room for stream in server.opened)
+    assert not any(stream.has_capacity for stream in server.opened)
     assert sys.getrefcount(event) == references + 10_000, "the event must not be copied"
     assert all(len(stream.waiting) <= 2 for stream in server.opened)
     # Other calls are still answered, and a client that resumes reading gets all data.
@@ -361,4 +361,4 @@ def test_ten_thousand_unread_watches_share_one_event():
     server.opened[-1].send_end(b"y" * 1000)
     assert bodies(server.take()) == {20_001: 1000}
     assert bodies(server.send(window_update(7, 2**20))) == {7: 64 * KIB + 1 - 1000}
-    assert server.opened[3].room_calls == 1
+    assert server.opened[3].capacity_calls == 1

@@ -62,7 +62,7 @@ class Page:
             text = b"%d\n" % self.size
             self.exchange.respond(200, ((b"x-by", b"us"),), text + b"x" * int(self.exchange.head.query or 0))
 
-    def room_available(self):
+    def capacity_available(self):
         pass
 
     def client_gone(self):

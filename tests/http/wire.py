@@ -79,7 +79,7 @@ class Recorder(Http2Stream):
         self.pieces = []
         self.has_ended = False
         self.closed_with = None
-        self.room_calls = 0
+        self.capacity_calls = 0
 
     @property
     def body(self):
@@ -95,8 +95,8 @@ class Recorder(Http2Stream):
         assert self.closed_with is None
         self.closed_with = (code, text)
 
-    def room_available(self):
-        self.room_calls += 1
+    def capacity_available(self):
+        self.capacity_calls += 1
 
 
 class Server:

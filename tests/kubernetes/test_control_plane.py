@@ -31,9 +31,9 @@ class Lab:
     """The cluster, and a shell that has evaluated `miniraft cluster env`. Its home is an empty folder."""
 
     def __init__(self, cluster, home):
-        self.cluster, self.folder, self.home = cluster, cluster.folder, home
+        self.cluster, self.directory, self.home = cluster, cluster.directory, home
         path = f"{Path(sys.executable).parent}:{ENVIRONMENT['PATH']}"
-        self.shell = Shell(self.folder, ENVIRONMENT | {"HOME": str(home), "PATH": path})
+        self.shell = Shell(self.directory, ENVIRONMENT | {"HOME": str(home), "PATH": path})
 
     def run(self, line):
         """Runs a command, which must succeed. Returns its output."""
@@ -43,10 +43,10 @@ class Lab:
 
     def in_rotation(self):
         """The nodes to which the load balancer sends new connections."""
-        return {node["name"] for node in status(self.folder)["kubernetes"]["nodes"] if node["in_rotation"]}
+        return {node["name"] for node in status(self.directory)["kubernetes"]["nodes"] if node["in_rotation"]}
 
     def roles(self):
-        return {name: one["role"] for name, one in components(self.folder).items()}
+        return {name: component["role"] for name, component in components(self.directory).items()}
 
     def active(self):
         roles = self.roles().items()
@@ -57,7 +57,7 @@ class Lab:
 
     def make_whole(self):
         for words in (("topology", "stacked"), ("restart", "control-plane")):
-            miniraft(self.folder, *words)
+            miniraft(self.directory, *words)
         whole = sorted(["running", *["ready"] * 3, *["active", "standby", "standby"] * 2])
         wait(lambda: sorted(self.roles().values()) == whole, self.roles)
         wait(lambda: len(self.in_rotation()) == 3, "the load balancer uses all nodes")
@@ -68,8 +68,8 @@ def started(tmp_path_factory):
     programs = require_kubernetes()
     require(programs.haproxy is not None, "HAProxy", "install it with: apt-get install haproxy")
     page_port = free_ports(1 + PORT_OFFSET + 5)[0]
-    folder, home = tmp_path_factory.mktemp("plane"), tmp_path_factory.mktemp("home")
-    with running(folder, "--kubernetes", f"--base-port={page_port + 1}") as cluster:
+    directory, home = tmp_path_factory.mktemp("plane"), tmp_path_factory.mktemp("home")
+    with running(directory, "--kubernetes", f"--base-port={page_port + 1}") as cluster:
         wait(
             lambda: cluster.process.poll() is not None or "\nkubernetes ready " in cluster.output.read_text(),
             cluster.output.read_text,
@@ -102,8 +102,8 @@ def test_everything_stays_on_loopback(lab):
     """Reads the sockets of all components, listening or connected."""
     inodes = {
         found[1]
-        for one in components(lab.folder).values()
-        for link in subprocess.getoutput(f"ls -l /proc/{one['pid']}/fd").splitlines()
+        for component in components(lab.directory).values()
+        for link in subprocess.getoutput(f"ls -l /proc/{component['pid']}/fd").splitlines()
         if (found := re.search(r"socket:\[(\d+)\]", link))
     }
     tables = [file for name in ("tcp", "tcp6", "udp", "udp6") if (file := Path("/proc/net", name)).exists()]
@@ -122,39 +122,48 @@ def test_scaling_creates_pods_after_the_active_node_and_then_the_leader_are_kill
     lab.wait_for_pods("shop", 1)
     first = wait(lab.active)
     node = first.partition("/")[0]
-    pids = [one["pid"] for name, one in components(lab.folder).items() if name.startswith(node)]
-    miniraft(lab.folder, "kill", node)
+    pids = [
+        component["pid"] for name, component in components(lab.directory).items() if name.startswith(node)
+    ]
+    miniraft(lab.directory, "kill", node)
     lab.run("kubectl scale deployment shop --replicas=3")  # at once, through another API server
     assert not any(map(is_running, pids))
-    assert status(lab.folder)["members"][int(node[-1]) - 1]["state"] == "killed"
+    assert status(lab.directory)["members"][int(node[-1]) - 1]["state"] == "killed"
     lab.wait_for_pods("shop", 3)
 
     # Only its member comes back: a second one that fails would be the end of the majority.
-    miniraft(lab.folder, "restart", node[-1])
-    wait(lambda: all(one["leader"] for one in status(lab.folder)["members"]), "all members know a leader")
-    term = status(lab.folder)["term"]
-    miniraft(lab.folder, "kill", "leader")
-    alive = {f"node{one['name'][-1]}" for one in status(lab.folder)["members"] if one["state"] != "killed"}
+    miniraft(lab.directory, "restart", node[-1])
+    wait(
+        lambda: all(member["leader"] for member in status(lab.directory)["members"]),
+        "all members know a leader",
+    )
+    term = status(lab.directory)["term"]
+    miniraft(lab.directory, "kill", "leader")
+    alive = {
+        f"node{member['name'][-1]}"
+        for member in status(lab.directory)["members"]
+        if member["state"] != "killed"
+    }
     wait(lambda: lab.in_rotation() == alive - {node}, "only API servers that have their member are used")
     lab.run("kubectl scale deployment shop --replicas=5")
     lab.wait_for_pods("shop", 5)
-    assert status(lab.folder)["term"] > term
+    assert status(lab.directory)["term"] > term
     assert lab.roles()[first] == "killed"
 
     # The view names the process that the lease names.
     holder = wait(lab.active)
     lease = json.loads(lab.run("kubectl get lease -n kube-system kube-controller-manager -o json"))
-    assert lease["spec"]["holderIdentity"] in miniraft(lab.folder, "logs", holder).stdout
+    assert lease["spec"]["holderIdentity"] in miniraft(lab.directory, "logs", holder).stdout
 
 
 def test_a_restore_reaches_the_running_api_servers(lab):
     lab.run("kubectl create configmap kept")
-    endpoint = status(lab.folder)["members"][0]["client_url"]
+    endpoint = status(lab.directory)["members"][0]["client_url"]
     lab.run(f"ETCDCTL_ENDPOINTS={shlex.quote(endpoint)} etcdctl-py snapshot save backup.db")
     lab.run("kubectl delete configmap kept")
     assert "--mark-compacted" in lab.run("miniraft cluster restore backup.db")
     cached = "/api/v1/namespaces/default/configmaps?resourceVersion=0"  # answered without asking etcd
-    for node in status(lab.folder)["kubernetes"]["nodes"]:
+    for node in status(lab.directory)["kubernetes"]["nodes"]:
         line = f"kubectl get --server {node['url']} --raw '{cached}'"
         wait(lambda line=line: '"kept"' in lab.shell.run(line)[1], f"the cache of {node['name']} is restored")
 
@@ -179,7 +188,7 @@ def test_a_scenario_of_the_page(lab, words):
         page, errors = browser.new_page(), []
         page.set_default_timeout(1000 * KUBERNETES_PATIENCE_SECONDS)
         page.on("pageerror", errors.append)
-        page.goto(status(lab.folder)["page_url"])
+        page.goto(status(lab.directory)["page_url"])
         page.locator("[data-node=node3]").wait_for()
         (title,) = wait(lambda: [title for title in titles(page) if words in title])
         run_scenario(page, title)
@@ -190,7 +199,7 @@ def test_the_page_kills_and_starts_a_component(lab):
     with running_browser() as browser:
         page = browser.new_page()
         page.set_default_timeout(1000 * KUBERNETES_PATIENCE_SECONDS)
-        page.goto(status(lab.folder)["page_url"])
+        page.goto(status(lab.directory)["page_url"])
         page.get_by_role("button", name="kill node2/scheduler").click()
         wait(lambda: lab.roles()["node2/scheduler"] == "killed")
         page.get_by_role("button", name="start node2/scheduler").click()
@@ -199,8 +208,8 @@ def test_the_page_kills_and_starts_a_component(lab):
 
 def test_nothing_is_left_after_kill_9(started):
     """The last test of this file."""
-    miniraft(started.folder, "restart", "control-plane")
-    pids = [one["pid"] for one in components(started.folder).values() if one["pid"]]
+    miniraft(started.directory, "restart", "control-plane")
+    pids = [component["pid"] for component in components(started.directory).values() if component["pid"]]
     assert pids
     started.cluster.process.kill()
     wait(lambda: not any(map(is_running, pids)))

@@ -54,7 +54,7 @@ def eventually_shows(learner, command, pattern):
 @contextlib.contextmanager
 def with_a_copy(learner, file):
     """The learner has kept a copy beside the manifest."""
-    copy = shutil.copy(learner.folder / file, learner.folder / f"{file}.bak")
+    copy = shutil.copy(learner.directory / file, learner.directory / f"{file}.bak")
     yield
     copy.unlink()
 
@@ -200,7 +200,7 @@ def test_external_etcd(tmp_path, cause):
             )
         )
         learner.told("--etcd-servers lacks etcd2 and etcd3")
-        manifest = learner.folder / API_SERVER
+        manifest = learner.directory / API_SERVER
         manifest.write_text(manifest.read_text().replace(hosts[0].client_url, urls))
         if cause == "own-authority":
             learner.told("the API server cannot use them")
@@ -217,7 +217,7 @@ def test_join_nodes(tmp_path, cause):
     with started("join-nodes", tmp_path, cause=cause) as learner:
 
         def refused(node):
-            done = run_drill("join", node, "--data-dir", learner.folder)
+            done = run_drill("join", node, "--data-dir", learner.directory)
             assert done.returncode == 1
             return done.stderr
 
@@ -229,7 +229,7 @@ def test_join_nodes(tmp_path, cause):
         if cause == "old-member":
             learner.shell("mkdir -p cp2/etc/kubernetes/pki/etcd")
             for file in SHARED_FILES:
-                shutil.copy(learner.folder / PKI / file, learner.nodes["cp2"].pki.parent / file)
+                shutil.copy(learner.directory / PKI / file, learner.nodes["cp2"].pki.parent / file)
             assert "one learner at a time" in refused("cp2")
         else:
             assert "cp3/var/lib/etcd is not empty" in refused("cp3")

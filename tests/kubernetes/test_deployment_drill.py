@@ -41,13 +41,13 @@ if IS_MATRIX:
     def test_one_that_8ce5d93_has_begun_can_be_solved(tmp_path):
         """Its components have no manifests."""
         require_kubernetes()
-        old, folder = launcher(export("8ce5d93", tmp_path / "release")), tmp_path.resolve() / "my drill"
-        words = ["start", "deployment", f"--data-dir={folder}", f"--base-port={free_ports(4)[0]}"]
+        old, directory = launcher(export("8ce5d93", tmp_path / "release")), tmp_path.resolve() / "my drill"
+        words = ["start", "deployment", f"--data-dir={directory}", f"--base-port={free_ports(4)[0]}"]
         try:
             subprocess.run([*old, "-m", "miniraft", "drill", *words], check=True, capture_output=True)
-            learner = Learner(folder, None)
+            learner = Learner(directory, None)
             learner.told("etcd has no Deployment")
             learner.follow_the_solution()
             learner.solved()
         finally:
-            control.stop_kubelet(folder)
+            control.stop_kubelet(directory)

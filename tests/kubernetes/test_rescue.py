@@ -20,7 +20,7 @@ from tests.support.processes import start
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 from tests.tools.doctor.test_doctor_logs import problems
-from tests.tools.migrate.takeover.etcds import start_etcd
+from tests.tools.migrate.in_place.etcds import start_etcd
 from tests.tools.rescue.ageing import database_of
 from tests.tools.rescue.damage import PAGE, overwrite
 
@@ -34,12 +34,12 @@ def test_kubectl_shows_the_same_objects(tmp_path):
         words, environment = [programs.kubectl, *line.split()], node.environment | node.kubectl_environment
         return subprocess.run(words, env=environment, capture_output=True, text=True, check=check).stdout
 
-    def shell(script, folder):
+    def shell(script, directory):
         path = os.pathsep.join(
             map(str, (Path(sys.executable).parent, real_binary("etcdutl").parent, os.environ["PATH"]))
         )
         done = subprocess.run(
-            ["bash", "-ec", script], cwd=folder, env={"PATH": path}, capture_output=True, text=True
+            ["bash", "-ec", script], cwd=directory, env={"PATH": path}, capture_output=True, text=True
         )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout

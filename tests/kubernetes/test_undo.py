@@ -40,7 +40,7 @@ def test_a_deleted_namespace_comes_back(tmp_path, program):
     programs, node = require_kubernetes(), Node(tmp_path / "cp1", free_port())
     node.make_files()
     with reader_of_the_page(tmp_path, program) as reader, contextlib.ExitStack() as stack:
-        etcd = Etcd([reader.url], reader.tls.authority, reader.tls.cert_file, reader.tls.key_file)
+        etcd = Etcd([reader.url], reader.tls.ca_file, reader.tls.cert_file, reader.tls.key_file)
         api_server = run("api-server", node.api_server(programs, etcd))
         until(node.is_ready, "the API server", KUBERNETES_PATIENCE_SECONDS)
         manager = run("manager", node.controller_manager(programs, leader_elect=False))

@@ -62,7 +62,7 @@ def _parse(words):
     parser.add_argument("--no-tmpfs", action="store_true", help="use folders and a file size limit as disks")
     options = parser.parse_args(words)
     found = shutil.which("etcdutl", path=os.environ.get("MINIRAFT_REAL_ETCD"))
-    options.etcd_folder = found and str(Path(found).absolute().parent)
+    options.etcd_directory = found and str(Path(found).absolute().parent)
     if options.etcd and not found:
         parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their folder")
     if options.seed is None:
@@ -84,12 +84,12 @@ def _say(text):
 
 def _run_seed(seed, options):
     """Returns the outcome that the seed's process reported."""
-    plan = make_plan(seed, options.actions, options.etcd, bool(options.etcd_folder), options.self_heal)
+    plan = make_plan(seed, options.actions, options.etcd, bool(options.etcd_directory), options.self_heal)
     began = time.monotonic()
-    folder = Path(tempfile.mkdtemp(prefix=f"miniraft-lifecycle-{seed}-"))
-    task = {"seed": seed, "actions": options.actions, "folder": str(folder), "bug": options.plant}
+    directory = Path(tempfile.mkdtemp(prefix=f"miniraft-lifecycle-{seed}-"))
+    task = {"seed": seed, "actions": options.actions, "directory": str(directory), "bug": options.plant}
     task |= {
-        "etcd_folder": options.etcd_folder,
+        "etcd_directory": options.etcd_directory,
         "is_etcd": options.etcd,
         "self_heal": options.self_heal,
         "has_tmpfs": bool(options.namespace),
@@ -100,7 +100,7 @@ def _run_seed(seed, options):
         "failure": "the tester's process ended early",
         "writes": 0,
         "refusals": 0,
-        "processor_seconds": 0,
+        "cpu_seconds": 0,
     }
     settings = f"{plan.security}, {' '.join(plan.flags)}"
     lines = [f"{_clock()}   0. start {', '.join(plan.first_members)} with {settings}"]
@@ -115,9 +115,9 @@ def _run_seed(seed, options):
                 if options.runs == 1:
                     _say(lines[-1])
     if process.returncode == -signal.SIGINT:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         raise KeyboardInterrupt
-    (folder / "sequence.txt").write_text("\n".join([*lines, outcome["failure"] or "passed", ""]))
+    (directory / "sequence.txt").write_text("\n".join([*lines, outcome["failure"] or "passed", ""]))
     place = f"seed {seed} ({seed - options.seed + 1} of {options.runs})"
     if outcome["failure"]:
         given = {" --etcd": options.etcd, " --no-tmpfs": options.no_tmpfs, " --self-heal": options.self_heal}
@@ -127,14 +127,18 @@ def _run_seed(seed, options):
         count = min(max(outcome["action"], 1), options.actions)
         again = f"python -m tests.lifecycle --seed {seed} --actions {count}{switches}"
         heading = f"{place} FAILED in the last of these actions (times in UTC):"
-        _say("\n".join([heading, *lines, outcome["failure"], f"Logs and data: {folder}", f"Repeat: {again}"]))
+        _say(
+            "\n".join(
+                [heading, *lines, outcome["failure"], f"Logs and data: {directory}", f"Repeat: {again}"]
+            )
+        )
         return outcome
-    took = f"{time.monotonic() - began:.0f} s, {outcome['processor_seconds']:.0f} s of processor time"
+    took = f"{time.monotonic() - began:.0f} s, {outcome['cpu_seconds']:.0f} s of processor time"
     calls = f"{outcome['writes']} writes, {outcome['refusals']} forbidden calls refused"
-    logs = f"; logs: {folder}" if options.keep else ""
+    logs = f"; logs: {directory}" if options.keep else ""
     _say(f"{place} passed: {calls}, {took}{logs}")
     if not options.keep:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     return outcome
 
 
@@ -149,12 +153,12 @@ def main(words=None):
     _say(
         f"{'etcd' if options.etcd else 'miniraft'}, from seed {options.seed}; the members' disks are {disks}"
     )
-    if not options.etcd_folder:
+    if not options.etcd_directory:
         _say("the real etcd is not installed, so takeovers are skipped")
     with ThreadPoolExecutor(options.jobs) as jobs:
         outcomes = list(jobs.map(lambda seed: _run_seed(seed, options), seeds))
     failed = [str(seed) for seed, outcome in zip(seeds, outcomes, strict=True) if outcome["failure"]]
-    writes, seconds = (sum(outcome[name] for outcome in outcomes) for name in ("writes", "processor_seconds"))
+    writes, seconds = (sum(outcome[name] for outcome in outcomes) for name in ("writes", "cpu_seconds"))
     failures = f"; failed: {', '.join(failed)}" if failed else ""
     _say(
         f"{len(seeds) - len(failed)} of {len(seeds)} seeds passed, with {writes} acknowledged writes and "

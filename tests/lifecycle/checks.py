@@ -39,7 +39,7 @@ class LogCheck:
         self._read_bytes = {}
 
     def __call__(self):
-        for file in sorted(self._cluster.folder.glob("*.log")):
+        for file in sorted(self._cluster.directory.glob("*.log")):
             with file.open("rb") as log:
                 log.seek(self._read_bytes.get(file, 0))
                 text = b"".join(log.read().rpartition(b"\n")[:2])
@@ -81,7 +81,9 @@ def _check_keys(cluster, model, member):
         revision = cluster.until(cluster.running_voters()[0].catch_up, "a read")
         cluster.until(lambda: member.status().header.revision >= revision, f"{member.name} to catch up")
     request = pb.RangeRequest(key=b"\0", range_end=PROBE, serializable=member.is_learner)
-    pairs = {Record("key", one.key.decode()): one for one in _ask(cluster, member, rpcs.RANGE, request).kvs}
+    pairs = {
+        Record("key", pair.key.decode()): pair for pair in _ask(cluster, member, rpcs.RANGE, request).kvs
+    }
     found = {key: KeyState(zlib.crc32(pair.value), pair.version, pair.lease) for key, pair in pairs.items()}
     _report(member, model.observe("key", found, {key: pair.mod_revision for key, pair in pairs.items()}))
 
@@ -96,7 +98,7 @@ def _check_leases_and_users(cluster, model, member):
 
     leases, users, is_enabled = cluster.until(read, f"the leases and users of {member.name}")
     _report(member, model.observe("setting", {AUTHENTICATION: "enabled"} if is_enabled else {}))
-    _report(member, model.observe("lease", {Record("lease", str(one.ID)): "granted" for one in leases}))
+    _report(member, model.observe("lease", {Record("lease", str(lease.ID)): "granted" for lease in leases}))
     roles = {Record("user", name): tuple(user.roles) for name, user in users.items()}
     _report(member, model.observe("user", roles))
 
@@ -104,8 +106,8 @@ def _check_leases_and_users(cluster, model, member):
 def _check_member_list(cluster, member):
     """Waits, because a member publishes its name and client URLs by itself, some time after its start."""
     expected = sorted(
-        (one.name, one.id, [one.peer_url], [one.client_url], one.is_learner)
-        for one in cluster.members.values()
+        (member.name, member.id, [member.peer_url], [member.client_url], member.is_learner)
+        for member in cluster.members.values()
     )
     listed = None
 
@@ -113,7 +115,8 @@ def _check_member_list(cluster, member):
         nonlocal listed
         members = member.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True)).members
         listed = sorted(
-            (one.name, one.ID, [*one.peerURLs], [*one.clientURLs], one.isLearner) for one in members
+            (listed.name, listed.ID, [*listed.peerURLs], [*listed.clientURLs], listed.isLearner)
+            for listed in members
         )
         return listed == expected
 
@@ -131,7 +134,9 @@ def _check_hashes(cluster, model, voters, revision):
         return len(compacted) == 1 and compacted.pop() >= model.compacted
 
     def shown():
-        return {name: f"{one.hash}, compacted at {one.compact_revision}" for name, one in answers.items()}
+        return {
+            name: f"{answer.hash}, compacted at {answer.compact_revision}" for name, answer in answers.items()
+        }
 
     cluster.until(are_comparable, lambda: f"one compaction on all, at {model.compacted} or later: {shown()}")
     if len({answer.hash for answer in answers.values()}) > 1:
@@ -142,7 +147,7 @@ def _check_leftovers(cluster, member):
     """Waits, because a snapshot for a member that has gone may still be on its way."""
 
     def leftovers():
-        names = (name for _, folders, files in os.walk(member.data) for name in (*folders, *files))
+        names = (name for _, directories, files in os.walk(member.data) for name in (*directories, *files))
         return [name for name in names if _TEMPORARY.search(name)]
 
     cluster.until(lambda: not leftovers(), lambda: f"{member.name} to remove {leftovers()}")

@@ -52,8 +52,8 @@ def planted(fault):
     return MINIRAFT._replace(server=(sys.executable, "-m", "tests.lifecycle.planted", fault))
 
 
-def real_etcd(folder):
-    return Programs((f"{folder}/etcd",), (f"{folder}/etcdutl",), is_etcd=True)
+def real_etcd(directory):
+    return Programs((f"{directory}/etcd",), (f"{directory}/etcdutl",), is_etcd=True)
 
 
 def initial_cluster(members):
@@ -92,9 +92,9 @@ class Member:
         self.id = 0
         self.is_learner = False
         self.client_url, self.peer_url = cluster.new_url(), cluster.new_url()
-        self.disk = cluster.disk_type(cluster.folder / "disks" / name)
+        self.disk = cluster.disk_type(cluster.directory / "disks" / name)
         self.data = self.disk.path / "data"
-        self.log_file = cluster.folder / f"{name}.log"
+        self.log_file = cluster.directory / f"{name}.log"
         self.flags = ()
         self.process = None
         self.is_avoided = False  # clients keep away from it
@@ -175,7 +175,9 @@ class Member:
     def held_index_of(self, other):
         """Returns the index in the last report of another member that this one has applied."""
         question = describe_peer(self.peer_url, self._cluster.keys.as_peer, _CALL_TIMEOUT_SECONDS * 1000)
-        return next((one.held_index for one in asyncio.run(question).members if one.id == other.id), 0)
+        return next(
+            (listed.held_index for listed in asyncio.run(question).members if listed.id == other.id), 0
+        )
 
     def close(self):
         self._channel.close()
@@ -184,14 +186,14 @@ class Member:
 class Cluster:
     """`members` has those that the operator means to be in the cluster, by name."""
 
-    def __init__(self, folder, programs, disk_type, flags, keys):
-        self.folder, self.programs, self.disk_type, self.flags = folder, programs, disk_type, flags
+    def __init__(self, directory, programs, disk_type, flags, keys):
+        self.directory, self.programs, self.disk_type, self.flags = directory, programs, disk_type, flags
         self.keys = keys
         self.on_start = lambda _member: None
         self.members = {}
         self.machines = {}  # those of former members too
         self.forks = ForkServer()
-        (folder / "disks").mkdir()
+        (directory / "disks").mkdir()
 
     def new_url(self):
         return f"{self.keys.scheme}://127.0.0.1:{free_port()}"
@@ -239,7 +241,7 @@ class Cluster:
 
     def etcdutl(self, *arguments):
         return Process(
-            self.forks, (*self.programs.etcdutl, *map(str, arguments)), self.folder / "etcdutl.log"
+            self.forks, (*self.programs.etcdutl, *map(str, arguments)), self.directory / "etcdutl.log"
         )
 
     def close(self):

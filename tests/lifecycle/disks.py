@@ -24,8 +24,8 @@ def namespace_command():
     """Returns the words before a command that let it mount a tmpfs; none if that is not possible here."""
     if not shutil.which("unshare"):
         return ()
-    with tempfile.TemporaryDirectory() as folder:
-        trial = subprocess.run([*_UNSHARE, "mount", "-t", "tmpfs", "tmpfs", folder], capture_output=True)
+    with tempfile.TemporaryDirectory() as directory:
+        trial = subprocess.run([*_UNSHARE, "mount", "-t", "tmpfs", "tmpfs", directory], capture_output=True)
     return () if trial.returncode else _UNSHARE
 
 
@@ -54,7 +54,7 @@ class Tmpfs:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), self.path)
 
 
-class LimitedFolder:
+class LimitedDirectory:
     """While it is full, no file can be written beyond the size that the keyspace's file had."""
 
     def __init__(self, path):

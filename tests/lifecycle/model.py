@@ -75,7 +75,8 @@ class Model:
         with self.lock:
             states = [self._states.get(record, (ABSENT,)) for record in records]
             settings, roles = (
-                one[self._oldest.get(record, 0) :] for record, one in zip(records, states, strict=True)
+                history[self._oldest.get(record, 0) :]
+                for record, history in zip(records, states, strict=True)
             )
             return (self.history, *map(len, states)) if all(settings) and not any(roles) else None
 

@@ -14,7 +14,7 @@ from tests.lifecycle.actions.access import add_root_and_roles, switch_authentica
 from tests.lifecycle.actions.base import Operator
 from tests.lifecycle.checks import LogCheck, check_cluster
 from tests.lifecycle.cluster import MINIRAFT, Cluster, initial_cluster, planted, real_etcd
-from tests.lifecycle.disks import LimitedFolder, Tmpfs
+from tests.lifecycle.disks import LimitedDirectory, Tmpfs
 from tests.lifecycle.model import Model
 from tests.lifecycle.plan import make_plan
 from tests.lifecycle.security import Keys
@@ -58,13 +58,13 @@ def _run(plan, operator):
         check_logs()
 
 
-def main(seed, actions, folder, etcd_folder, is_etcd, has_tmpfs, bug, self_heal):
-    folder, etcd = Path(folder), real_etcd(etcd_folder) if etcd_folder else None
+def main(seed, actions, directory, etcd_directory, is_etcd, has_tmpfs, bug, self_heal):
+    directory, etcd = Path(directory), real_etcd(etcd_directory) if etcd_directory else None
     programs = etcd if is_etcd else planted(bug) if bug else MINIRAFT
     plan, model, failure = make_plan(seed, actions, is_etcd, bool(etcd), self_heal), Model(), None
-    disk_type, keys = Tmpfs if has_tmpfs else LimitedFolder, Keys(folder / "keys", plan.security)
+    disk_type, keys = Tmpfs if has_tmpfs else LimitedDirectory, Keys(directory / "keys", plan.security)
     with (
-        contextlib.closing(Cluster(folder, programs, disk_type, plan.flags, keys)) as cluster,
+        contextlib.closing(Cluster(directory, programs, disk_type, plan.flags, keys)) as cluster,
         contextlib.closing(Traffic(cluster, model, seed)) as traffic,
         contextlib.closing(Visitors(cluster, model)) as visitors,
     ):
@@ -76,9 +76,9 @@ def main(seed, actions, folder, etcd_folder, is_etcd, has_tmpfs, bug, self_heal)
         except Exception:  # noqa: BLE001 (a bug in the tester fails the seed too)
             failure = traceback.format_exc()
     if failure and has_tmpfs:  # the disks end with this process
-        subprocess.run(["cp", "-r", "--sparse=always", folder / "disks", folder / "disks-at-the-end"])
+        subprocess.run(["cp", "-r", "--sparse=always", directory / "disks", directory / "disks-at-the-end"])
     seconds = sum(os.times()[:4])
-    _tell(failure=failure, writes=traffic.acknowledged, refusals=visitors.refused, processor_seconds=seconds)
+    _tell(failure=failure, writes=traffic.acknowledged, refusals=visitors.refused, cpu_seconds=seconds)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from tests.lifecycle.actions import (
     access,
     healing,
+    in_place,
     maintenance,
     membership,
     mistakes,
@@ -17,7 +18,6 @@ from tests.lifecycle.actions import (
     partitions,
     recovery,
     rollbacks,
-    takeover,
 )
 from tests.lifecycle.actions.base import Action, Interruption, Shape
 from tests.lifecycle.security import Security
@@ -28,15 +28,15 @@ ACTIONS = (
     *(maintenance.Defragment, maintenance.DefragmentOffline, maintenance.Compact, maintenance.FillLogSegment),
     *(recovery.BackUp, recovery.Restore, recovery.ForceNewCluster),
     *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk),
-    *(mistakes.Wipe, mistakes.StartOldCopy, mistakes.RestoreOne),
+    *(mistakes.Wipe, mistakes.StartStaleDirectory, mistakes.RestoreOne),
     *(access.Expel, access.EnableAuthentication, access.DisableAuthentication),
-    *(partitions.Partition, rollbacks.RollBack, takeover.TakeOver),
+    *(partitions.Partition, rollbacks.RollBack, in_place.MigrateInPlace),
 )
 # With --self-heal: none that changes which members are wanted, or expects a member to stay out.
 HEALING_ACTIONS = (
-    *(healing.LoseVolume, healing.RemoveWanted, membership.MoveLeader, partitions.Partition),
+    *(healing.LoseVolume, healing.RemoveDesired, membership.MoveLeader, partitions.Partition),
     *(maintenance.Defragment, maintenance.Compact, recovery.BackUp, recovery.Restore),
-    *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk, mistakes.StartOldCopy),
+    *(outages.Kill, outages.StopAll, outages.RollingRestart, outages.FillDisk, mistakes.StartStaleDirectory),
     *(access.EnableAuthentication, access.DisableAuthentication, healing.OutdateFlags),
 )
 _INTERRUPTED_SHARE = 0.4

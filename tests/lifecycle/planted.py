@@ -12,7 +12,9 @@ def _serve_before_catching_up():
     from miniraft.member.member import Member
 
     assert isinstance(Member.is_caught_up, property)
-    Member.is_caught_up = property(lambda one: one.raft.applied >= min(one.raft.committed, one.raft.durable))
+    Member.is_caught_up = property(
+        lambda member: member.raft.applied >= min(member.raft.committed, member.raft.durable)
+    )
 
 
 def _watch_by_old_rules():
@@ -23,7 +25,7 @@ def _watch_by_old_rules():
     NewWatches.are_in_doubt = False
 
 
-def _use_a_failed_takeover():
+def _use_a_failed_migration():
     """A whole conversion is put in place, although etcd may have run since."""
     root = Path(next(word for word in sys.argv if word.startswith("--data-dir=")).partition("=")[2])
     if (root / "restored.tmp" / "member").exists() and (root / "member").exists():
@@ -41,7 +43,7 @@ def _kill_before_setting_etcds_data_aside():
 BUGS = {
     "serve-before-catching-up": _serve_before_catching_up,
     "watch-by-old-rules": _watch_by_old_rules,
-    "use-a-failed-takeover": _use_a_failed_takeover,
+    "use-a-failed-takeover": _use_a_failed_migration,
 }
 _FAULTS = BUGS | {"kill-before-setting-etcds-data-aside": _kill_before_setting_etcds_data_aside}
 

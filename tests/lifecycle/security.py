@@ -7,7 +7,7 @@ from typing import NamedTuple
 import grpc
 
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 
 ROOT, PASSWORD = "root", "secret"
 CERTIFICATES, SIMPLE_TOKENS, JWT = "certificates", "simple tokens", "JWT"
@@ -39,15 +39,15 @@ class Security(NamedTuple):
 class Keys:
     """The files that a `Security` needs. With TLS, peers always show certificates."""
 
-    def __init__(self, folder, security):
+    def __init__(self, directory, security):
         self.scheme = "https" if security.has_tls else "http"
         self.has_tokens = security.login in (SIMPLE_TOKENS, JWT)
         self.flags = []
         self.as_peer = TlsOptions()
-        self._authority = Authority(folder)
+        self._ca = CertificateAuthority(directory)
         self._credentials = {}
         if security.has_tls:
-            own, trusted = self._authority.issue("member"), self._authority.cert_file
+            own, trusted = self._ca.issue("member"), self._ca.cert_file
             self.as_peer = TlsOptions(
                 trusted_ca_file=trusted, client_cert_file=own.cert_file, client_key_file=own.key_file
             )
@@ -56,8 +56,8 @@ class Keys:
                 if kind or not self.has_tokens:
                     self.flags += [f"--{kind}trusted-ca-file={trusted}", f"--{kind}client-cert-auth"]
         if security.login == JWT:
-            (folder / "jwt.key").write_text(secrets.token_hex(32))
-            self.flags.append(f"--auth-token=jwt,priv-key={folder / 'jwt.key'},sign-method=HS256,ttl=1h")
+            (directory / "jwt.key").write_text(secrets.token_hex(32))
+            self.flags.append(f"--auth-token=jwt,priv-key={directory / 'jwt.key'},sign-method=HS256,ttl=1h")
 
     def channel(self, url, user, reconnect_ms=100):
         """Returns a channel, with this user's certificate if there is TLS."""
@@ -70,9 +70,11 @@ class Keys:
         if self.scheme == "http":
             return grpc.insecure_channel(address, options)
         if user not in self._credentials:
-            own = self._authority.issue(user, hosts=())
-            files = (self._authority.cert_file, own.key_file, own.cert_file)
-            self._credentials[user] = grpc.ssl_channel_credentials(*(Path(one).read_bytes() for one in files))
+            own = self._ca.issue(user, hosts=())
+            files = (self._ca.cert_file, own.key_file, own.cert_file)
+            self._credentials[user] = grpc.ssl_channel_credentials(
+                *(Path(file).read_bytes() for file in files)
+            )
         return grpc.secure_channel(address, self._credentials[user], options)
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.lifecycle.actions.access import Expel
-from tests.lifecycle.actions.healing import LoseVolume, OutdateFlags, RemoveWanted
+from tests.lifecycle.actions.healing import LoseVolume, OutdateFlags, RemoveDesired
+from tests.lifecycle.actions.in_place import MigrateInPlace
 from tests.lifecycle.actions.outages import StopAll
-from tests.lifecycle.actions.takeover import TakeOver
 from tests.lifecycle.plan import ACTIONS, make_plan
 from tests.lifecycle.security import CERTIFICATES
 from tests.support.real_etcd import real_binary
@@ -27,7 +27,7 @@ exec {sys.executable} -m miniraft "$@"
 
 def seeds_with_every_action():
     kinds = {
-        seed: {type(one.action) for one in make_plan(seed, ACTION_COUNT).sequence} for seed in range(200)
+        seed: {type(step.action) for step in make_plan(seed, ACTION_COUNT).sequence} for seed in range(200)
     }
     missing = set(ACTIONS)
     while missing:
@@ -55,8 +55,8 @@ def test_members_with_self_heal_lose_nothing():
     def heals_twice(seed):
         plan = make_plan(seed, 3, self_heal=True)
         removal, flags, loss, _ = plan.sequence
-        kinds = [type(one.action) for one in (removal, flags, loss)]
-        if len(plan.first_members) != 3 or kinds != [RemoveWanted, OutdateFlags, LoseVolume]:
+        kinds = [type(step.action) for step in (removal, flags, loss)]
+        if len(plan.first_members) != 3 or kinds != [RemoveDesired, OutdateFlags, LoseVolume]:
             return False
         return removal.interruption and loss.interruption and loss.action.name == "m1"
 
@@ -81,8 +81,8 @@ def seeds_that_begin_with(kind, words, **security):
             yield seed
 
 
-def find(bug, seed, folder):
-    return run_tester("--seed", seed, "--actions", 1, "--plant", bug, TMPDIR=str(folder)).stdout
+def find(bug, seed, directory):
+    return run_tester("--seed", seed, "--actions", 1, "--plant", bug, TMPDIR=str(directory)).stdout
 
 
 @pytest.mark.slow
@@ -106,20 +106,20 @@ def test_a_deleted_users_way_in_is_found_within_three_seeds(bug, state, finding,
 
 @pytest.mark.programs
 @pytest.mark.slow
-def test_a_failed_takeover_that_is_used_later_is_found(tmp_path):
+def test_a_failed_in_place_migration_that_is_used_later_is_found(tmp_path):
     real_binary("etcd")
-    seed = next(seeds_that_begin_with(TakeOver, "is killed .* take over m1$"))
+    seed = next(seeds_that_begin_with(MigrateInPlace, "is killed .* take over m1$"))
     output = find("use-a-failed-takeover", seed, tmp_path)
     assert re.search(r"on m1: key \S+ is |m1 wrote revision \d+ after|was written at revision", output), (
         output
     )
 
 
-def test_without_the_real_etcd_the_sequence_says_that_a_takeover_is_skipped():
-    seed = next(seeds_that_begin_with(TakeOver, ""))
+def test_without_the_real_etcd_the_sequence_says_that_an_in_place_migration_is_skipped():
+    seed = next(seeds_that_begin_with(MigrateInPlace, ""))
     with_it, without = (make_plan(seed, 9, has_etcd=has_etcd).sequence for has_etcd in (True, False))
     assert str(without[0]) == f"{with_it[0]}: skipped because the real etcd is not installed"
-    assert [str(one.action) for one in with_it] == [str(one.action) for one in without]
+    assert [str(step.action) for step in with_it] == [str(step.action) for step in without]
 
 
 def test_a_longer_plan_begins_with_the_shorter_one():
@@ -141,5 +141,5 @@ def test_a_loss_is_reported_with_the_sequence_the_logs_and_the_command_to_repeat
     assert re.search(r"m1 wrote revision \d+ after \d+ was acknowledged", result.stdout), result.stdout
     assert f"1. {make_plan(seed, 1).sequence[0]}" in result.stdout
     assert f"Repeat: python -m tests.lifecycle --seed {seed} --actions 1 --etcd" in result.stdout
-    folder = Path(re.search("Logs and data: (.*)", result.stdout)[1])
-    assert "ready to serve client requests" in (folder / "m1.log").read_text()
+    directory = Path(re.search("Logs and data: (.*)", result.stdout)[1])
+    assert "ready to serve client requests" in (directory / "m1.log").read_text()

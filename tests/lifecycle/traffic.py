@@ -155,7 +155,7 @@ class Traffic:
 
     def _pick(self, kind):
         """Returns a record and its state: a new one, unless there are many already."""
-        existing = [one for one in self._model.certain(kind).items() if one[0].name.isdigit()]
+        existing = [item for item in self._model.certain(kind).items() if item[0].name.isdigit()]
         if len(existing) <= self._random.randrange(_LIMITS[kind]):
             return Record(kind, str(next(self._numbers))), ABSENT
         return self._random.choice(existing)

@@ -94,7 +94,7 @@ class Visitors:
 
     def check(self, member):
         """Raises Fault if a knock got in, or a forbidden client now gets in at a voter that has caught up."""
-        running = [one.process for one in self._cluster.running()]
+        running = [member.process for member in self._cluster.running()]
         waiting = [call for knock in self._knocks if knock.process in running for call in knock.calls]
         wait(waiting, _LATE_ANSWER_SECONDS)
         self._end_knocks()
@@ -125,7 +125,7 @@ class Visitors:
                 yield visitor, ban
 
     def _knock(self, member, calls, when):
-        running = [one.process for one in self._cluster.running()]
+        running = [member.process for member in self._cluster.running()]
         for knock in self._knocks:
             if knock.process not in running:
                 knock.channel.close()
@@ -155,7 +155,9 @@ def _is_admitted(channel, visitor, call):
     send, request = channel.unary_stream(call.rpc.path), call.request.SerializeToString()
     responses = send(request, PATIENCE_SECONDS, with_token(visitor.token), wait_for_ready=True)
     try:
-        response = next(one for one in map(call.rpc.answer().FromString, responses) if _decides(call, one))
+        response = next(
+            response for response in map(call.rpc.answer().FromString, responses) if _decides(call, response)
+        )
     except grpc.RpcError as error:
         if _PAST_THE_CHECK in error.details():
             return True

@@ -66,7 +66,7 @@ def test_a_process_that_does_not_stop_is_killed_after_its_time(shell, clock):
 
 def test_a_paused_process_is_stopped_and_not_killed(shell, clock):
     process, seen = shell(SLEEPS), []
-    process.on_change = lambda one: seen.append(one.state)
+    process.on_change = lambda changed: seen.append(changed.state)
     start(process)
     process.pause()
     asyncio.run(process.carry_out("restart"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from miniraft.api.operations import COMMANDS
-from miniraft.member.commands import Kind, RequestKind
+from miniraft.member.commands import CommandKind, RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import NOTHING, new_cluster, seed_store
@@ -76,7 +76,7 @@ class Answers:
         return error and type(error)
 
 
-REQUEST_KINDS = {kind for kind in vars(RequestKind).values() if isinstance(kind, Kind)}
+REQUEST_KINDS = {kind for kind in vars(RequestKind).values() if isinstance(kind, CommandKind)}
 
 
 class Node:

@@ -55,4 +55,4 @@ def test_batched_puts_have_the_same_results_as_single_ones(watched):
     assert {node.member.keyspace.hash_kv(0) for node in cluster.nodes} == {keyspace.hash_kv(0)}
     assert changes == (expected_changes if watched else [])
     assert leader.member.keyspace.counters == keyspace.counters
-    assert leader.member.figures.applies.succeeded["Put"].count == 44
+    assert leader.member.metrics.applies.succeeded["Put"].count == 44

@@ -124,7 +124,9 @@ class Side:
 
     def state(self):
         keyspaces = [member.keyspace for member in self.members]
-        return self.events, [(one.hash_kv(0), one.counters, one.leases.find(7).keys) for one in keyspaces]
+        return self.events, [
+            (keyspace.hash_kv(0), keyspace.counters, keyspace.leases.find(7).keys) for keyspace in keyspaces
+        ]
 
 
 @pytest.mark.parametrize("has_users", [False, True])

@@ -6,7 +6,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.effects import Replies
 from miniraft.member.leadership import Connectivity
-from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.member.reads import ReadRequests
 from miniraft.member.writes import WriteRequests
@@ -22,7 +22,7 @@ TIMEOUT_MS = 10
 def writes(first_id=1):
     config = MemberConfig(1, RaftConfig(1, election_ticks=2), tick_ms=1, commit_time_ms=TIMEOUT_MS - 4)
     assert config.request_timeout_ms == TIMEOUT_MS
-    return WriteRequests(config, first_id, Connectivity(TIMEOUT_MS), MemberFigures(), Replies())
+    return WriteRequests(config, first_id, Connectivity(TIMEOUT_MS), MemberMetrics(), Replies())
 
 
 def add(requests, future, now_ms):

@@ -66,7 +66,9 @@ def data_of(url):
             str(past): ask("kv/range", revision=past, **EVERYTHING).get("kvs")
             for past in range(int(hashed["compact_revision"]), revision + 1)
         },
-        "leases": {one["ID"]: [one["grantedTTL"], sorted(one.get("keys", ()))] for one in statuses},
+        "leases": {
+            status["ID"]: [status["grantedTTL"], sorted(status.get("keys", ()))] for status in statuses
+        },
         "users": {user: ask("auth/user/get", name=user).get("roles") for user in users},
         "roles": {role: ask("auth/role/get", role=role).get("perm") for role in roles},
         "auth revision": ask("auth/status")["authRevision"],
@@ -76,5 +78,7 @@ def data_of(url):
 def membership_of(url):
     """Returns the ids of the cluster and of this member, and the members."""
     answer = Caller(url, "root")("cluster/member/list", linearizable=True)
-    members = {one["ID"]: [one["peerURLs"], one.get("isLearner", False)] for one in answer["members"]}
+    members = {
+        member["ID"]: [member["peerURLs"], member.get("isLearner", False)] for member in answer["members"]
+    }
     return [answer["header"]["cluster_id"], answer["header"]["member_id"], members]

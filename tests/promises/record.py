@@ -68,9 +68,9 @@ def _change_keys(ask, prefix, lease):
     """Writes every kind of change, and compacts all but the last revisions."""
     for number in range(12):
         ask("kv/put", key=prefix + b"%d" % (number % 4), value=b"value %d" % number)
-    for one in (lease, lease + 1):
-        ask("lease/grant", ID=one, TTL=_YEAR_SECONDS + one)
-        ask("kv/put", key=prefix + b"leased %d" % one, value=b"x", lease=one)
+    for lease_id in (lease, lease + 1):
+        ask("lease/grant", ID=lease_id, TTL=_YEAR_SECONDS + lease_id)
+        ask("kv/put", key=prefix + b"leased %d" % lease_id, value=b"x", lease=lease_id)
     ask("lease/revoke", ID=lease + 1)
     ask("kv/deleterange", key=prefix + b"0", range_end=prefix + b"2")
     puts = [{"request_put": {"key": prefix + name, "value": name}} for name in (b"0", b"in a transaction")]
@@ -95,8 +95,8 @@ def _record_killed(processes, python):
     url = _start(member, python, [member], "new", *never)
     ask = Caller(url, "root")
     etcdctl = (python, "-P", "-m", "etcdctl_py", f"--endpoints={url}", f"--user=root:{PASSWORDS['root']}")
-    subprocess.run([*etcdctl, "snapshot", "save", processes.folder / "snapshot.db"], check=True)
-    _describe(url, processes.folder / "snapshot.json")
+    subprocess.run([*etcdctl, "snapshot", "save", processes.directory / "snapshot.db"], check=True)
+    _describe(url, processes.directory / "snapshot.json")
     keyspace_file = member.data / "member" / "snap" / "db"
     at_snapshot = keyspace_file.read_bytes()
     _change_keys(ask, b"second/", 200)
@@ -113,7 +113,7 @@ def _record_killed(processes, python):
         _succeeds(ask, "kv/put", key=b"after " + action.encode())
     learner = ask("cluster/member/add", peerURLs=[processes.new("learner").peer_url], isLearner=True)
     ask("cluster/member/remove", ID=learner["member"]["ID"])
-    _describe(url, processes.folder / "killed.json")
+    _describe(url, processes.directory / "killed.json")
     member.kill()
     keyspace_file.write_bytes(at_snapshot)  # as if no later commit had reached the disk
 
@@ -133,7 +133,7 @@ def _record_joined(processes, python):
     ask("maintenance/defragment")
     for number in (2, 3, 4):  # the log no longer reaches back to the defragmentation
         _change_keys(ask, b"%d/" % number, 100 * number)
-    _describe(url, processes.folder / "joined.json")
+    _describe(url, processes.directory / "joined.json")
     member.process.terminate()
     member.process.wait()
 
@@ -145,14 +145,14 @@ def _without_owner(entry):
 def record(python, commit=None):
     """Returns the archive that it has written."""
     with tempfile.TemporaryDirectory() as temporary, Processes(Path(temporary)) as processes:
-        folder = processes.folder
+        directory = processes.directory
         _record_killed(processes, python)
         _record_joined(processes, python)
-        number = (folder / "killed" / "member" / "format").read_text().split()[1]
+        number = (directory / "killed" / "member" / "format").read_text().split()[1]
         path = DATA / (f"format-{number}-{commit}.tar.xz" if commit else f"format-{number}.tar.xz")
         with tarfile.open(path, "x:xz") as archive:
             for name in ("killed", "killed.json", "joined", "joined.json", "snapshot.db", "snapshot.json"):
-                archive.add(folder / name, name, filter=_without_owner)
+                archive.add(directory / name, name, filter=_without_owner)
     return path
 
 

@@ -13,14 +13,14 @@ from tests.support.waiting import until
 ROOT = Path(__file__).parents[2]
 
 
-def export(commit, folder):
+def export(commit, directory):
     """Writes the files of a release into a new folder, and returns it. Skips the test without the history."""
     is_there = (ROOT / ".git").exists()
     archive = is_there and subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True).stdout
     require(bool(archive), f"the release {commit}", "run the tests in a git clone with its whole history")
-    folder.mkdir()
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    return folder
+    directory.mkdir()
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    return directory
 
 
 def launcher(release, python=sys.executable):
@@ -28,10 +28,10 @@ def launcher(release, python=sys.executable):
     return ("env", f"PYTHONPATH={release}", str(python), "-P")
 
 
-def assert_local_cluster_continues(old, folder):
+def assert_local_cluster_continues(old, directory):
     """Runs `miniraft cluster` of the release that `old` launches, and then today's on the same folder."""
     base_port = free_ports(6)[0]
-    certificates = folder / "cluster-data" / "certs"
+    certificates = directory / "cluster-data" / "certs"
     etcdctl = [sys.executable, "-m", "etcdctl_py", f"--endpoints=https://127.0.0.1:{base_port}"]
     etcdctl += [f"--cacert={certificates}/ca.crt", f"--cert={certificates}/client.crt"]
     etcdctl += [f"--key={certificates}/client.key"]
@@ -41,14 +41,16 @@ def assert_local_cluster_continues(old, folder):
 
     command = [*old, "-m", "miniraft", "cluster", f"--base-port={base_port}", "--no-web"]
     with subprocess.Popen(
-        command, cwd=folder, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
+        command, cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL
     ) as process:
         try:
             until(lambda: answer("put", "greeting", "hello") == b"OK\n", "the earlier release")
         finally:
             process.terminate()
             process.wait(PATIENCE_SECONDS)
-    with running(folder, "--no-web") as cluster:
+    with running(directory, "--no-web") as cluster:
         until(lambda: answer("get", "greeting") == b"greeting\nhello\n", cluster.output.read_text)
-        until(lambda: all(one["leader"] for one in status(folder)["members"]), cluster.output.read_text)
+        until(
+            lambda: all(member["leader"] for member in status(directory)["members"]), cluster.output.read_text
+        )
         assert cluster.stop() == 0

@@ -18,13 +18,15 @@ _FIRST_BYTES = 1 << 20  # the rest of a log segment of the test data is prealloc
 @functools.cache
 def _archive(number):
     with tarfile.open(DATA / f"format-{number}.tar.xz") as archive:
-        return {one.name: archive.extractfile(one).read(_FIRST_BYTES) for one in archive if one.isfile()}
+        return {
+            entry.name: archive.extractfile(entry).read(_FIRST_BYTES) for entry in archive if entry.isfile()
+        }
 
 
-def unpack(number, folder):
+def unpack(number, directory):
     """Writes the files of a format into a folder, and returns the folder."""
-    write_files(_archive(number), folder)
-    return folder
+    write_files(_archive(number), directory)
+    return directory
 
 
 def expected(number, name):
@@ -32,26 +34,26 @@ def expected(number, name):
     return json.loads(_archive(number)[f"{name}.json"])
 
 
-def files_in(folder):
+def files_in(directory):
     """Returns the contents of each file by its relative path, and None for each folder. Omits the lock."""
     files = {}
-    for path in sorted(folder.rglob("*")):
+    for path in sorted(directory.rglob("*")):
         if path.is_dir():
-            files[str(path.relative_to(folder))] = None
+            files[str(path.relative_to(directory))] = None
         elif path.name != "lock":
             with path.open("rb") as file:
-                files[str(path.relative_to(folder))] = file.read(_FIRST_BYTES)
+                files[str(path.relative_to(directory))] = file.read(_FIRST_BYTES)
     return files
 
 
-def write_files(files, folder):
+def write_files(files, directory):
     """The reverse of `files_in`."""
     for name, data in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         if data is None:
-            (folder / name).mkdir(exist_ok=True)
+            (directory / name).mkdir(exist_ok=True)
         else:
-            (folder / name).write_bytes(data)
+            (directory / name).write_bytes(data)
 
 
 def opened(root, wal=None):

@@ -176,9 +176,12 @@ def _signature(value):
     except (TypeError, ValueError):
         return ""
     plain = [
-        one.replace(annotation=one.empty, default=one.empty if one.default is one.empty else ...)
-        for one in parameters
-        if one.name != "self"
+        parameter.replace(
+            annotation=parameter.empty,
+            default=parameter.empty if parameter.default is parameter.empty else ...,
+        )
+        for parameter in parameters
+        if parameter.name != "self"
     ]
     return str(inspect.Signature(plain)).replace("Ellipsis", "...")
 

@@ -21,7 +21,11 @@ def test_an_earlier_path_offers_what_its_row_names(path):
         earlier, _, place = row.rpartition("=")
         home, _, name = place.partition(":")
         today = importlib.import_module(full_path(home))
-        defined = [one for one, it in vars(today).items() if getattr(it, "__module__", "") == today.__name__]
+        defined = [
+            attribute
+            for attribute, it in vars(today).items()
+            if getattr(it, "__module__", "") == today.__name__
+        ]
         for old, new in [(earlier, name)] if earlier else zip(defined, defined, strict=True):
             assert getattr(module, old) is getattr(today, new)
 
@@ -35,10 +39,10 @@ from miniraft.cluster.view import *
 from miniraft.lab.drills.kubelet import main
 from etcdctl_py.doctor.checks import members
 import miniraft.cluster.web.server
-print(Model.__name__, disk.sync_folder.__name__, Event.__name__, miniraft.cluster.web.server.MAX_PAGES > 0)
+print(Model.__name__, disk.sync_directory.__name__, Event.__name__, miniraft.cluster.web.server.MAX_PAGES > 0)
 """
     done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
-    assert (done.stdout, done.stderr) == ("Model sync_folder ViewEvent True\n", "")
+    assert (done.stdout, done.stderr) == ("Model sync_directory ViewEvent True\n", "")
 
 
 def test_what_never_existed_is_not_found():
@@ -53,4 +57,4 @@ def test_miniraft_itself_uses_no_earlier_path():
     gone = {path for path in paths if not importlib.util.find_spec(path).origin}
     assert "miniraft.view.state" in gone
     used = [(file.name, module) for file in all_sources() for module, *_ in read(file).imports]
-    assert [one for one in used if f"{one[1]}.".startswith(tuple(f"{path}." for path in gone))] == []
+    assert [use for use in used if f"{use[1]}.".startswith(tuple(f"{path}." for path in gone))] == []

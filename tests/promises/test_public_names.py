@@ -38,11 +38,15 @@ def signature(parameters):
 def accepts_calls(new, old):
     """Whether every call that fits the old signature fits the new one, with the same meaning."""
     parameters = old.parameters.values()
-    by_position = [one.name for one in parameters if one.kind is one.POSITIONAL_OR_KEYWORD]
-    by_name = {one.name: one.name for one in parameters if one.kind is one.KEYWORD_ONLY}
+    by_position = [
+        parameter.name for parameter in parameters if parameter.kind is parameter.POSITIONAL_OR_KEYWORD
+    ]
+    by_name = {
+        parameter.name: parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY
+    }
     named = by_name | {name: name for name in by_position}
     required = {name: name for name in named if old.parameters[name].default is inspect.Parameter.empty}
-    kinds = {one.kind for one in parameters}
+    kinds = {parameter.kind for parameter in parameters}
     more = ["more"] * (inspect.Parameter.VAR_POSITIONAL in kinds)
     others = {"other": "other"} if inspect.Parameter.VAR_KEYWORD in kinds else {}
     try:
@@ -94,7 +98,9 @@ def test_client_server_is_accepted_as_flag_variable_and_key(tmp_path):
         ([], {"ETCD_CLIENT_SERVER": "hypercorn"}),
         ([f"--config-file={tmp_path / 'config.yaml'}"], {}),
     ):
-        warnings = [(one.message, one.fields.get("flag")) for one in load(arguments, variables).warnings]
+        warnings = [
+            (warning.message, warning.fields.get("flag")) for warning in load(arguments, variables).warnings
+        ]
         assert ("flag is accepted without effect", "--client-server") in warnings
 
 

@@ -41,8 +41,8 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
             member.start(initial_cluster(*members), "new", *FLAGS)
 
         def wait_for_writes(count):
-            wanted = len(writer.acknowledged) + count
-            until(lambda: len(writer.acknowledged) >= wanted, "writes to be acknowledged")
+            target = len(writer.acknowledged) + count
+            until(lambda: len(writer.acknowledged) >= target, "writes to be acknowledged")
 
         def restart(member, release, leader):
             """The other two serve meanwhile, and `leader` then sends the member a snapshot."""

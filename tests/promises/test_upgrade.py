@@ -23,39 +23,39 @@ _WRITING = {"open", "write", "pwrite", "flush", "ftruncate", "mkdir", "rmdir", "
 _WRITING |= {"putmulti", "commit", "__exit__", "fsync", "fdatasync"}
 
 
-def with_log_elsewhere(number, name, folder):
+def with_log_elsewhere(number, name, directory):
     """Returns a folder with a data directory `data` and its --wal-dir `wal`."""
-    (folder / "member").mkdir()
-    root = (unpack(number, folder / "unpacked") / name).rename(folder / "member" / "data")
-    (root / "member" / "wal").rename(folder / "member" / "wal")
-    return folder / "member"
+    (directory / "member").mkdir()
+    root = (unpack(number, directory / "unpacked") / name).rename(directory / "member" / "data")
+    (root / "member" / "wal").rename(directory / "member" / "wal")
+    return directory / "member"
 
 
-def states_of_upgrade(folder):
+def states_of_upgrade(directory):
     """Upgrades a directory, and returns what a kill before or after each change would have left."""
-    states = [files_in(folder)]
+    states = [files_in(directory)]
 
     def note(_frame, event, function):
         is_write = event in ("c_call", "c_return") and function.__name__ in _WRITING
-        if is_write and (files := files_in(folder)) != states[-1]:
+        if is_write and (files := files_in(directory)) != states[-1]:
             states.append(files)
 
     sys.setprofile(note)
     try:
-        directory = DataDirectory(folder / "data", folder / "wal")
+        upgraded = DataDirectory(directory / "data", directory / "wal")
     finally:
         sys.setprofile(None)
-    directory.release()
+    upgraded.release()
     return states
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["killed", "joined"])
 def test_an_upgrade_is_finished_after_a_kill_at_any_point(name, tmp_path):
-    folder = with_log_elsewhere(1, name, tmp_path)
-    states = states_of_upgrade(folder)
+    directory = with_log_elsewhere(1, name, tmp_path)
+    states = states_of_upgrade(directory)
     assert {state["data/member/format"].decode() for state in states} == {*STEPS, FORMAT}
-    whole, names = opened(folder / "data", folder / "wal"), files_in(folder).keys()
+    whole, names = opened(directory / "data", directory / "wal"), files_in(directory).keys()
     assert not [name for name in names if ".tmp" in name]
     for number, state in enumerate(states):
         killed = tmp_path / str(number)
@@ -85,10 +85,10 @@ def test_the_test_data_has_a_log_beyond_its_keyspace_and_members_keep_their_inca
 
 @pytest.mark.parametrize("is_verified", [True, False])
 def test_a_kill_does_not_change_whether_a_member_was_verified(is_verified, tmp_path):
-    folder = with_log_elsewhere(2, "killed", tmp_path)
+    directory = with_log_elsewhere(2, "killed", tmp_path)
     if not is_verified:
-        (folder / "data" / "member" / "unverified").touch()
-    for number, state in enumerate(states_of_upgrade(folder)):
+        (directory / "data" / "member" / "unverified").touch()
+    for number, state in enumerate(states_of_upgrade(directory)):
         root = tmp_path / str(number) / "data"
         write_files(state, root.parent)
         DataDirectory(root, root.parent / "wal").release()
@@ -106,11 +106,11 @@ def test_a_directory_without_a_log_or_data_is_upgraded(tmp_path):
 
 
 def test_a_forgotten_wal_dir_changes_nothing(tmp_path):
-    folder = with_log_elsewhere(1, "killed", tmp_path)
-    before = files_in(folder)
+    directory = with_log_elsewhere(1, "killed", tmp_path)
+    before = files_in(directory)
     with pytest.raises(DataDirectoryError, match=r"there is no log in .* the member's --wal-dir"):
-        DataDirectory(folder / "data")
-    assert files_in(folder) == before
+        DataDirectory(directory / "data")
+    assert files_in(directory) == before
 
 
 @pytest.mark.parametrize(
@@ -140,13 +140,13 @@ def test_an_upgrade_shows_its_progress(tmp_path, monkeypatch):
 def small_disk(tmp_path, other_programs):
     """A file system with room for one preallocated segment of the log, and a little more."""
     require(os.geteuid() == 0, "mounting", "run the tests as root in a machine that allows it")
-    folder = tmp_path / "small"
-    folder.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", "size=68m", "tmpfs", folder]
+    directory = tmp_path / "small"
+    directory.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", "size=68m", "tmpfs", directory]
     mounted = subprocess.run(command, capture_output=True, text=True)
     require(mounted.returncode == 0, f"mounting a tmpfs ({mounted.stderr.strip()})", "allow it here")
-    yield folder
-    subprocess.run(["umount", "-l", folder], check=True)
+    yield directory
+    subprocess.run(["umount", "-l", directory], check=True)
 
 
 @pytest.mark.parametrize("free_kib", [0, 1024, 65536, 65536 + 16, 65536 + 32, 65536 + 64])

@@ -226,9 +226,9 @@ class Cluster:
     # Faults --------------------------------------------------------------------------------
     def cut(self, *members, others=None):
         """Drops all messages between `members` and `others` (default: all other members)."""
-        for one in members:
+        for member_id in members:
             for other in others if others is not None else set(self.hosts) - set(members):
-                self.cuts |= {(one, other), (other, one)}
+                self.cuts |= {(member_id, other), (other, member_id)}
 
     def heal(self):
         self.cuts.clear()

@@ -191,7 +191,7 @@ def test_inconsistent_restored_state_is_refused(hard_state, snapshot_index, term
         Raft(RaftConfig(1), restored, random.Random(1))
 
 
-def test_a_hole_in_the_restored_entries_is_refused():
+def test_a_gap_in_the_restored_entries_is_refused():
     entries = [Entry(1, 1, 0, b""), Entry(1, 3, 0, b"")]
     with pytest.raises(InvariantViolation, match="not consecutive"):
         member(entries, term=1)

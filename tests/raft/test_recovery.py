@@ -48,8 +48,8 @@ def data(cluster, member_id):
 
 
 def losses(cluster):
-    seen = [one for host in cluster.hosts.values() for one in host.observations]
-    return [one for one in seen if isinstance(one, MajorityForgot)]
+    seen = [observation for host in cluster.hosts.values() for observation in host.observations]
+    return [observation for observation in seen if isinstance(observation, MajorityForgot)]
 
 
 @pytest.mark.parametrize("is_told", [True, False], ids=["told by a peer", "told by a heartbeat"])

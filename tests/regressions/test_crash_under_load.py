@@ -52,13 +52,13 @@ def test_members_killed_under_load_hold_the_same_data_afterwards_13766(tmp_path)
         )
 
 
-def index_minus_revision(member, folder):
+def index_minus_revision(member, directory):
     """Returns the term of the last applied entry in a killed member's file, and applied index minus revision.
 
     A put increments both index and revision; the first entry of a term increments only the index. Once the
     cluster is set up, the difference is therefore the same for all members with the same term.
     """
-    copy = folder / f"{member.name}.db"
+    copy = directory / f"{member.name}.db"
     found = next(file for file in member.data.rglob("db") if file.is_file())
     shutil.copyfile(found, copy)
     store = LmdbStore(copy)

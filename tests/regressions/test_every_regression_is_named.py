@@ -47,7 +47,9 @@ def numbers_in(source):
 
 
 def can_fail(function):
-    is_disabled = any(re.search(r"mark\.(skip|xfail)\b", ast.unparse(one)) for one in function.decorator_list)
+    is_disabled = any(
+        re.search(r"mark\.(skip|xfail)\b", ast.unparse(decorator)) for decorator in function.decorator_list
+    )
     return not is_disabled and any(isinstance(node, ast.Assert) for node in ast.walk(function))
 
 

@@ -55,8 +55,8 @@ def test_a_running_member_replies_only_after_the_log_sync_14370(tmp_path, monkey
     asyncio.run(_put_during_a_hanging_sync(tmp_path, monkeypatch))
 
 
-async def _put_during_a_hanging_sync(folder, monkeypatch):
-    server = await start_server(single_config(folder))
+async def _put_during_a_hanging_sync(directory, monkeypatch):
+    server = await start_server(single_config(directory))
     try:
         await put(server, "before", "1")
         loop = asyncio.get_running_loop()

@@ -34,7 +34,7 @@ def main(words: list[str]) -> int:
         elif options.step == "publish":
             steps.publish(release, ["amd64", "arm64"], options.index)
         else:
-            release.folder.mkdir(exist_ok=True)
+            release.directory.mkdir(exist_ok=True)
             getattr(steps, options.step)(release)
     except steps.ReleaseError as error:
         print(f"Error: {error}", file=sys.stderr)

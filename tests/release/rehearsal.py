@@ -44,9 +44,11 @@ def rehearse(version: str) -> None:
     registry, index = f"127.0.0.1:{registry_port}", f"http://127.0.0.1:{index_port}/"
     os.environ |= {"TWINE_USERNAME": "rehearsal", "TWINE_PASSWORD": "rehearsal"}
     with tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as stack:
-        built, stored, fetched = folders = [Path(scratch, name) for name in ("built", "stored", "fetched")]
-        for folder in folders:
-            folder.mkdir()
+        built, stored, fetched = directories = [
+            Path(scratch, name) for name in ("built", "stored", "fetched")
+        ]
+        for directory in directories:
+            directory.mkdir()
         settings = {"version": "0.1", "http": {"addr": registry}}
         settings["storage"] = {"filesystem": {"rootdirectory": f"{scratch}/registry"}}
         (file := Path(scratch, "registry.yaml")).write_text(json.dumps(settings))

@@ -31,7 +31,7 @@ class ReleaseError(Exception):
 class Release(NamedTuple):
     version: str
     repository: str  # of the image: REGISTRY/OWNER/NAME
-    folder: Path
+    directory: Path
 
     @property
     def image(self) -> str:
@@ -43,14 +43,14 @@ class Release(NamedTuple):
 
     @property
     def packages(self) -> list[Path]:
-        return [self.folder / f"miniraft-{self.version}{end}" for end in ("-py3-none-any.whl", ".tar.gz")]
+        return [self.directory / f"miniraft-{self.version}{end}" for end in ("-py3-none-any.whl", ".tar.gz")]
 
     @property
     def chart(self) -> Path:
-        return self.folder / f"miniraft-{self.version}.tgz"
+        return self.directory / f"miniraft-{self.version}.tgz"
 
     def image_file(self, architecture: str) -> Path:
-        return self.folder / f"image-{self.version}-{architecture}.tar"
+        return self.directory / f"image-{self.version}-{architecture}.tar"
 
     @property
     def plain_http(self) -> list[str]:
@@ -170,7 +170,9 @@ def _install(package: Path, kubeconfig: str, tried: str) -> None:
 
 def publish(release: Release, architectures: list[str], index: str | None) -> None:
     """The index comes last: it alone refuses to take a version twice."""
-    images = {f"{release.image}-{one}": release.image_file(one) for one in architectures}
+    images = {
+        f"{release.image}-{architecture}": release.image_file(architecture) for architecture in architectures
+    }
     for file in (*release.packages, release.chart, *images.values()):
         if not file.exists():
             raise ReleaseError(

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pytest
 
-from miniraft.member.identity import old_copies
+from miniraft.member.identity import stale_directories
 from miniraft.member.membership import confirmation
 from miniraft.member.proposals import ProposalBuffer
 from miniraft.raft import (
@@ -165,7 +165,7 @@ CONDITIONS = {
     ),
     # Recognition
     "a report is compared with the commit index": C(
-        old_copies.is_old_copy, "subject.held_index is None", "True", "a copy with a long tail"
+        stale_directories.is_stale, "subject.held_index is None", "True", "a copy with a long tail"
     ),
     "a heartbeat shows a log that is too short": C(
         following._has_forgotten, "> log.last_index", "< 0", "a copy that only its leader knows"

@@ -20,7 +20,7 @@ NAMES = " abcde"  # by member id
 
 
 def names_of(ids):
-    return "".join(NAMES[one] for one in ids)
+    return "".join(NAMES[member_id] for member_id in ids)
 
 
 class Keyspace(NamedTuple):
@@ -150,8 +150,16 @@ class Member:
         raft, reports = self.raft, self.keyspace.reports
         held = dict(sorted(reports))
         members = [
-            MemberInfo(one, "", (), (), one in raft.config.learners, 1 << 63 | one, held.get(one, 0))
-            for one in raft.config.members
+            MemberInfo(
+                member_id,
+                "",
+                (),
+                (),
+                member_id in raft.config.learners,
+                1 << 63 | member_id,
+                held.get(member_id, 0),
+            )
+            for member_id in raft.config.members
         ]
         cluster = SimpleNamespace(members=lambda: members, is_removed=lambda _: False)
         directory = DirectoryIdentity(1 << 63 | raft.member_id, is_catching_up=self.disk.is_catching_up)

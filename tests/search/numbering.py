@@ -75,7 +75,10 @@ def _view(member):
             for data in (*(entry.data for entry in unapplied), *buffered)
             if b"change" in data
         ),
-        {one: (follower.match, log.term(follower.match)) for one, follower in raft.followers.items()},
+        {
+            member_id: (follower.match, log.term(follower.match))
+            for member_id, follower in raft.followers.items()
+        },
         member.disk,
         member.introduce(),
     )
@@ -118,4 +121,4 @@ class Numbering:
         own, other = self.views[state].introduction, self.views[witness].introduction
         if own.record_of(other.member_id) is None:
             return False  # a removed member is turned away; here, its messages may still arrive
-        return not own.directory.is_catching_up and introduction.is_old_copy(own, other)
+        return not own.directory.is_catching_up and introduction.is_stale(own, other)

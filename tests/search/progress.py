@@ -21,7 +21,9 @@ def note_answers(cluster, state):
     history = cluster.histories[state.history]
     last = len(history.configs) - 1
     if history.answered_changes < last:
-        applied = tuple((one, cluster.views[state.members[one]].applied) for one in cluster.ids)
+        applied = tuple(
+            (member_id, cluster.views[state.members[member_id]].applied) for member_id in cluster.ids
+        )
         if is_answered(*history.configs[-2:], applied):
             return cluster.note(state, "answered", last)
     return state
@@ -31,7 +33,7 @@ def note_answers(cluster, state):
 def is_answered(before, after, applied):
     index, config = after
     lists = [
-        [MemberInfo(one, "", (), (), one in known.learners) for one in known.members]
+        [MemberInfo(member_id, "", (), (), member_id in known.learners) for member_id in known.members]
         for known in (before[1], config)
     ]
     if config.voters == before[1].voters:
@@ -58,8 +60,12 @@ def _is_confirmed(own, index, config, applied):
 def voters_in_force(cluster, state, since):
     """Returns the voters of the memberships from position `since` on, and of those that a log may bring."""
     configs = [config for _, config in cluster.histories[state.history].configs[since:]]
-    changes = [change for one in cluster.ids for change in cluster.views[state.members[one]].changes]
-    return frozenset(config.voters for config in (*configs, *(configs[-1].changed(*one) for one in changes)))
+    changes = [
+        change for member_id in cluster.ids for change in cluster.views[state.members[member_id]].changes
+    ]
+    return frozenset(
+        config.voters for config in (*configs, *(configs[-1].changed(*change) for change in changes))
+    )
 
 
 @cache
@@ -77,13 +83,13 @@ def check(cluster, state):
     """Raises Violation if a bare majority elects no leader, or if old copies do not recover among all."""
     history = cluster.histories[state.history]
     choices = voters_in_force(cluster, state, history.answered_changes)
-    whole = tuple(one for one in cluster.ids if one not in history.forgetful)
+    whole = tuple(member_id for member_id in cluster.ids if member_id not in history.forgetful)
     groups = _bare_majorities(whole, choices)
-    is_settled = not any(cluster.views[state.members[one]].changes for one in cluster.ids)
+    is_settled = not any(cluster.views[state.members[member_id]].changes for member_id in cluster.ids)
     if history.forgetful and (groups or (is_settled and min(map(len, choices)) > 1)):
         groups = [*groups, history.configs[-1][1].members if is_settled else cluster.ids]
     for group in groups:
-        key = tuple(state.members[one] for one in group)
+        key = tuple(state.members[member_id] for member_id in group)
         if key not in cluster.elections:
             cluster.elections[key] = _elects(cluster, state, group)
         if not cluster.elections[key]:
@@ -97,8 +103,8 @@ def _elects(cluster, state, group):
         state, sent = cluster.happen(state, own, *event)
         *_, state = state, *cluster.waves(state, sent, group)
 
-    def view(one):
-        return cluster.views[state.members[one]]
+    def view(viewed_id):
+        return cluster.views[state.members[viewed_id]]
 
     def is_in_office(leader, follower):
         return view(leader).leads and view(leader).term == view(follower).term
@@ -108,8 +114,10 @@ def _elects(cluster, state, group):
             if view(own).leads:
                 run(own, event)
         leader = view(own)
-        others = [view(one) for one in group if one in leader.acknowledged]
-        is_followed = all(one.applied == leader.applied and not one.disk.is_catching_up for one in others)
+        others = [view(member_id) for member_id in group if member_id in leader.acknowledged]
+        is_followed = all(
+            follower.applied == leader.applied and not follower.disk.is_catching_up for follower in others
+        )
         return leader.leads and leader.is_idle and is_followed
 
     for own in group:

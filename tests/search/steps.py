@@ -47,7 +47,9 @@ class Cluster:
         self._follow = cache(self._follow)
         self._is_drawn = cache(lambda words: re.search(scenario.actions, words) is not None)
         self.elections = {}  # see `progress.py`
-        members = [self.numbering.state_of(Member(one, config, **scenario.settings)) for one in self.ids]
+        members = [
+            self.numbering.state_of(Member(member_id, config, **scenario.settings)) for member_id in self.ids
+        ]
         self.first = State((0, *members), self._number_of(History(((1, config),))))
 
     def _number_of(self, history):
@@ -72,7 +74,9 @@ class Cluster:
         if facts:
             history = self._follow(history, facts)
         if sent and self.scenario.keeps:
-            kept = kept.union(one for one in sent if isinstance(self.messages[one][0], self.scenario.keeps))
+            kept = kept.union(
+                number for number in sent if isinstance(self.messages[number][0], self.scenario.keeps)
+            )
         return State((*members[:member_id], after, *members[member_id + 1 :]), history, kept), sent
 
     def wave(self, state, sent, group):
@@ -149,9 +153,11 @@ class Cluster:
     def _rollbacks(self, state, own, history, is_drawn):
         """Only a minority forgets, and a copy is recognised in one of the ways that the manual names."""
         disk, forgetful = dict(history.copies)[own], history.forgetful | {own}
-        views = {one: self.views[state.members[one]] for one in self.ids}
+        views = {member_id: self.views[state.members[member_id]] for member_id in self.ids}
         choices = progress.voters_in_force(self, state, since=0)
-        if is_drawn and any(len(forgetful.intersection(one)) >= majority(len(one)) for one in choices):
+        if is_drawn and any(
+            len(forgetful.intersection(voters)) >= majority(len(voters)) for voters in choices
+        ):
             return
         committed = commit_at_start(disk.hard_state.commit, disk.keyspace.position.index, disk.entries)
         records = [views[other].introduction.record_of(own) for other in self.ids if other != own]
@@ -177,7 +183,7 @@ class Cluster:
             state, sent = self.happen(state, own, "start", dict(history.copies)[own])
             if leader := arguments[0]:
                 state, sent = self.happen(state, leader, "tick")
-                heartbeats = [one for one in sent if isinstance(self.messages[one][0], Heartbeat)]
+                heartbeats = [number for number in sent if isinstance(self.messages[number][0], Heartbeat)]
                 return self.wave(state, heartbeats, (own, leader))
             return state, sent
         if name in _REQUESTS:

@@ -16,7 +16,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
 from tests.support.auth_client import METHODS, PATIENCE_SECONDS, Failure, GrpcClient, JsonClient, tls_context
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import run_ours, run_real
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
@@ -438,9 +438,9 @@ def test_users_survive_a_restart_but_tokens_do_not(tmp_path):
 # Signed tokens --------------------------------------------------------------------------------
 @pytest.fixture(scope="module")
 def key_files(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("keys")
+    directory = tmp_path_factory.mktemp("keys")
     key = rsa.generate_private_key(65537, 2048)
-    private, public = folder / "private.pem", folder / "public.pem"
+    private, public = directory / "private.pem", directory / "public.pem"
     private.write_bytes(
         key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
@@ -492,25 +492,22 @@ def test_a_public_key_alone_verifies_only(tmp_path, key_files):
 
 # Certificates ---------------------------------------------------------------------------------
 def test_the_common_name_of_a_certificate_identifies_a_user_only_over_grpc(tmp_path):
-    authority = Authority(tmp_path / "ca")
-    served = authority.issue("server")
-    certificates = {name: authority.issue(name) for name in ("root", "ann", "nobody")}
-    tls = Tls(served.cert_file, served.key_file, authority.cert_file)
+    ca = CertificateAuthority(tmp_path / "ca")
+    served = ca.issue("server")
+    certificates = {name: ca.issue(name) for name in ("root", "ann", "nobody")}
+    tls = Tls(served.cert_file, served.key_file, ca.cert_file)
 
     with running_server(tmp_path / "m", *FAST_BCRYPT, tls=tls, program=MINIRAFT) as address:
         clients = {
             name: GrpcClient(
                 address,
                 grpc.ssl_channel_credentials(
-                    *(
-                        Path(file).read_bytes()
-                        for file in (authority.cert_file, issued.key_file, issued.cert_file)
-                    )
+                    *(Path(file).read_bytes() for file in (ca.cert_file, issued.key_file, issued.cert_file))
                 ),
             )
             for name, issued in certificates.items()
         }
-        json_client = JsonClient(address, tls_context(certificates["ann"], authority.cert_file))
+        json_client = JsonClient(address, tls_context(certificates["ann"], ca.cert_file))
         status, _ = json_client.post("/v3/kv/range", b'{"key":"YQ=="}')
         assert status == 200  # authentication is off
         set_up(clients["root"])

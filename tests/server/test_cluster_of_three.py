@@ -14,7 +14,7 @@ from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.raft.message import AppendEntries, InstallSnapshot
 from miniraft.server.reporting import log
 from miniraft.server.server import RunningServer, StartError
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, linearizable_get, put
@@ -218,7 +218,9 @@ def test_the_last_snapshot_received_during_an_installation_is_next_and_no_file_i
                 server.node._ticker.stop()  # no elections
             node, receive = follower.node, follower.node.member.receive
             node.member.receive = lambda batch: receive([m for m in batch if type(m) is InstallSnapshot])
-            outdated, first, skipped, last = [await snapshot_with(one, leader, follower) for one in "1234"]
+            outdated, first, skipped, last = [
+                await snapshot_with(label, leader, follower) for label in "1234"
+            ]
 
             for snapshot in (first, skipped, last):
                 node.on_snapshot_received(*snapshot)
@@ -234,7 +236,7 @@ def test_the_last_snapshot_received_during_an_installation_is_next_and_no_file_i
 
 def test_members_replicate_over_mutual_tls(tmp_path):
     async def scenario():
-        ca = Authority(tmp_path / "ca")
+        ca = CertificateAuthority(tmp_path / "ca")
         issued = ca.issue("member")
         certificates = {
             "peer_cert_file": issued.cert_file,

@@ -19,7 +19,7 @@ import pytest
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target
 from miniraft.server.gateway import Balancer, Discovery, Gateway, discover, parse_endpoint
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.dns_server import dns_records
 from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_port
@@ -33,9 +33,9 @@ from tests.support.waiting import retry_until
 
 # As a process -----------------------------------------------------------------------------------
 class GatewayProcess:
-    def __init__(self, folder, *flags):
+    def __init__(self, directory, *flags):
         self.address = f"127.0.0.1:{free_port()}"
-        self.log_file = folder / "gateway.log"
+        self.log_file = directory / "gateway.log"
         command = [
             sys.executable,
             "-m",
@@ -59,8 +59,8 @@ class GatewayProcess:
 
 
 @contextlib.contextmanager
-def gateway(folder, *flags):
-    proxy = GatewayProcess(folder, *flags)
+def gateway(directory, *flags):
+    proxy = GatewayProcess(directory, *flags)
     try:
         proxy.wait_for("ready to proxy client requests")
         yield proxy
@@ -281,8 +281,8 @@ def test_endpoints_are_parsed_with_or_without_a_scheme():
 
 # Endpoints in the DNS ---------------------------------------------------------------------------
 def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path, monkeypatch):
-    authority = Authority(tmp_path / "ca")
-    right, wrong = authority.issue("right", ("etcd.test",)), authority.issue("wrong", ("localhost",))
+    ca = CertificateAuthority(tmp_path / "ca")
+    right, wrong = ca.issue("right", ("etcd.test",)), ca.issue("wrong", ("localhost",))
 
     async def scenario():
         async with tls_server(right) as good, tls_server(wrong) as bad:
@@ -291,7 +291,7 @@ def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path
                 "_etcd-client._tcp.etcd.test": [(0, 0, 1, "localhost.")],
             }
             with dns_records(monkeypatch, records):
-                options = Discovery("etcd.test", trusted_ca_file=authority.cert_file)
+                options = Discovery("etcd.test", trusted_ca_file=ca.cert_file)
                 assert [found.port for found in await discover(options)] == [good]
                 everything = await discover(options._replace(insecure=True))
                 assert sorted(found.port for found in everything) == sorted((good, bad, 1))

@@ -49,18 +49,18 @@ def test_commits_and_leaders_show_in_the_metrics(tmp_path):
         await put(server, "a", "1")
         url = f"{server.client_urls[0]}/metrics"
 
-        def figures():
+        def metrics():
             with urllib.request.urlopen(url, timeout=PATIENCE_SECONDS) as response:
                 lines = response.read().decode().splitlines()
             return dict(line.rsplit(" ", 1) for line in lines if not line.startswith("#"))
 
         def are_counted():
-            seen = figures()
+            seen = metrics()
             commits = float(seen["etcd_disk_backend_commit_duration_seconds_count"])
             return commits >= 1 and float(seen["etcd_server_leader_changes_seen_total"]) == 1
 
         await asyncio.to_thread(until, are_counted)
-        seen = await asyncio.to_thread(figures)
+        seen = await asyncio.to_thread(metrics)
         assert float(seen["etcd_server_proposals_failed_total"]) == 0
         await server.stop()
 
@@ -125,7 +125,7 @@ def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledg
     asyncio.run(scenario())
 
 
-def test_two_members_cannot_use_one_folder(tmp_path):
+def test_two_members_cannot_use_one_directory(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
         with pytest.raises(StartError, match=r"another process.*--data-dir"):
@@ -154,14 +154,14 @@ def test_a_taken_port_names_the_port_the_flag_and_its_holder(tmp_path):
 
 # As a process -------------------------------------------------------------------------------
 class Process:
-    def __init__(self, folder, client_port, peer_port, *flags):
+    def __init__(self, directory, client_port, peer_port, *flags):
         client, peer = f"http://127.0.0.1:{client_port}", f"http://127.0.0.1:{peer_port}"
         self.url = client
-        self.log = folder / f"log-{time.monotonic_ns()}"
+        self.log = directory / f"log-{time.monotonic_ns()}"
         with self.log.open("wb") as output:
             self.process = subprocess.Popen(
                 [
-                    *(sys.executable, "-m", "miniraft", "--name=m1", f"--data-dir={folder / 'm1'}"),
+                    *(sys.executable, "-m", "miniraft", "--name=m1", f"--data-dir={directory / 'm1'}"),
                     *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
                     *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
                     *flags,
@@ -229,19 +229,19 @@ def test_sigterm_stops_a_member_that_is_still_waiting_for_its_cluster(tmp_path, 
 def test_a_member_that_fails_while_installing_a_snapshot_does_not_continue(tmp_path):
     async def scenario():
         server = await start_server(single_config(tmp_path))
-        node, exchange, folder = server.node, server.node._snapshots, server.node._snapshots._folder
+        node, exchange, directory = server.node, server.node._snapshots, server.node._snapshots._directory
         try:
             on_recorded = []
             node._log_writer.submit_snapshot = lambda _metadata, done: on_recorded.append(done)
-            exchange._offered = folder.next_outgoing_file()
+            exchange._offered = directory.next_outgoing_file()
             exchange.install(await node._committer.copy_to(exchange._offered))
             await eventually(lambda: on_recorded)
-            store_file = folder.store_file.stat().st_ino
+            store_file = directory.store_file.stat().st_ino
 
             node.fail("for the test")
             on_recorded[0]([])
             await eventually(lambda: not exchange._tasks)
-            assert folder.store_file.stat().st_ino == store_file
+            assert directory.store_file.stat().st_ino == store_file
         finally:
             await server.stop()
 

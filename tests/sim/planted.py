@@ -37,5 +37,7 @@ def search(texts, options):
 
 def plant_command(monkeypatch, kind, **changes):
     """Changes how all members handle log entries of one kind."""
-    commands = [replace(one, **changes) if one.kind == kind else one for one in server.COMMANDS]
+    commands = [
+        replace(command, **changes) if command.kind == kind else command for command in server.COMMANDS
+    ]
     monkeypatch.setattr(server, "COMMANDS", commands)

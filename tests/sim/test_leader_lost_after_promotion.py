@@ -31,7 +31,7 @@ def test_the_other_two_elect_a_leader(seed):
     simulation.start()
     simulation.scheduler.run_until(8_000_000)
     clients.start(operate())
-    while not (lost and any(one.leads for one in servers)) and simulation.scheduler.now_us < TIMEOUT_US:
+    while not (lost and any(server.leads for server in servers)) and simulation.scheduler.now_us < TIMEOUT_US:
         simulation.scheduler.run_next()
     assert (len(lost), sum(server.leads for server in servers)) == (1, 1)
     simulation.end()

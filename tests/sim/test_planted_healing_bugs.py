@@ -41,17 +41,17 @@ def test_a_run_with_pods_repeats_exactly():
     assert runs[0].trace.lines == runs[1].trace.lines
 
 
-def test_a_cluster_that_is_founded_without_all_answers(monkeypatch):
-    monkeypatch.setattr(decisions, "_why_not_found", lambda *_: "")
+def test_a_cluster_that_is_bootstrapped_without_all_answers(monkeypatch):
+    monkeypatch.setattr(decisions, "_why_not_bootstrap", lambda *_: "")
     expect_violation("second cluster", replace(LOSSES, pod_restart_rate=0.0, safety_ms=25_000))
 
 
-def test_a_founder_that_does_not_listen_first(monkeypatch):
+def test_a_bootstrap_member_that_does_not_listen_first(monkeypatch):
     monkeypatch.setattr(healer, "LISTEN_MS", 0)
     expect_violation("have it as a member", GROWN)
 
 
-def test_a_founder_that_knows_only_its_flags(monkeypatch):
+def test_a_bootstrap_member_that_knows_only_its_flags(monkeypatch):
     monkeypatch.setattr(healer.Healer, "note_caller", lambda *_: None)
     expect_violation("have it as a member", GROWN)
 
@@ -70,7 +70,7 @@ def test_a_leader_that_acts_on_answers_from_before_a_change(monkeypatch):
 
     monkeypatch.setattr(healer, "_is_outdated", is_outdated)
     monkeypatch.setattr(
-        decisions, "next_step", lambda wanted, now: next_step(wanted, now._replace(members=newest))
+        decisions, "next_step", lambda desired, now: next_step(desired, now._replace(members=newest))
     )
     expect_violation("though it has its volume and is wanted", SLOW_LOOKS)
 

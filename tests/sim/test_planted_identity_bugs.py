@@ -25,7 +25,7 @@ def test_a_wiped_member_that_is_accepted(monkeypatch):
     expect_violation(["has a wrong directory", "goes on with a wrong directory"], MIX_UPS)
 
 
-def test_old_copies_catch_up():
+def test_stale_directories_catch_up():
     def catches_up(seed):
         simulation = Simulation(seed, ROLLBACKS)
         simulation.run()
@@ -34,19 +34,19 @@ def test_old_copies_catch_up():
     assert any(map(catches_up, range(1, 40)))
 
 
-def test_an_old_copy_that_is_not_recognised(monkeypatch):
+def test_a_stale_directory_that_is_not_recognised(monkeypatch):
     for module in (introduction, recognition):
-        monkeypatch.setattr(module, "is_old_copy", lambda *_: False)
+        monkeypatch.setattr(module, "is_stale", lambda *_: False)
     expect_violation("old copies", ROLLBACKS)
 
 
-def test_an_old_copy_that_votes_at_once(monkeypatch):
+def test_a_stale_directory_that_votes_at_once(monkeypatch):
     monkeypatch.setattr(election, "_consent", lambda _: RejectReason.NONE)
     expect_violation("by the vote of", ROLLBACKS)
 
 
 @pytest.mark.slow
-def test_an_old_copy_that_counts_at_once(monkeypatch):
+def test_a_stale_directory_that_counts_at_once(monkeypatch):
     monkeypatch.setattr(replication, "_quorum_index", lambda _, matches: majority_index(matches))
     expect_violation("counts [", ROLLBACKS)
 

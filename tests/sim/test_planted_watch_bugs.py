@@ -104,8 +104,8 @@ def test_progress_ahead_of_gathered_events(monkeypatch):
     request = WatchStream.request_progress
 
     def request_progress(self):
-        synced = [one.state is WatcherState.SYNCED for one in self.watchers.values()]
-        if synced and all(synced) and any(one.gathered for one in self.watchers.values()):
+        synced = [watcher.state is WatcherState.SYNCED for watcher in self.watchers.values()]
+        if synced and all(synced) and any(watcher.gathered for watcher in self.watchers.values()):
             self._push_notice(Notice(-1, self._hub.revision))
         else:
             request(self)

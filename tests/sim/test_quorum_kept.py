@@ -41,7 +41,7 @@ class Cluster:
 
     def cut(self, server):
         """Cuts all links of a server and returns them."""
-        ids = [one.member_id for one in self.servers]
+        ids = [server.member_id for server in self.servers]
         links = [link for link in permutations(ids, 2) if server.member_id in link]
         self.simulation.network.cut(links)
         return links

@@ -19,7 +19,7 @@ def test_synced_data_survives_a_power_loss():
         file = disk.create("a")
         file.append(b"first")
         file.sync()
-        disk.sync_folder()
+        disk.sync_directory()
         file.append(b"second" * 500)
 
     for seed in range(50):
@@ -32,7 +32,7 @@ def test_an_unsynced_tail_is_lost_torn_or_intact():
 
     def write(disk):
         file = disk.create("a")
-        disk.sync_folder()
+        disk.sync_directory()
         file.append(data)
 
     contents = [after_power_loss(seed, write).read("a") for seed in range(200)]
@@ -43,7 +43,7 @@ def test_an_unsynced_tail_is_lost_torn_or_intact():
     assert any(set(content) == {ord("x")} for content in contents)
 
 
-def test_a_new_name_is_durable_only_after_the_folders_sync():
+def test_a_new_name_is_durable_only_after_the_directory_sync():
     def create(disk):
         disk.create("a")
 
@@ -51,16 +51,16 @@ def test_a_new_name_is_durable_only_after_the_folders_sync():
 
     def rename(disk):
         disk.create("a")
-        disk.sync_folder()
+        disk.sync_directory()
         disk.rename("a", "b")
 
     assert {tuple(after_power_loss(seed, rename).list()) for seed in range(50)} == {("a",), ("b",)}
 
     def remove(disk):
         disk.create("a")
-        disk.sync_folder()
+        disk.sync_directory()
         disk.remove("a")
-        disk.sync_folder()
+        disk.sync_directory()
 
     assert after_power_loss(1, remove).list() == []
 

@@ -184,9 +184,9 @@ def _lines(response):
     assert line == b""
 
 
-def tls_context(certificate, authority):
+def tls_context(certificate, ca):
     """An http.client context that presents a client certificate."""
-    context = ssl.create_default_context(cafile=authority)
+    context = ssl.create_default_context(cafile=ca)
     context.check_hostname = False
     context.load_cert_chain(certificate.cert_file, certificate.key_file)
     return context

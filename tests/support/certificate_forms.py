@@ -13,7 +13,7 @@ ENCIPHERS = {"keyUsage": "critical,keyEncipherment"}
 FOR_MAIL = {"extendedKeyUsage": "emailProtection"}
 UNKNOWN_CRITICAL = {"1.3.6.1.4.1.99999.1": "critical,ASN1:NULL"}
 NOT_DER = {"basicConstraints": "DER:30:03:01:01:00"}  # it spells out a default
-_AUTHORITY = {"basicConstraints": "critical,CA:TRUE", "keyUsage": "keyCertSign"}
+_CA = {"basicConstraints": "critical,CA:TRUE", "keyUsage": "keyCertSign"}
 _LEAF = {"subjectAltName": "IP:127.0.0.1,DNS:localhost", "extendedKeyUsage": "serverAuth,clientAuth"}
 
 
@@ -26,43 +26,45 @@ class Files(NamedTuple):
 class Maker:
     """Makes certificates in a folder; NAME.crt and NAME.key. Subjects differ between folders."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         require_program("openssl")
-        folder.mkdir(parents=True, exist_ok=True)
-        self.folder = folder
+        directory.mkdir(parents=True, exist_ok=True)
+        self.directory = directory
 
     def run(self, command):
-        done = subprocess.run(["bash", "-ec", command], cwd=self.folder, capture_output=True, text=True)
+        done = subprocess.run(["bash", "-ec", command], cwd=self.directory, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
 
     def make(self, name, by, extensions, *, subject=None, key=P256, options=""):
         """`key`: a type, or the name of a certificate whose key is used again. None omits an extension."""
         lines = [f"{extension}={value}\n" for extension, value in extensions.items() if value is not None]
-        (self.folder / f"{name}.ext").write_text("".join(lines))
-        if (self.folder / f"{key}.key").exists():
-            (self.folder / f"{name}.key").write_bytes((self.folder / f"{key}.key").read_bytes())
+        (self.directory / f"{name}.ext").write_text("".join(lines))
+        if (self.directory / f"{key}.key").exists():
+            (self.directory / f"{name}.key").write_bytes((self.directory / f"{key}.key").read_bytes())
             key_options = f"-new -key {name}.key"
         else:
             key_options = f"-newkey {key} -nodes -keyout {name}.key"
         signer = f"-key {name}.key" if by is None else f"-CA {by}.crt -CAkey {by}.key"
         self.run(
-            f"openssl req {key_options} -subj /O={self.folder.name}/CN={subject or name} -out {name}.csr;"
+            f"openssl req {key_options} -subj /O={self.directory.name}/CN={subject or name} -out {name}.csr;"
             f"openssl x509 -req -in {name}.csr {signer} -days 90 {f'-extfile {name}.ext' if lines else ''}"
             f" {options} -out {name}.crt"
         )
         return name
 
-    def authority(self, name="ca", by=None, extensions=(), **options):
-        return self.make(name, by, _AUTHORITY | dict(extensions), **options)
+    def make_ca(self, name="ca", by=None, extensions=(), **options):
+        return self.make(name, by, _CA | dict(extensions), **options)
 
     def leaf(self, by="ca", extensions=(), name="leaf", **options):
         return self.make(name, by, _LEAF | dict(extensions), **options)
 
     def files(self, presented=("leaf",), trusted=("ca",)):
         for file, names in (("presented.pem", presented), ("trusted.pem", trusted)):
-            (self.folder / file).write_text("".join((self.folder / f"{n}.crt").read_text() for n in names))
+            (self.directory / file).write_text(
+                "".join((self.directory / f"{n}.crt").read_text() for n in names)
+            )
         return Files(
-            *(self.folder / name for name in ("trusted.pem", "presented.pem", f"{presented[0]}.key"))
+            *(self.directory / name for name in ("trusted.pem", "presented.pem", f"{presented[0]}.key"))
         )
 
 
@@ -70,7 +72,7 @@ def direct(leaf=(), ca=(), ca_options=(), **leaf_options):
     """A leaf that the trusted authority has issued."""
 
     def make(m):
-        m.leaf(m.authority(extensions=ca, **dict(ca_options)), leaf, **leaf_options)
+        m.leaf(m.make_ca(extensions=ca, **dict(ca_options)), leaf, **leaf_options)
         return m.files()
 
     return make
@@ -80,7 +82,7 @@ def indirect(leaf=(), middle=(), ca=(), presented=("leaf", "middle"), trusted=("
     """A leaf that an intermediate authority has issued."""
 
     def make(m):
-        m.leaf(m.authority("middle", m.authority(extensions=ca), middle, **middle_options), leaf)
+        m.leaf(m.make_ca("middle", m.make_ca(extensions=ca), middle, **middle_options), leaf)
         return m.files(presented, trusted)
 
     return make
@@ -90,8 +92,8 @@ def namesake(trusted, leaf=NO_IDS):
     """Another authority has the subject of the one that issued the leaf."""
 
     def make(m):
-        m.authority("other", subject="ca")
-        m.leaf(m.authority(), leaf)
+        m.make_ca("other", subject="ca")
+        m.leaf(m.make_ca(), leaf)
         return m.files(("leaf", "ca"), trusted)
 
     return make
@@ -99,21 +101,21 @@ def namesake(trusted, leaf=NO_IDS):
 
 def self_signed(extensions, trusted):
     def make(m):
-        m.authority()
+        m.make_ca()
         m.leaf(None, extensions)
         return m.files(trusted=trusted)
 
     return make
 
 
-def renewed_authority(m):
-    m.leaf(m.authority(), {"authorityKeyIdentifier": "keyid,issuer:always"})
-    return m.files(trusted=[m.authority("renewed", subject="ca", key="ca")])
+def renewed_ca(m):
+    m.leaf(m.make_ca(), {"authorityKeyIdentifier": "keyid,issuer:always"})
+    return m.files(trusted=[m.make_ca("renewed", subject="ca", key="ca")])
 
 
-def expired_copy_of_the_authority(m):
-    m.leaf(m.authority())
-    return m.files(("leaf", m.authority("old", subject="ca", key="ca", options="-days -1")), ("old", "ca"))
+def expired_copy_of_the_ca(m):
+    m.leaf(m.make_ca())
+    return m.files(("leaf", m.make_ca("old", subject="ca", key="ca", options="-days -1")), ("old", "ca"))
 
 
 def commented_files(m):
@@ -152,9 +154,9 @@ ACCEPTED = {
     "trusted-intermediate": indirect(ANY, presented=("leaf",), trusted=("middle",)),
     "trusted-leaf": indirect(ANY, presented=("leaf",), trusted=("leaf",)),
     "trusted-self-signed": self_signed(ANY, ("leaf",)),
-    "renewed-authority": renewed_authority,
-    "expired-copy-of-authority": expired_copy_of_the_authority,
-    "version-1-authority": direct(ANY, dict.fromkeys(_AUTHORITY)),
+    "renewed-authority": renewed_ca,
+    "expired-copy-of-authority": expired_copy_of_the_ca,
+    "version-1-authority": direct(ANY, dict.fromkeys(_CA)),
     "sha1-authority": direct(ANY, ca_options={"options": "-sha1"}),
     "within-constraints": direct(ANY, limited_to("permitted;DNS:localhost,permitted;IP:127.0.0.0/255.0.0.0")),
     "wildcard-and-mail-within-constraints": direct(
@@ -188,7 +190,7 @@ REFUSED = {
     "intermediate-for-mail": indirect(ANY, FOR_MAIL, ANY),
     "issued-by-a-leaf": indirect(ANY, {"basicConstraints": "CA:FALSE"}),
     "issued-by-a-trusted-leaf": direct(ANY, {"basicConstraints": "CA:FALSE"}),
-    "issued-by-version-1": indirect(ANY, dict.fromkeys(_AUTHORITY)),
+    "issued-by-version-1": indirect(ANY, dict.fromkeys(_CA)),
     "authority-may-not-sign": direct(ANY, {"keyUsage": "digitalSignature"}),
     "path-too-long": indirect(ANY, ca={"basicConstraints": "CA:TRUE,pathlen:0"}),
     "name-not-permitted": indirect(ANY, ca=limited_to("permitted;DNS:host")),

@@ -34,12 +34,12 @@ _SIGNS_CERTIFICATES = x509.KeyUsage(
 )
 
 
-class Authority:
-    """A certificate authority whose files live in `folder`."""
+class CertificateAuthority:
+    """A certificate authority whose files live in `directory`."""
 
-    def __init__(self, folder: Path, name: str = "test ca"):
-        folder.mkdir(parents=True, exist_ok=True)
-        self.folder = folder
+    def __init__(self, directory: Path, name: str = "test ca"):
+        directory.mkdir(parents=True, exist_ok=True)
+        self.directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         certificate = (
@@ -49,7 +49,7 @@ class Authority:
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()), critical=False)
             .sign(self._key, hashes.SHA256())
         )
-        self.cert_file = str(folder / "ca.pem")
+        self.cert_file = str(directory / "ca.pem")
         Path(self.cert_file).write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
 
     def issue(self, name, hosts=("127.0.0.1", "localhost"), valid_days=30, started_days_ago=1):
@@ -57,17 +57,17 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+        ca = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
         builder = (
             _builder(subject, self._name, key.public_key(), valid_days, started_days_ago)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-            .add_extension(authority, critical=False)  # Python 3.13 requires it
+            .add_extension(ca, critical=False)  # Python 3.13 requires it
         )
         if hosts:
             names = x509.SubjectAlternativeName([_general_name(host) for host in hosts])
             builder = builder.add_extension(names, critical=False)
         certificate = builder.sign(self._key, hashes.SHA256())
-        cert_file, key_file = self.folder / f"{name}.pem", self.folder / f"{name}-key.pem"
+        cert_file, key_file = self.directory / f"{name}.pem", self.directory / f"{name}-key.pem"
         cert_file.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
         key_file.write_bytes(
             key.private_bytes(

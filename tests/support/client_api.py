@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import OPERATIONS
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
@@ -146,9 +146,9 @@ class ServedApi:
         result = self.do(self.service.member.keyspace.range, every)
         return [KeyValue.FromString(pair).key for pair in result.kvs]
 
-    def watches(self, figure):
+    def watches(self, attribute):
         """Returns a counter of the watch hub, such as `stream_count`."""
-        return self.do(getattr, self.service.member.watches, figure)
+        return self.do(getattr, self.service.member.watches, attribute)
 
     def waiting_count(self):
         """Returns the number of calls that are currently waiting."""

@@ -44,14 +44,14 @@ class ComposeCluster:
     Docker's health checks are disabled, because they would use more processor time than the members.
     """
 
-    def __init__(self, project, files, ports, page_port, folder):
+    def __init__(self, project, files, ports, page_port, directory):
         self.project = project
-        override = folder / "no-healthchecks.json"
+        override = directory / "no-healthchecks.json"
         services = {name: {"healthcheck": {"disable": True}} for name in (*ports, "view")}
         override.write_text(json.dumps({"services": services}))
         self.files = [*(ROOT / file for file in files), override]
         self.ports = ports  # member name -> port on 127.0.0.1
-        self.folder = folder
+        self.directory = directory
         self.environment = dict(os.environ)
         self.environment.update({f"PORT_{name.upper()}": str(port) for name, port in ports.items()})
         self.environment["PORT_VIEW"] = str(page_port)
@@ -122,9 +122,9 @@ class ComposeCluster:
 
     def load_certificates(self):
         """Copies the CA and the client certificate out of a member, as a user on the host would."""
-        self.docker("cp", f"{self.container(self.members[0])}:/certs/.", str(self.folder))
-        context = ssl.create_default_context(cafile=str(self.folder / "ca.crt"))
-        context.load_cert_chain(str(self.folder / "client.crt"), str(self.folder / "client.key"))
+        self.docker("cp", f"{self.container(self.members[0])}:/certs/.", str(self.directory))
+        context = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))
+        context.load_cert_chain(str(self.directory / "client.crt"), str(self.directory / "client.key"))
         self.context = context
 
     # Requests to members ------------------------------------------------------------------

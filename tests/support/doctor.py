@@ -61,10 +61,10 @@ class Link:
 
     def close(self):
         self._is_closed = True
-        for one in self._sockets:
+        for connection in self._sockets:
             with contextlib.suppress(OSError):
-                one.shutdown(socket.SHUT_RDWR)
-            one.close()
+                connection.shutdown(socket.SHUT_RDWR)
+            connection.close()
 
     def _accept(self):
         with contextlib.suppress(OSError):
@@ -108,9 +108,9 @@ def _in_thread(work, *arguments):
 class Member:
     """One member. A test may change its program and flags between two starts."""
 
-    def __init__(self, folder, name, program, flags, certificates, has_link):
+    def __init__(self, directory, name, program, flags, certificates, has_link):
         self.name, self.program, self.flags = name, program, list(flags)
-        self.data, self.log_file = folder / name, folder / f"{name}.log"
+        self.data, self.log_file = directory / name, directory / f"{name}.log"
         client_port, peer_port, link_port, self.spare_port = free_ports(4)
         scheme = "https" if certificates else "http"
         self.url = f"{scheme}://127.0.0.1:{client_port}"
@@ -119,13 +119,11 @@ class Member:
         self.process = None
         listen = f"{scheme}://127.0.0.1:{peer_port}"
         self._own_flags = member_flags(name, self.data, self.url, self.peer_url, listen_peer_url=listen)
-        for start, role, authority in (("", "server", "ca"), ("peer-", "peer", "peer-ca")) * bool(
-            certificates
-        ):
+        for start, role, ca in (("", "server", "ca"), ("peer-", "peer", "peer-ca")) * bool(certificates):
             self._own_flags += [
                 f"--{start}cert-file={certificates}/{name}-{role}.crt",
                 f"--{start}key-file={certificates}/{name}-{role}.key",
-                f"--{start}trusted-ca-file={certificates}/{authority}.crt",
+                f"--{start}trusted-ca-file={certificates}/{ca}.crt",
                 f"--{start}client-cert-auth",
             ]
 
@@ -142,25 +140,27 @@ class Member:
 class Patient:
     """A cluster. `flags` are for every member; `certificates` is a folder that miniraft-certs has filled."""
 
-    def __init__(self, folder, program, count, *flags, certificates=None, links=False, syncs=False):
+    def __init__(self, directory, program, count, *flags, certificates=None, links=False, syncs=False):
         self._member = lambda name: Member(
-            folder, name, program, (*flags, *[NO_SYNC] * (not syncs)), certificates, links
+            directory, name, program, (*flags, *[NO_SYNC] * (not syncs)), certificates, links
         )
         self.members = [self._member(f"n{number + 1}") for number in range(count)]
-        listed = ",".join(f"{one.name}={one.peer_url}" for one in self.members)
-        for one in self.members:
-            one.flags.append(f"--initial-cluster={listed}")
+        listed = ",".join(f"{member.name}={member.peer_url}" for member in self.members)
+        for joining in self.members:
+            joining.flags.append(f"--initial-cluster={listed}")
         names = {"cacert": "ca.crt", "cert": "client.crt", "key": "client.key"} if certificates else {}
         files = {flag: certificates / name for flag, name in names.items()}
         self.flags = [f"--{flag}={path}" for flag, path in files.items()]
         self.environment = {}
-        self._connect = lambda: Client([one.url for one in self.members], timeout=PATIENCE_SECONDS, **files)
+        self._connect = lambda: Client(
+            [member.url for member in self.members], timeout=PATIENCE_SECONDS, **files
+        )
         self.client = self._connect()
 
     def __enter__(self):
         try:
-            for one in self.members:
-                one.start()
+            for member in self.members:
+                member.start()
             self.wait_serving()
         except BaseException:
             self.__exit__()
@@ -169,14 +169,17 @@ class Patient:
 
     def __exit__(self, *_):
         self.client.close()
-        for one in self.members:
-            one.kill()
-            if one.link:
-                one.link.close()
+        for member in self.members:
+            member.kill()
+            if member.link:
+                member.link.close()
 
     def wait_serving(self, *members):
-        for one in members or self.members:
-            until(lambda one=one: self._serves(one), lambda one=one: one.log_file.read_text()[-2000:])
+        for member in members or self.members:
+            until(
+                lambda waiting=member: self._serves(waiting),
+                lambda waiting=member: waiting.log_file.read_text()[-2000:],
+            )
 
     def _serves(self, member):
         with contextlib.suppress(EtcdError):
@@ -189,15 +192,15 @@ class Patient:
     def by_role(self):
         """Returns the members, the leader first."""
         self.wait_serving()
-        ids = {one: self.status(one).member_id for one in self.members}
+        ids = {member: self.status(member).member_id for member in self.members}
         leader_id = until(lambda: self.status(self.members[0]).leader, "a leader")
-        return sorted(self.members, key=lambda one: ids[one] != leader_id)
+        return sorted(self.members, key=lambda member: ids[member] != leader_id)
 
     def restart(self, *members):
-        for one in members:
-            one.kill()
-            one.start()
-            self.wait_serving(one)
+        for member in members:
+            member.kill()
+            member.start()
+            self.wait_serving(member)
 
     def stop(self, member):
         """Stops a member with SIGTERM. etcd would wait for seconds while a client has a connection."""
@@ -220,7 +223,7 @@ class Patient:
 
     def run(self, *words, at=None):
         """Runs etcdctl-py with the URLs `at`, or with those of all members."""
-        urls = ",".join(at or [one.url for one in self.members])
+        urls = ",".join(at or [member.url for member in self.members])
         return run_ours(f"--endpoints={urls}", *self.flags, *words, environment=self.environment)
 
     def examine(self, *flags, at=None, timeout_seconds=PATIENCE_SECONDS):
@@ -230,13 +233,17 @@ class Patient:
         assert outcome.out, outcome.error_text
         report = json.loads(outcome.out)
         assert (
-            outcome.code == report["needs_action"] == any(one["needs_action"] for one in report["findings"])
+            outcome.code
+            == report["needs_action"]
+            == any(finding["needs_action"] for finding in report["findings"])
         )
-        _reported.append({one["name"] for one in report["findings"]})
-        report["lost"] = next((one for one in report["findings"] if "member remove" in str(one)), None)
+        _reported.append({finding["name"] for finding in report["findings"]})
+        report["lost"] = next(
+            (finding for finding in report["findings"] if "member remove" in str(finding)), None
+        )
         if not any(flag.startswith("--lost") for flag in flags):
             assert not re.search("member remove|snapshot restore|once with --force| away", str(report))
-        return report | {"findings": {one["name"]: one for one in report["findings"]}}
+        return report | {"findings": {finding["name"]: finding for finding in report["findings"]}}
 
     def wait_for(self, *names, flags=(), at=None, patience_seconds=PATIENCE_SECONDS):
         """Waits until the cluster is in the state that has exactly these findings, and returns them."""
@@ -299,20 +306,20 @@ def force_new_cluster_out_of_sight(patient):
     """Makes n1 a cluster of its own, at an address where the others do not find it."""
     patient.client.put("old", "1")
     patient.wait_serving()
-    for one in patient.members:
-        one.kill()
+    for member in patient.members:
+        member.kill()
     forced = patient.members[0]
     forced.flags += ["--force-new-cluster", f"--listen-peer-urls=http://127.0.0.1:{forced.spare_port}"]
-    for one in patient.members:
-        one.start()
+    for member in patient.members:
+        member.start()
     patient.wait_serving()
     return forced
 
 
-def issue_again(folder, name, authority, *, days_left=300, host=None, usages=None):
+def issue_again(directory, name, ca, *, days_left=300, host=None, usages=None):
     """Signs a certificate of a year again, with another end, host or usages."""
-    old = x509.load_pem_x509_certificate((folder / f"{name}.crt").read_bytes())
-    key = serialization.load_pem_private_key((folder / f"{authority}.key").read_bytes(), None)
+    old = x509.load_pem_x509_certificate((directory / f"{name}.crt").read_bytes())
+    key = serialization.load_pem_private_key((directory / f"{ca}.key").read_bytes(), None)
     end = dt.datetime.now(dt.UTC) + dt.timedelta(days=days_left)
     builder = x509.CertificateBuilder(
         old.issuer, old.subject, old.public_key(), x509.random_serial_number(), end - dt.timedelta(365), end
@@ -324,6 +331,6 @@ def issue_again(folder, name, authority, *, days_left=300, host=None, usages=Non
         if usages and isinstance(value, x509.ExtendedKeyUsage):
             value = x509.ExtendedKeyUsage(usages)
         builder = builder.add_extension(value, extension.critical)
-    new = folder / "new"
+    new = directory / "new"
     new.write_bytes(builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
-    new.replace(folder / f"{name}.crt")
+    new.replace(directory / f"{name}.crt")

@@ -33,28 +33,30 @@ def run_drill(*words, **options):
 @contextlib.contextmanager
 def started(name, tmp_path, tools=None, cause=None):
     """Starts a drill and yields its Learner. `tools`: a folder with the real etcdctl and etcdutl."""
-    folder = tmp_path.resolve() / "my drill"
+    directory = tmp_path.resolve() / "my drill"
     try:
-        flags = ["--data-dir", folder, "--base-port", free_ports(_MAX_PORTS)[0]]
+        flags = ["--data-dir", directory, "--base-port", free_ports(_MAX_PORTS)[0]]
         done = run_drill("start", name, *flags, *(["--cause", cause] if cause else []))
         assert done.returncode == 0, done.stderr
-        assert not cause or cause not in done.stdout.replace(str(folder), "") + done.stderr
-        yield Learner(folder, tools)
+        assert not cause or cause not in done.stdout.replace(str(directory), "") + done.stderr
+        yield Learner(directory, tools)
     finally:
-        control.stop_kubelet(folder)
+        control.stop_kubelet(directory)
 
 
 class Learner:
     """Types in the drill's folder. `drill` runs in this process, which saves half a second each time."""
 
-    def __init__(self, folder, tools):
-        self.folder = folder
-        self.site = load(folder)
+    def __init__(self, directory, tools):
+        self.directory = directory
+        self.site = load(directory)
         self.nodes = {node.name: node for node in self.site.nodes}
         self._path = os.pathsep.join(map(str, (tools or self.site.tools, os.environ["PATH"])))
 
     def drill(self, *words, code=0):
-        done = CliRunner().invoke(command, [*words, "--data-dir", str(self.folder)], catch_exceptions=False)
+        done = CliRunner().invoke(
+            command, [*words, "--data-dir", str(self.directory)], catch_exceptions=False
+        )
         assert done.exit_code == code, done.output
         return done.output
 
@@ -80,7 +82,7 @@ class Learner:
             done = subprocess.run(
                 _ZSH if IS_MATRIX else ["bash", "-e", "-c", typed],
                 input=typed if IS_MATRIX else "",
-                cwd=self.folder,
+                cwd=self.directory,
                 env=os.environ | {"PATH": self._path, "ETCDCTL_COMMAND_TIMEOUT": "120s"} | _NO_PROMPTS,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
@@ -119,7 +121,7 @@ class Learner:
     @contextlib.contextmanager
     def edited(self, *changes, file=MANIFEST):
         """Replaces texts in a file, given as pairs, for a while."""
-        path = self.folder / file
+        path = self.directory / file
         original = text = path.read_text()
         for old, new in changes:
             assert old in text

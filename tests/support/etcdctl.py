@@ -78,8 +78,8 @@ def _run(command, stdin, environment, timeout_seconds):
 class Running:
     """A command in the background, its output in files."""
 
-    def __init__(self, folder, command, stdin=subprocess.DEVNULL, environment=None):
-        self._out, self._err = folder / f"out{id(self)}", folder / f"err{id(self)}"
+    def __init__(self, directory, command, stdin=subprocess.DEVNULL, environment=None):
+        self._out, self._err = directory / f"out{id(self)}", directory / f"err{id(self)}"
         clean = {key: value for key, value in os.environ.items() if not key.startswith("ETCDCTL_")}
         clean |= _ENVIRONMENT | (environment or {})
         with self._out.open("wb") as out, self._err.open("wb") as err:
@@ -109,10 +109,10 @@ class Running:
 
 
 @contextlib.contextmanager
-def running(folder, *words, real=False, **more):
+def running(directory, *words, real=False, **more):
     """Runs etcdctl-py or the real etcdctl in the background; kills it on exit."""
     command = [str(real_binary("etcdctl"))] if real else [sys.executable, "-m", "etcdctl_py"]
-    run = Running(folder, [*command, *words], **more)
+    run = Running(directory, [*command, *words], **more)
     try:
         yield run
     finally:

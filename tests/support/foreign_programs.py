@@ -9,15 +9,15 @@ from tests.support.requirements import require
 
 
 @contextmanager
-def running(folder, *command):
+def running(directory, *command):
     """Runs a program in a folder; a failure shows the end of its log."""
     program = shutil.which(command[0])
     require(program is not None, command[0], "put it on the PATH (github.com has releases of it)")
-    log = folder / f"{command[0]}.log"
-    environment = {"HOME": str(folder), "PATH": os.environ["PATH"]}
+    log = directory / f"{command[0]}.log"
+    environment = {"HOME": str(directory), "PATH": os.environ["PATH"]}
     with log.open("wb") as output:
         process = subprocess.Popen(
-            [program, *command[1:]], cwd=folder, env=environment, stdout=output, stderr=output
+            [program, *command[1:]], cwd=directory, env=environment, stdout=output, stderr=output
         )
     try:
         yield

@@ -17,12 +17,12 @@ IS_EVERYWHERE = os.environ.get("MINIRAFT_BEHIND_PROXY") == "1"
 
 
 @contextlib.contextmanager
-def running_proxy(member, folder, port=None):
+def running_proxy(member, directory, port=None):
     """Yields the address of a proxy in front of the address `member`, once it listens."""
     port = port or free_port()
-    address, log = f"127.0.0.1:{port}", folder / f"proxy-{port}.log"
+    address, log = f"127.0.0.1:{port}", directory / f"proxy-{port}.log"
     command = [str(real_binary("etcd")), "grpc-proxy", "start", "--endpoints", member]
-    command += ["--listen-addr", address, "--advertise-client-url", address, "--data-dir", str(folder)]
+    command += ["--listen-addr", address, "--advertise-client-url", address, "--data-dir", str(directory)]
     process = launch(command, log)
 
     def listens():

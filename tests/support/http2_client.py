@@ -69,9 +69,9 @@ class Connection:
         self._h2.send_headers(stream, all_headers)
         for piece in pieces:
             rest = piece
-            while len(rest) > (room := self._sendable_bytes(stream)):
-                self._h2.send_data(stream, rest[:room])
-                rest = rest[room:]
+            while len(rest) > (capacity := self._sendable_bytes(stream)):
+                self._h2.send_data(stream, rest[:capacity])
+                rest = rest[capacity:]
                 self._flush()
                 self._receive()
             self._h2.send_data(stream, rest)
@@ -98,8 +98,8 @@ class Connection:
         """Sends as much of the content as flow control allows; returns the number of bytes sent."""
         self._receive(block=False)
         sent = 0
-        while sent < len(content) and (room := self._sendable_bytes(stream)):
-            piece = content[sent : sent + room]
+        while sent < len(content) and (capacity := self._sendable_bytes(stream)):
+            piece = content[sent : sent + capacity]
             self._h2.send_data(stream, piece)
             self._flush()
             sent += len(piece)

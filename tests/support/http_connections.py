@@ -17,7 +17,7 @@ class Request:
         self.pieces = []
         self.has_ended = False
         self.is_gone = False
-        self.room_calls = 0
+        self.capacity_calls = 0
 
     @property
     def body(self):
@@ -29,9 +29,9 @@ class Request:
         self.pieces.append(data)
         self.has_ended = ended
 
-    def room_available(self):
-        assert self.exchange.has_room
-        self.room_calls += 1
+    def capacity_available(self):
+        assert self.exchange.has_capacity
+        self.capacity_calls += 1
 
     def client_gone(self):
         assert not self.is_gone, "client_gone was called twice"

@@ -20,11 +20,13 @@ def require_kubernetes():
     return require(False, "Kubernetes", remedy)
 
 
-def components(folder):
+def components(directory):
     """Returns the state of each component of the cluster that was started in a folder, by its name."""
-    plane = status(folder)["kubernetes"]
+    plane = status(directory)["kubernetes"]
     of_nodes = {
-        f"{node['name']}/{kind}": one for node in plane["nodes"] for kind, one in node["components"].items()
+        f"{node['name']}/{kind}": component
+        for node in plane["nodes"]
+        for kind, component in node["components"].items()
     }
     return of_nodes | {"balancer": plane["balancer"]}
 

@@ -20,13 +20,13 @@ CLEAN = {key: value for key, value in os.environ.items() if not key.startswith((
 ENVIRONMENT = CLEAN | {"PYTHONPATH": str(ROOT)}
 
 
-def miniraft(folder, *words, check=True, **variables):
+def miniraft(directory, *words, check=True, **variables):
     result = subprocess.run(
         [sys.executable, "-m", "miniraft", "cluster", *words],
         capture_output=True,
         text=True,
         timeout=PATIENCE_SECONDS,
-        cwd=folder,
+        cwd=directory,
         env=ENVIRONMENT | variables,
         stdin=subprocess.DEVNULL,
     )
@@ -37,13 +37,13 @@ def miniraft(folder, *words, check=True, **variables):
 class Running:
     """A process of `miniraft cluster` or `miniraft view`, whose output goes to a file."""
 
-    def __init__(self, folder, *words, command="cluster"):
-        self.folder = folder
-        self.output = folder / f"output-{time.monotonic_ns()}.txt"
+    def __init__(self, directory, *words, command="cluster"):
+        self.directory = directory
+        self.output = directory / f"output-{time.monotonic_ns()}.txt"
         with self.output.open("wb") as output:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", "miniraft", command, *words],
-                cwd=folder,
+                cwd=directory,
                 env=ENVIRONMENT,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
@@ -71,8 +71,8 @@ class Running:
 
 
 @contextlib.contextmanager
-def running(folder, *words, command="cluster"):
-    cluster = Running(folder, *words, command=command)
+def running(directory, *words, command="cluster"):
+    cluster = Running(directory, *words, command=command)
     try:
         yield cluster
     finally:
@@ -93,5 +93,5 @@ def hello_of(url):
         return pool.submit(asyncio.run, receive()).result()
 
 
-def status(folder):
-    return json.loads(miniraft(folder, "status", "--json").stdout)
+def status(directory):
+    return json.loads(miniraft(directory, "status", "--json").stdout)

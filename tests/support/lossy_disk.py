@@ -1,7 +1,7 @@
 """An in-memory `Disk` that fails as real ones do.
 
 After a power loss, any subset of the unsynced sectors survives; the others contain their old data, or
-zeros. Without `sync_folder`, a prefix of the creations and renames survives, and any subset of the
+zeros. Without `sync_directory`, a prefix of the creations and renames survives, and any subset of the
 removals. A write can fail halfway (a full disk), and power can be lost during any call.
 
 A failed sync writes nothing and, as on Linux, marks the sectors as clean. The next sync succeeds without
@@ -43,13 +43,13 @@ class _File:
 class LossyDisk:
     """See the module. The flags plant bugs that tests must find."""
 
-    def __init__(self, *, reserve=True, ignore_sync=False, ignore_folder_sync=False):
+    def __init__(self, *, reserve=True, ignore_sync=False, ignore_directory_sync=False):
         self.reserve = reserve
         self.ignore_sync = ignore_sync
-        self.ignore_folder_sync = ignore_folder_sync
+        self.ignore_directory_sync = ignore_directory_sync
         self.names = {}
         self.durable_names = {}
-        self.folder_changes = []
+        self.directory_changes = []
         self.calls = 0
         self.power_lost_in = None  # calls from now
         self.fails_in = None
@@ -69,7 +69,7 @@ class LossyDisk:
             raise FileExistsError(errno.EEXIST, "File exists", name)
         file = _File()
         file.reserved = preallocate_bytes if self.reserve else 0
-        self._change_folder(lambda names: names.__setitem__(name, file))
+        self._change_directory(lambda names: names.__setitem__(name, file))
         return LossyFile(self, name, file)
 
     def view(self, name):
@@ -82,17 +82,17 @@ class LossyDisk:
 
     def rename(self, old, new):
         self._call()
-        self._change_folder(lambda names: names.__setitem__(new, names.pop(old)))
+        self._change_directory(lambda names: names.__setitem__(new, names.pop(old)))
 
     def remove(self, name):
         self._call()
-        self._change_folder(lambda names: names.pop(name), is_removal=True)
+        self._change_directory(lambda names: names.pop(name), is_removal=True)
 
-    def sync_folder(self):
+    def sync_directory(self):
         self._call()
-        if not self.ignore_folder_sync:
+        if not self.ignore_directory_sync:
             self.durable_names = dict(self.names)
-            self.folder_changes = []
+            self.directory_changes = []
 
     # Faults -------------------------------------------------------------------------------
     def after_power_loss(self, keep):
@@ -101,10 +101,12 @@ class LossyDisk:
         `keep()` is called for each unsynced sector and folder change, and decides whether it survives.
         """
         after = LossyDisk(
-            reserve=self.reserve, ignore_sync=self.ignore_sync, ignore_folder_sync=self.ignore_folder_sync
+            reserve=self.reserve,
+            ignore_sync=self.ignore_sync,
+            ignore_directory_sync=self.ignore_directory_sync,
         )
         names = dict(self.durable_names)
-        for change, is_removal in self.folder_changes:
+        for change, is_removal in self.directory_changes:
             if keep():
                 change(names)
             elif not is_removal:
@@ -138,9 +140,9 @@ class LossyDisk:
             mixed += before if before == after or not keep() else after
         return bytes(mixed)
 
-    def _change_folder(self, change, *, is_removal=False):
+    def _change_directory(self, change, *, is_removal=False):
         change(self.names)
-        self.folder_changes.append((change, is_removal))
+        self.directory_changes.append((change, is_removal))
 
     def _call(self):
         self.calls += 1

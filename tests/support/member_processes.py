@@ -35,10 +35,10 @@ _CHANNEL_OPTIONS = (
 class MemberProcess:
     """One member: its ports, folder and flags, and the process while it runs."""
 
-    def __init__(self, folder, name):
+    def __init__(self, directory, name):
         self.name = name
-        self.data = folder / name
-        self.log_file = folder / f"{name}.log"
+        self.data = directory / name
+        self.log_file = directory / f"{name}.log"
         self.client = f"127.0.0.1:{free_port()}"
         self.peer_url = f"http://127.0.0.1:{free_port()}"
         self.launcher = (sys.executable,)
@@ -120,8 +120,8 @@ class MemberProcess:
 class Processes:
     """Creates members, and kills those that are still running on exit."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         self.all = []
 
     def __enter__(self):
@@ -133,7 +133,7 @@ class Processes:
             member.channel.close()
 
     def new(self, name):
-        member = MemberProcess(self.folder, name)
+        member = MemberProcess(self.directory, name)
         self.all.append(member)
         return member
 

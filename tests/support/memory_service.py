@@ -25,7 +25,7 @@ from miniraft.member.leases.primary_lessor import LeaseCounters
 from miniraft.member.maintenance.alarms import alarm_request
 from miniraft.member.member import MemberStatus
 from miniraft.member.membership.member_list import Cluster, MemberInfo
-from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.proposals import encode_proposal
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.member.stalls import Stalls
@@ -132,12 +132,12 @@ class MemoryChanges:
 
     async def remove(self, member_id, confirm):
         await confirm()
-        self._member.infos = [one for one in self._member.infos if one.id != member_id]
+        self._member.infos = [listed for listed in self._member.infos if listed.id != member_id]
         return self._member.infos
 
     def _replace(self, member_id, **changes):
         self._member.infos = [
-            one._replace(**changes) if one.id == member_id else one for one in self._member.infos
+            listed._replace(**changes) if listed.id == member_id else listed for listed in self._member.infos
         ]
         return self._member.infos
 
@@ -158,7 +158,7 @@ class MemoryMember:
         self.cluster_id = CLUSTER_ID
         self.member_id = MEMBER_ID
         self.limits = limits or Limits()
-        self.figures = MemberFigures(clock)
+        self.metrics = MemberMetrics(clock)
         store = MemoryStore()
         self.store = store
         self.authorization = Authorization(store, token_ttl_ms=300_000)
@@ -168,7 +168,7 @@ class MemoryMember:
             Cluster(store),
             self.authorization,
             commands,
-            self.figures.operations,
+            self.metrics.operations,
         )
         self.keyspace.max_response_bytes = self.limits.effective_max_response_bytes
         self.watches = WatchHub(self.machine.keyspace)

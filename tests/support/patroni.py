@@ -30,13 +30,15 @@ _PASSWORD = "only-for-this-test"
 
 def postgres_programs() -> Path:
     """Returns the folder of PostgreSQL's programs; skips (or fails, see `require`) without it."""
-    folders = sorted(Path("/usr/lib/postgresql").glob("*/bin"), key=lambda folder: int(folder.parent.name))
+    directories = sorted(
+        Path("/usr/lib/postgresql").glob("*/bin"), key=lambda directory: int(directory.parent.name)
+    )
     on_path = shutil.which("initdb")
     if on_path:
-        folders.append(Path(on_path).resolve().parent)
-    folders = [folder for folder in folders if (folder / "initdb").exists()]
-    require(bool(folders), "PostgreSQL", _REMEDY)
-    return folders[-1]
+        directories.append(Path(on_path).resolve().parent)
+    directories = [directory for directory in directories if (directory / "initdb").exists()]
+    require(bool(directories), "PostgreSQL", _REMEDY)
+    return directories[-1]
 
 
 class Account:
@@ -68,16 +70,16 @@ class Account:
 class Instance:
     """One Patroni and its PostgreSQL."""
 
-    def __init__(self, name, folder, account, etcd3, programs):
+    def __init__(self, name, directory, account, etcd3, programs):
         self.name = name
-        self.folder = folder
+        self.directory = directory
         self.account = account
         self.programs = programs
         self.database_port = free_ports(2)[0]
         self.rest_port = self.database_port + 1
-        self.data = folder / f"{name}-data"
+        self.data = directory / f"{name}-data"
         self.process = None
-        self._config = folder / f"{name}.yml"
+        self._config = directory / f"{name}.yml"
         self._config.write_text(yaml.safe_dump(self._settings(etcd3)))
         account.give(self._config)
 
@@ -106,13 +108,13 @@ class Instance:
                 "connect_address": database,
                 "data_dir": str(self.data),
                 "bin_dir": str(self.programs),
-                "pgpass": str(self.folder / f"{self.name}.pgpass"),
+                "pgpass": str(self.directory / f"{self.name}.pgpass"),
                 "authentication": {
                     "superuser": {"username": "postgres", "password": _PASSWORD},
                     "replication": {"username": "replicator", "password": _PASSWORD},
                 },
                 "parameters": {
-                    "unix_socket_directories": str(self.folder),
+                    "unix_socket_directories": str(self.directory),
                     "shared_buffers": "16MB",
                     "fsync": "off",
                 },
@@ -127,13 +129,13 @@ class Instance:
                 self.account.command(python, "-m", "patroni", self._config),
                 stdout=log,
                 stderr=log,
-                env=plain_environment() | {"HOME": str(self.folder), "LC_ALL": "C"},
-                cwd=self.folder,
+                env=plain_environment() | {"HOME": str(self.directory), "LC_ALL": "C"},
+                cwd=self.directory,
             )
 
     @property
     def log_path(self):
-        return self.folder / f"{self.name}.log"
+        return self.directory / f"{self.name}.log"
 
     def status(self):
         """Returns the status from Patroni's REST API, or an empty dict if it does not answer."""

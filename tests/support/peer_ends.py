@@ -37,9 +37,9 @@ def _record(level, message, **fields):
 class End:
     """One member's transport and server; it is its own PeerEvents."""
 
-    def __init__(self, folder: Path, member_id, *, cluster_id=CLUSTER_ID, tls=None):
-        self.folder = folder
-        folder.mkdir(parents=True, exist_ok=True)
+    def __init__(self, directory: Path, member_id, *, cluster_id=CLUSTER_ID, tls=None):
+        self.directory = directory
+        directory.mkdir(parents=True, exist_ok=True)
         self.tls = tls or TlsOptions()
         self.local = LocalMember(cluster_id, member_id, f"m{member_id}")
         self.messages, self.batches, self.unreachable, self.snapshots, self.sent = [], [], [], [], []
@@ -56,7 +56,7 @@ class End:
         self.listener = Listener(self.server, [url], tls, options)
         await self.listener.start()
         (self.url,) = self.listener.urls
-        self.transport = PeerTransport(self.local, self, self.tls, self.server, self.folder)
+        self.transport = PeerTransport(self.local, self, self.tls, self.server, self.directory)
         _ends.append(self)
         log.event = _record
         return self
@@ -124,9 +124,9 @@ async def bulk_stream(one, other):
 
 
 @asynccontextmanager
-async def pair(folder, **options):
+async def pair(directory, **options):
     """Two members, 1 and 2, connected with each other."""
-    async with End(folder / "1", 1, **options) as one, End(folder / "2", 2, **options) as two:
+    async with End(directory / "1", 1, **options) as one, End(directory / "2", 2, **options) as two:
         await join(one, two)
         yield one, two
 

@@ -41,7 +41,7 @@ def fork_server():
 
 
 @functools.cache
-def _fork_server_in(_folder):
+def _fork_server_in(_directory):
     """One for each working directory, because children inherit the fork server's."""
     server = ForkServer()
     atexit.register(server.close)

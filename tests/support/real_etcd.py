@@ -14,8 +14,8 @@ def real_binary(name: str, old: bool = False) -> Path:
 
     Looked for in $MINIRAFT_REAL_ETCD (`old`: 3.4's, in `../old/bin` beside it), else on PATH.
     """
-    if folder := os.environ.get("MINIRAFT_REAL_ETCD"):
-        path = (Path(folder, "..", "old", "bin", name) if old else Path(folder, name)).resolve()
+    if directory := os.environ.get("MINIRAFT_REAL_ETCD"):
+        path = (Path(directory, "..", "old", "bin", name) if old else Path(directory, name)).resolve()
     else:
         path = None if old else shutil.which(name)
     require(path is not None and Path(path).is_file(), f"the real {name}{' of 3.4' if old else ''}", _REMEDY)

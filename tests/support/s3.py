@@ -10,7 +10,7 @@ from tests.support.waiting import until
 
 
 @contextlib.contextmanager
-def running_s3(folder, monkeypatch, bucket):
+def running_s3(directory, monkeypatch, bucket):
     """Yields a client, once the bucket takes objects. The environment then leads to this server alone."""
     import boto3
     from botocore.config import Config
@@ -30,7 +30,7 @@ def running_s3(folder, monkeypatch, bucket):
         monkeypatch.setenv(f"AWS_{name}", value)
     credentials = [{"accessKey": "operator", "secretKey": "secret"}]
     identity = {"name": "operator", "credentials": credentials, "actions": ["Admin"]}
-    (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
     flags = [f"-{name}.port={port}" for name, port in ports.items()]
     flags += [f"-{name}.port.grpc={free_port()}" for name in ports]
     flags += ["-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-master.telemetry=false"]
@@ -46,6 +46,6 @@ def running_s3(folder, monkeypatch, bucket):
         except (BotoCoreError, ClientError):
             return False
 
-    with running(folder, "weed", "server", "-ip=127.0.0.1", "-dir=.", *flags), contextlib.closing(client):
+    with running(directory, "weed", "server", "-ip=127.0.0.1", "-dir=.", *flags), contextlib.closing(client):
         until(takes_objects, "SeaweedFS")
         yield client

@@ -16,17 +16,17 @@ from tests.support.waiting import until
 
 @dataclass(frozen=True)
 class Tls:
-    """A server's TLS files. With `authority`, it also requires client certificates."""
+    """A server's TLS files. With `ca_file`, it also requires client certificates."""
 
     cert_file: str
     key_file: str
-    authority: str = ""
+    ca_file: str = ""
 
     def flags(self):
         """The flags that switch TLS on for clients."""
         flags = ["--cert-file", self.cert_file, "--key-file", self.key_file]
-        if self.authority:
-            flags += ["--client-cert-auth", "--trusted-ca-file", self.authority]
+        if self.ca_file:
+            flags += ["--client-cert-auth", "--trusted-ca-file", self.ca_file]
         return flags
 
 
@@ -40,35 +40,35 @@ PROGRAMS = {
 
 @contextlib.contextmanager
 def running_server(
-    folder: Path,
+    directory: Path,
     *flags: str,
     program: tuple[str, ...],
     tls: Tls | None = None,
     name: str = "m1",
     own_flags: tuple[str, ...] = ("--unsafe-no-fsync", "--log-level", "warn"),
 ):
-    """Runs one member with its data and log in `folder`; yields `127.0.0.1:port` once it serves.
+    """Runs one member with its data and log in `directory`; yields `127.0.0.1:port` once it serves.
 
     `flags` come last and so override the defaults. `own_flags` are those that not every program supports.
     """
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     address = f"127.0.0.1:{free_port()}"
     client = f"{'https' if tls else 'http'}://{address}"
     peer = f"http://127.0.0.1:{free_port()}"
     command = [
         *program,
-        *member_flags(name, folder / "data", client, peer, cluster={name: peer}),
+        *member_flags(name, directory / "data", client, peer, cluster={name: peer}),
         *own_flags,
         *(tls.flags() if tls else ()),
         *flags,
     ]
-    log_path = folder / "server.log"
+    log_path = directory / "server.log"
     log_path.write_bytes(b"")
     process = launch(command, log_path)
     try:
         _wait_until_ready(process, address, tls, log_path)
         if grpc_proxy.IS_EVERYWHERE and not tls:
-            with grpc_proxy.running_proxy(address, folder) as proxy:
+            with grpc_proxy.running_proxy(address, directory) as proxy:
                 yield proxy
         else:
             yield address
@@ -77,9 +77,9 @@ def running_server(
         process.wait()
 
 
-def running_etcd(folder: Path, *flags: str):
+def running_etcd(directory: Path, *flags: str):
     """`running_server` for the real etcd, which would take up to a second to elect itself."""
-    return running_server(folder, *FAST_ELECTION, *flags, program=PROGRAMS["etcd"](), name="real")
+    return running_server(directory, *FAST_ELECTION, *flags, program=PROGRAMS["etcd"](), name="real")
 
 
 def _wait_until_ready(process, address, tls, log_path):

@@ -13,11 +13,11 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import eventually
 
 
-def single_config(folder, **changes):
+def single_config(directory, **changes):
     """A cluster of one, on any free ports."""
     fields = {
         "name": "m1",
-        "data_dir": str(folder / "m1"),
+        "data_dir": str(directory / "m1"),
         "listen_peer_urls": ("http://127.0.0.1:0",),
         "initial_advertise_peer_urls": ("http://127.0.0.1:0",),
         "listen_client_urls": ("http://127.0.0.1:0",),
@@ -33,8 +33,8 @@ class TestCluster:
 
     __test__ = False
 
-    def __init__(self, folder, count=3, scheme="http", **changes):
-        self.folder = folder
+    def __init__(self, directory, count=3, scheme="http", **changes):
+        self.directory = directory
         self.changes = changes
         ports = enumerate(free_ports(count), 1)
         self.peer_urls = {f"m{n}": f"{scheme}://127.0.0.1:{port}" for n, port in ports}
@@ -53,12 +53,12 @@ class TestCluster:
         url = self.peer_urls[name]
         fields = {
             "name": name,
-            "data_dir": str(self.folder / name),
+            "data_dir": str(self.directory / name),
             "listen_peer_urls": (url,),
             "initial_advertise_peer_urls": (url,),
             "initial_cluster": ",".join(f"{n}={u}" for n, u in self.peer_urls.items()),
         }
-        return single_config(self.folder, **{**fields, **self.changes, **changes})
+        return single_config(self.directory, **{**fields, **self.changes, **changes})
 
     async def start(self, name, **changes):
         self.servers[name] = await start_server(self.config(name, **changes))

@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from miniraft.client import Client, EtcdError, prefix
 from miniraft.testing.flags import member_flags
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.pod import address_of
@@ -24,10 +24,10 @@ PATH = "/apis/apps/v1/namespaces/shop/statefulsets/db"
 class ApiServer:
     """Answers `status` with `body`, to the token in the folder `account`. `others`: objects by name."""
 
-    def __init__(self, folder):
-        authority, self.account = Authority(folder / "kubernetes"), folder / "account"
+    def __init__(self, directory):
+        ca, self.account = CertificateAuthority(directory / "kubernetes"), directory / "account"
         self.account.mkdir()
-        shutil.copy(authority.cert_file, self.account / "ca.crt")
+        shutil.copy(ca.cert_file, self.account / "ca.crt")
         (self.account / "namespace").write_text("shop")
         self.status, self.body, self._tokens = 200, b"", []
         self.others, self.deleted = {}, []
@@ -57,7 +57,7 @@ class ApiServer:
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self._server.handle_error = lambda *_: None  # callers are killed
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        issued = authority.issue("kubernetes")
+        issued = ca.issue("kubernetes")
         context.load_cert_chain(issued.cert_file, issued.key_file)
         self._server.socket = context.wrap_socket(
             self._server.socket, server_side=True, do_handshake_on_connect=False
@@ -97,16 +97,16 @@ class ApiServer:
 class StatefulSet:
     """Plays controller and kubelet. Clients log in as root once `enable_users` was called."""
 
-    def __init__(self, folder):
-        self.folder, self.api = folder, ApiServer(folder)
+    def __init__(self, directory):
+        self.directory, self.api = directory, ApiServer(directory)
         self.pods = {}  # by ordinal
         self.domain, self.variables = "db.test", {}  # of the pods that start from now on
         self._login, self._log_starts = {}, {}
         self._client_port, self._peer_port, self._probe_port = free_ports(3)
-        authority = Authority(folder / "pki")
-        self._ca = authority.cert_file
+        ca = CertificateAuthority(directory / "pki")
+        self._ca = ca.cert_file
         hosts = ("*.db.test", "*.old.test", "127.0.0.1", *map(address_of, range(5)))
-        self._own = authority.issue("member", hosts, 365)
+        self._own = ca.issue("member", hosts, 365)
 
     def __enter__(self):
         return self
@@ -116,13 +116,13 @@ class StatefulSet:
         self.api.close()
 
     def data(self, ordinal):
-        return self.folder / f"db-{ordinal}" / "data"
+        return self.directory / f"db-{ordinal}" / "data"
 
     def peer_url(self, ordinal):
         return f"https://db-{ordinal}.{self.domain}:{self._peer_port}"
 
     def log(self, ordinal):
-        return (self.folder / f"db-{ordinal}.log").read_text()
+        return (self.directory / f"db-{ordinal}.log").read_text()
 
     def logs(self):
         return "".join(f"\n--- db-{ordinal}\n{self.log(ordinal)[-2500:]}" for ordinal in self.pods)
@@ -130,7 +130,7 @@ class StatefulSet:
     def start(self, *ordinals):
         for ordinal in ordinals:
             host = address_of(ordinal)
-            (self.folder / f"db-{ordinal}.log").touch()
+            (self.directory / f"db-{ordinal}.log").touch()
             self._log_starts[ordinal] = len(self.log(ordinal))
             client_url = f"https://{host}:{self._client_port}"
             listen = f"https://{host}:{self._peer_port}"
@@ -157,7 +157,7 @@ class StatefulSet:
             command += [f"--{flag}={value}" for flag, value in flags.items()]
             variables = self.api.variables | {"MINIRAFT_POD_REVISION": "first", "POD_DOMAIN": self.domain}
             variables |= self.variables
-            self.pods[ordinal] = launch(command, self.folder / f"db-{ordinal}.log", **variables)
+            self.pods[ordinal] = launch(command, self.directory / f"db-{ordinal}.log", **variables)
 
     def stop(self, *ordinals):
         """Signals all at once, as with `podManagementPolicy: Parallel`."""
@@ -203,8 +203,8 @@ class StatefulSet:
 
     def enable_users(self):
         """Has the pods that start from now on turn authentication on."""
-        (self.folder / "password").write_text("secret\n")
-        self.variables["MINIRAFT_ROOT_PASSWORD_FILE"] = str(self.folder / "password")
+        (self.directory / "password").write_text("secret\n")
+        self.variables["MINIRAFT_ROOT_PASSWORD_FILE"] = str(self.directory / "password")
         self._login = {"user": "root", "password": "secret"}
 
     def settle(self):
@@ -216,9 +216,9 @@ class StatefulSet:
 
             def members():
                 listed = client.cluster.members()
-                return sorted((one.name, one.is_learner) for one in listed) == expected and listed
+                return sorted((member.name, member.is_learner) for member in listed) == expected and listed
 
-            return {one.name: one.id for one in until(members, self.logs)}
+            return {member.name: member.id for member in until(members, self.logs)}
 
 
 class Writer:

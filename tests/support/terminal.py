@@ -20,7 +20,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 class Terminal:
     """One program in a pseudo-terminal; `text` is its output so far, with plain line feeds."""
 
-    def __init__(self, *command, environment=None, folder=None):
+    def __init__(self, *command, environment=None, directory=None):
         self._ours, theirs = os.openpty()
         self.command = command
         self.text = ""
@@ -32,7 +32,7 @@ class Terminal:
             stdout=theirs,
             stderr=theirs,
             env=environment,
-            cwd=folder,
+            cwd=directory,
             start_new_session=True,
         )
         os.close(theirs)
@@ -46,15 +46,15 @@ class Terminal:
             self.process.wait()
         os.close(self._ours)
 
-    def expect(self, wanted, seconds=PATIENCE_SECONDS):
+    def expect(self, expected, seconds=PATIENCE_SECONDS):
         """Waits until `wanted` appears after the previous match; returns the text between the two."""
         deadline = time.monotonic() + seconds
-        while (found := self.text.find(wanted, self._expected_up_to)) < 0:
+        while (found := self.text.find(expected, self._expected_up_to)) < 0:
             left = deadline - time.monotonic()
             if left <= 0 or not self._read(left):
-                raise AssertionError(f"{self.command} did not show {wanted!r} but:\n{self.text}")
+                raise AssertionError(f"{self.command} did not show {expected!r} but:\n{self.text}")
         before = self.text[self._expected_up_to : found]
-        self._expected_up_to = found + len(wanted)
+        self._expected_up_to = found + len(expected)
         return before
 
     def type(self, line):

@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -26,14 +26,14 @@ PROGRAMS = {
 class TlsCluster:
     """Members as processes; the flags mix `--flag value` and `--flag=value` as the unit file does."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         self.client_ports = {name: free_port() for name in NAMES}
         self.peer_ports = {name: free_port() for name in NAMES}
-        authority = Authority(folder / "pki")
-        self.ca = authority.cert_file
-        self.server = authority.issue("kubernetes")
-        self.client = authority.issue("admin")
+        ca = CertificateAuthority(directory / "pki")
+        self.ca = ca.cert_file
+        self.server = ca.issue("kubernetes")
+        self.client = ca.issue("admin")
         self.processes = {}
 
     def __enter__(self):
@@ -71,12 +71,12 @@ class TlsCluster:
             *("--initial-cluster-token", "etcd-cluster-0"),
             *("--initial-cluster", cluster),
             *("--initial-cluster-state", "new"),
-            f"--data-dir={self.folder / name}",
+            f"--data-dir={self.directory / name}",
         ]
 
     def start(self, *names):
         for name in names or NAMES:
-            self.processes[name] = launch(self.command(name), self.folder / f"{name}.log")
+            self.processes[name] = launch(self.command(name), self.directory / f"{name}.log")
 
     def kill(self, *names):
         for name in names:
@@ -85,7 +85,7 @@ class TlsCluster:
             self.processes.pop(name).wait()
 
     def log(self, name):
-        return (self.folder / f"{name}.log").read_text(errors="replace")
+        return (self.directory / f"{name}.log").read_text(errors="replace")
 
     def close(self):
         for process in self.processes.values():

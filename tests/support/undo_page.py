@@ -9,7 +9,7 @@ from pathlib import Path
 from miniraft.client import Client
 from tests.documentation.pages import blocks, commands
 from tests.documentation.typist import Shell
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import Running
 from tests.support.free_ports import free_port
 from tests.support.local_cluster import ENVIRONMENT, ROOT
@@ -19,41 +19,41 @@ from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
 
 @contextlib.contextmanager
-def reader_of_the_page(folder, program):
+def reader_of_the_page(directory, program):
     """Starts a member that asks for certificates, and yields a Reader."""
-    authority = Authority(folder)
-    issued = authority.issue("server")
-    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
+    ca = CertificateAuthority(directory)
+    issued = ca.issue("server")
+    tls = Tls(issued.cert_file, issued.key_file, ca.cert_file)
     with contextlib.ExitStack() as stack:
         address = stack.enter_context(
-            running_server(folder, program=PROGRAMS[program](), tls=tls, own_flags=())
+            running_server(directory, program=PROGRAMS[program](), tls=tls, own_flags=())
         )
-        yield Reader(folder, f"https://{address}", tls, stack)
+        yield Reader(directory, f"https://{address}", tls, stack)
 
 
 class Reader:
     """Types the page's commands, with this cluster's paths and the revision that `history` has printed."""
 
-    def __init__(self, folder, url, tls, stack):
-        self.url, self.tls, self._folder, self._stack = url, tls, folder, stack
-        files = {"cacert": tls.authority, "cert": tls.cert_file, "key": tls.key_file}
+    def __init__(self, directory, url, tls, stack):
+        self.url, self.tls, self._directory, self._stack = url, tls, directory, stack
+        files = {"cacert": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file}
         self.client = stack.enter_context(Client(url, **files, timeout=PATIENCE_SECONDS))
         path = f"{Path(sys.executable).parent}:{ENVIRONMENT['PATH']}"
         require_program("zsh")
-        shell = Shell(folder, ENVIRONMENT | {"PATH": path}, default="zsh")
+        shell = Shell(directory, ENVIRONMENT | {"PATH": path}, default="zsh")
         self.shell = stack.enter_context(contextlib.closing(shell))
         self._past, self._revision = f"127.0.0.1:{free_port()}", ""
         self._places = {
-            "/var/lib/etcd": folder / "data",
+            "/var/lib/etcd": directory / "data",
             "https://127.0.0.1:2379": url,
             "127.0.0.1:2389": self._past,
-            "/etc/kubernetes/pki/etcd/ca.crt": tls.authority,
+            "/etc/kubernetes/pki/etcd/ca.crt": tls.ca_file,
             "/etc/kubernetes/pki/etcd/server.crt": tls.cert_file,
             "/etc/kubernetes/pki/etcd/server.key": tls.key_file,
         }
 
     def back_up(self):
-        with (self._folder / "backup.db").open("wb") as file, self.client.maintenance.snapshot() as chunks:
+        with (self._directory / "backup.db").open("wb") as file, self.client.maintenance.snapshot() as chunks:
             file.writelines(chunks)
 
     def compact(self):
@@ -71,8 +71,10 @@ class Reader:
         for place, here in self._places.items():
             line = line.replace(place, shlex.quote(str(here)))
         if line.startswith("miniraft open"):
-            line = f"cd {shlex.quote(str(self._folder))}; exec {sys.executable} -m {line}"
-            opened = Running(self._folder, ["bash", "-c", f"{line} --listen-client-urls http://{self._past}"])
+            line = f"cd {shlex.quote(str(self._directory))}; exec {sys.executable} -m {line}"
+            opened = Running(
+                self._directory, ["bash", "-c", f"{line} --listen-client-urls http://{self._past}"]
+            )
             self._stack.callback(opened.interrupt)
             opened.wait_for(b"Serving read-only")
             return ""

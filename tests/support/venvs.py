@@ -18,7 +18,7 @@ from tests.support.requirements import require
 _INSTALL_TIMEOUT_SECONDS = 500
 
 
-def cache_folder() -> Path:
+def cache_directory() -> Path:
     """Returns the folder the environments are kept in."""
     if os.geteuid() == 0:
         return Path("/var/cache/miniraft-tests")
@@ -32,24 +32,31 @@ def venv_python(name: str, *requirements: str) -> Path:
     """
     python = _base_python()
     words = "\n".join([str(python), sys.version, *requirements])
-    folder = cache_folder() / f"{name}-{hashlib.sha256(words.encode()).hexdigest()[:12]}"
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    with folder.with_suffix(".lock").open("w") as lock:
+    directory = cache_directory() / f"{name}-{hashlib.sha256(words.encode()).hexdigest()[:12]}"
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    with directory.with_suffix(".lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # another test run may be making it
-        ready = folder / "ready"
+        ready = directory / "ready"
         if not ready.exists():
-            problem = _make(python, folder, requirements)
+            problem = _make(python, directory, requirements)
             require(not problem, f"{' '.join(requirements)} for {python}", f"pip said: {problem[-500:]}")
             ready.touch()
-    return folder / "bin" / "python"
+    return directory / "bin" / "python"
 
 
-def _make(python: Path, folder: Path, requirements: tuple[str, ...]) -> str:
+def _make(python: Path, directory: Path, requirements: tuple[str, ...]) -> str:
     """Creates the environment; returns an error message, or "" on success."""
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)
     # Uses our own pip, because installing another takes longer than most of the requirements.
-    pip = [sys.executable, "-m", "pip", "--python", folder / "bin" / "python", "--disable-pip-version-check"]
-    make = [python, "-m", "venv", "--without-pip", folder]
+    pip = [
+        sys.executable,
+        "-m",
+        "pip",
+        "--python",
+        directory / "bin" / "python",
+        "--disable-pip-version-check",
+    ]
+    make = [python, "-m", "venv", "--without-pip", directory]
     for command in (make, [*pip, "install", "--quiet", *requirements]):
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_SECONDS)
@@ -73,9 +80,11 @@ def _base_python() -> Path:
 def plain_environment() -> dict[str, str]:
     """Returns the environment without variables that change a client's endpoints, proxies or trusted CAs."""
     prefixes = ("ETCD", "PATRONI", "PG", "PYTHON")
-    authorities = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
+    ca_certificates = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith(prefixes) and name not in authorities and not name.lower().endswith("_proxy")
+        if not name.startswith(prefixes)
+        and name not in ca_certificates
+        and not name.lower().endswith("_proxy")
     }

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from miniraft.certs.folder import CertificateError, Folder
+from miniraft.certs.directory import CertificateDirectory, CertificateError
 from miniraft.common import system
 from miniraft.datadir.disk import replace_file
 from miniraft.etcd_files.snapshot.contents import BoltContents
@@ -46,7 +46,7 @@ def test_the_layout_of_a_local_cluster(tmp_path, synced):
     assert synced == [(tmp_path / "cluster.json").stat().st_ino, ["cluster.json"]]
 
 
-def test_only_a_file_system_that_cannot_sync_folders_is_excused(tmp_path, monkeypatch):
+def test_only_a_file_system_that_cannot_sync_directories_is_excused(tmp_path, monkeypatch):
     def fail(_):
         raise OSError(number, os.strerror(number))
 
@@ -81,9 +81,9 @@ def test_private_files_on_a_restricted_volume(tmp_path, tmp_path_factory):
         assert run_ours("--endpoints", address, "snapshot", "save", str(tmp_path / "a.db")).code == 0
     (tmp_path / "format.tmp").write_text("left by a crash, readable for all")
     replace_file(tmp_path / "format", "6")
-    Folder(tmp_path).write("a.key", b"first", 0o600)
+    CertificateDirectory(tmp_path).write("a.key", b"first", 0o600)
     with pytest.raises(CertificateError, match="exists"):
-        Folder(tmp_path).write("a.key", b"second", 0o600)
+        CertificateDirectory(tmp_path).write("a.key", b"second", 0o600)
     assert (tmp_path / "a.key").read_bytes() == b"first"
     modes = {file.name: stat.S_IMODE(file.stat().st_mode) for file in tmp_path.iterdir()}
     assert modes == {"a.db": 0o600, "format": 0o600, "a.key": 0o600}

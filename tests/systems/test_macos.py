@@ -17,12 +17,12 @@ from tests.support.patience import PATIENCE_SECONDS
 pytestmark = pytest.mark.skipif(not system.IS_LINUX, reason="imitates macOS on Linux")
 
 
-def run_on_macos(folder, *words, **variables):
+def run_on_macos(directory, *words, **variables):
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD")}
     environment |= {"PYTHONPATH": str(Path(__file__).parent / "macos"), **variables}
     return subprocess.run(
         [sys.executable, *words],
-        cwd=folder,
+        cwd=directory,
         env=environment,
         capture_output=True,
         text=True,

@@ -17,18 +17,18 @@ NAMES = {*sys.stdlib_module_names, "click", "google", "lmdb", "uvloop", "yaml"} 
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory):
+def directory(tmp_path_factory):
     """A folder with a file for nearly every module. One that is imported ends the process."""
-    folder = tmp_path_factory.mktemp("users")
+    directory = tmp_path_factory.mktemp("users")
     for name in NAMES:
-        (folder / f"{name}.py").write_text("import os\nos.write(2, __file__.encode())\nos._exit(99)\n")
-    return folder
+        (directory / f"{name}.py").write_text("import os\nos.write(2, __file__.encode())\nos._exit(99)\n")
+    return directory
 
 
-def run(folder, *words):
+def run(directory, *words):
     environment = {key: value for key, value in os.environ.items() if not key.startswith(("ETCD", "PYTHON"))}
     done = subprocess.run(
-        words, cwd=folder, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS * 3
+        words, cwd=directory, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS * 3
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -44,8 +44,8 @@ def run(folder, *words):
         "-m miniraft.sim --runs 2 --processes 2 --nodes 1 --seconds 1",
     ],
 )
-def test_a_module_run_as_a_program(folder, words):
-    assert run(folder, sys.executable, *words.split())
+def test_a_module_run_as_a_program(directory, words):
+    assert run(directory, sys.executable, *words.split())
 
 
 SCRIPT = """
@@ -73,11 +73,11 @@ use()
 """
 
 
-def test_the_processes_that_we_start(folder, tmp_path):
-    assert " kB" in run(folder, sys.executable, "-P", "-c", SCRIPT, str(tmp_path / "backup.db"))
+def test_the_processes_that_we_start(directory, tmp_path):
+    assert " kB" in run(directory, sys.executable, "-P", "-c", SCRIPT, str(tmp_path / "backup.db"))
 
 
-def test_a_users_own_module_keeps_its_folder(tmp_path):
+def test_a_users_own_module_keeps_its_directory(tmp_path):
     (tmp_path / "mine").mkdir()
     (tmp_path / "mine" / "__init__.py").write_text("import miniraft")
     (tmp_path / "mine" / "__main__.py").write_text("import other")

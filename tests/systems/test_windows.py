@@ -34,8 +34,8 @@ def test_flags_take_the_place_of_variables_for_one_command(monkeypatch):
     monkeypatch.setattr(command_lines, "IS_WINDOWS", True)
     variables = {"ETCDCTL_DISCOVERY_SRV": "a.test", "ETCDCTL_COMMAND_TIMEOUT": "1s", "ETCDCTL_USER": "me"}
     console = Console(None, None, None, variables)
-    mend = Command((command_lines.LONG_TIMEOUT, "defrag"), ("a:1", "b:1"))
-    line = line_of(console, options.gather({}, console), mend)
+    fix = Command((command_lines.LONG_TIMEOUT, "defrag"), ("a:1", "b:1"))
+    line = line_of(console, options.gather({}, console), fix)
     assert line == f'etcdctl-py --discovery-srv= "--endpoints=a:1,b:1" {command_lines.LONG_TIMEOUT} defrag'
     given = options.gather({"discovery-srv": "", "endpoints": ["a:1"]}, console)
     assert (given.endpoints, given["user"]) == (["a:1"], "me")

@@ -15,9 +15,9 @@ from tests.support.requirements import require_program
 from tests.support.waiting import run_with_timeout
 
 
-def test_a_program_takes_requests_in_a_folder_that_holds_no_socket(tmp_path, monkeypatch):
+def test_a_program_takes_requests_in_a_directory_that_holds_no_socket(tmp_path, monkeypatch):
     def bind(self, address, bind=socket.socket.bind):
-        if Path(address).parent == folder:
+        if Path(address).parent == directory:
             raise OSError(errno.EOPNOTSUPP, "Operation not supported")
         bind(self, address)
 
@@ -25,13 +25,13 @@ def test_a_program_takes_requests_in_a_folder_that_holds_no_socket(tmp_path, mon
         return request
 
     async def scenario():
-        async with control.serving(folder, answer):
-            reply = await asyncio.to_thread(control.send, folder, {"a": 1}, PATIENCE_SECONDS)
+        async with control.serving(directory, answer):
+            reply = await asyncio.to_thread(control.send, directory, {"a": 1}, PATIENCE_SECONDS)
             assert reply == {"ok": True, "a": 1}
-            return Path((folder / control.ADDRESS_FILE).read_text())
+            return Path((directory / control.ADDRESS_FILE).read_text())
 
     monkeypatch.chdir(tmp_path)
-    folder = Path()  # so that its length is not the reason
+    directory = Path()  # so that its length is not the reason
     monkeypatch.setattr(socket.socket, "bind", bind)
     assert not run_with_timeout(scenario()).parent.exists()
     assert list(tmp_path.iterdir()) == []
@@ -45,7 +45,7 @@ socket.socket.bind = bind
 """
 
 
-def test_an_embedded_member_says_that_its_folder_holds_no_socket(tmp_path, monkeypatch):
+def test_an_embedded_member_says_that_its_directory_holds_no_socket(tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(WITHOUT_SOCKETS)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     with pytest.raises(EmbedError, match="choose a folder on another"), EmbeddedEtcd(tmp_path / "data"):

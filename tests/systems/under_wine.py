@@ -17,7 +17,7 @@ import pytest_timeout
 
 from miniraft.client import Client, prefix
 from tests.gate.needs import windows_python
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 from tests.support.waiting import until
@@ -35,17 +35,17 @@ def on_windows(path):
 class Windows:
     """Starts programs with the checkout's code, whichever is installed there."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         self.python = windows_python()
         self.variables = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
         self.variables |= {"PYTHONPATH": on_windows(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
 
     @contextlib.contextmanager
-    def started(self, *words, program=None, folder=None, **variables):
+    def started(self, *words, program=None, directory=None, **variables):
         with subprocess.Popen(
             ["wine", program or self.python, *words],
-            cwd=folder or self.folder,
+            cwd=directory or self.directory,
             env=self.variables | variables,
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509 (a job in the background ignores it)
             **_PIPES,
@@ -71,28 +71,28 @@ def windows(tmp_path_factory):
     windows = Windows(tmp_path_factory.mktemp("my files"))
     # wine's services begin with its first program and keep that one's streams, so it must have no pipes.
     quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    with subprocess.Popen(["wine", "cmd"], stdin=subprocess.PIPE, cwd=windows.folder, **quiet) as first:
+    with subprocess.Popen(["wine", "cmd"], stdin=subprocess.PIPE, cwd=windows.directory, **quiet) as first:
         first.stdin.write(b"echo > begun\n")
         first.stdin.flush()
-        until((windows.folder / "begun").exists)
+        until((windows.directory / "begun").exists)
         yield windows
 
 
 @pytest.fixture(scope="module")
 def member(windows):
     """A client of a member with TLS, and the variables with which etcdctl-py reaches it."""
-    (folder := windows.folder / "my member").mkdir()
-    authority = Authority(folder)
-    issued = authority.issue("server")
+    (directory := windows.directory / "my member").mkdir()
+    ca = CertificateAuthority(directory)
+    issued = ca.issue("server")
     with (
-        running_server(folder, program=MINIRAFT, tls=Tls(issued.cert_file, issued.key_file)) as address,
-        Client(f"https://{address}", cacert=authority.cert_file, timeout=PATIENCE_SECONDS) as client,
+        running_server(directory, program=MINIRAFT, tls=Tls(issued.cert_file, issued.key_file)) as address,
+        Client(f"https://{address}", cacert=ca.cert_file, timeout=PATIENCE_SECONDS) as client,
     ):
         yield SimpleNamespace(
             client=client,
             variables={
                 "ETCDCTL_ENDPOINTS": f"https://{address}",
-                "ETCDCTL_CACERT": on_windows(authority.cert_file),
+                "ETCDCTL_CACERT": on_windows(ca.cert_file),
                 "ETCDCTL_COMMAND_TIMEOUT": "10m",
             },
         )
@@ -159,7 +159,7 @@ def test_a_printed_command_can_be_pasted_into_cmd(windows, member, has_variables
     if not has_variables:
         flags, variables = [f"--endpoints={variables['ETCDCTL_ENDPOINTS']}"], {}
     flags.append(f"--cacert={member.variables['ETCDCTL_CACERT']}")
-    (python := windows.folder / f"my python {has_variables}").symlink_to(Path(windows.python).parent)
+    (python := windows.directory / f"my python {has_variables}").symlink_to(Path(windows.python).parent)
     program = on_windows(python / "python.exe")
     said = windows.run("-m", "miniraft", "history", key, *flags, program=program, **variables)
     (line,) = (line.strip() for line in said.splitlines() if " revert " in line)
@@ -200,13 +200,13 @@ def test_fixture(etcd): ...
 
 
 def test_pytest_and_the_simulator_work_and_what_needs_a_member_explains(windows):
-    (windows.folder / "test_users.py").write_text(USERS_TESTS)
+    (windows.directory / "test_users.py").write_text(USERS_TESTS)
     said = windows.run("-m", "pytest", "-p", "miniraft.testing.plugin", "--tb=line", "test_users.py", code=1)
     assert "2 passed, 1 error" in said
     assert "miniraft.testing.Etcd does not run on Windows" in said
 
 
 def test_the_tests_that_the_workflow_runs_on_windows_can_be_imported(windows):
-    shutil.copy(pytest_timeout.__file__, windows.folder)
+    shutil.copy(pytest_timeout.__file__, windows.directory)
     words = ("-m", "pytest", "-p", "pytest_timeout", "--collect-only", "@tests/client/on-windows.txt")
-    windows.run(*words, folder=ROOT, PYTHONPATH=on_windows(windows.folder))
+    windows.run(*words, directory=ROOT, PYTHONPATH=on_windows(windows.directory))

@@ -13,12 +13,12 @@ PAGE = (Path(__file__).parents[2] / "docs" / "programming" / "testing.md").read_
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 
 
-def run(folder, *examples, options=()):
+def run(directory, *examples, options=()):
     """Runs code as a user's tests. Returns pytest's exit code and output."""
     for number, code in enumerate(examples):
-        (folder / f"test_{number}.py").write_text(code)
+        (directory / f"test_{number}.py").write_text(code)
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--color=no", *options, "."]
-    ended = subprocess.run(command, cwd=folder, capture_output=True, text=True)
+    ended = subprocess.run(command, cwd=directory, capture_output=True, text=True)
     assert ended.stderr == ""
     return ended.returncode, ended.stdout
 

@@ -117,8 +117,8 @@ def test_etcdctl_reaches_a_single_member_with_tls():
         url = cluster.url("n1")
         assert url.startswith("https://")
         assert run_ours("--endpoints", url, *files, "put", "k", "v").out == b"OK\n"
-        folder = cluster.cacert.parent.parent
-    assert not folder.exists()
+        directory = cluster.cacert.parent.parent
+    assert not directory.exists()
 
 
 def test_misuse_raises_a_server_error():

@@ -56,14 +56,14 @@ def test_servers_are_cleaned_up_silently(tmp_path, end):
         assert errors == ""
 
 
-def members_in(folder):
-    """Returns the processes whose stdout is a file in `folder`, as a member's log is.
+def members_in(directory):
+    """Returns the processes whose stdout is a file in `directory`, as a member's log is.
 
     Other file descriptors are ignored, because they may be closed during the scan.
     """
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process has exited
-            if (process / "fd/1").readlink().is_relative_to(folder):
+            if (process / "fd/1").readlink().is_relative_to(directory):
                 found.append(process.name)
     return found

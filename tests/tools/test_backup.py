@@ -25,14 +25,14 @@ def back_up(endpoints, target, *words):
     return run_ours("--endpoints", endpoints, "backup", str(target), *words)
 
 
-def names(folder):
-    return sorted(file.name for file in folder.iterdir())
+def names(directory):
+    return sorted(file.name for file in directory.iterdir())
 
 
 @pytest.fixture
 def member():
-    with Etcd() as one:
-        yield one
+    with Etcd() as server:
+        yield server
 
 
 @pytest.mark.parametrize(
@@ -52,8 +52,8 @@ def test_a_backup_has_the_last_write_and_only_then_are_old_ones_deleted(kind, tm
             assert done.code == 0, done.error_text
             saved.append(json.loads(done.out))
             (target / "notes.txt").touch()
-    files = [Path(one["location"]) for one in saved]
-    assert [one["revision"] for one in saved] == [2, 3, 4]
+    files = [Path(backup["location"]) for backup in saved]
+    assert [backup["revision"] for backup in saved] == [2, 3, 4]
     assert names(target) == [files[1].name, files[2].name, "notes.txt"]
     assert done.error_text == f"Deleted {files[0]}\n"
     assert b"number 2" in files[2].read_bytes()
@@ -137,7 +137,7 @@ def test_a_cluster_that_lost_its_data_does_not_push_out_its_backups(member, tmp_
     member.reset()
     done = back_up(member.endpoint, tmp_path, "--keep=1")
     assert f"{precious} has a later revision than the cluster" in done.error_text
-    assert [one.revision for one in backups_in(names(tmp_path))] == [2, 1]
+    assert [backup.revision for backup in backups_in(names(tmp_path))] == [2, 1]
 
 
 def test_a_full_cluster_is_backed_up_and_a_corrupt_one_is_not(member, tmp_path):
@@ -223,7 +223,7 @@ def test_backups_in_s3(member, tmp_path, monkeypatch):
     with running_s3(tmp_path, monkeypatch, "backups") as s3:
 
         def keys():
-            return [one["Key"] for one in s3.list_objects_v2(Bucket="backups")["Contents"]]
+            return [item["Key"] for item in s3.list_objects_v2(Bucket="backups")["Contents"]]
 
         s3.put_object(Bucket="backups", Key="prod/etcd-notes.txt", Body=b"mine")
         assert back_up(member.endpoint, "s3://backups/prod/").code == 0

@@ -50,14 +50,17 @@ def counted_in_snapshot(client, file):
         for places, values in contents.runs(b"key"):
             for place, value in zip(places, values, strict=True):
                 pair = kv_pb2.KeyValue.FromString(value)
-                folder = pair.key.decode()[:3]
-                stored[folder] += 1
-                stored_bytes[folder] += len(pair.key) + len(pair.value)
+                directory = pair.key.decode()[:3]
+                stored[directory] += 1
+                stored_bytes[directory] += len(pair.key) + len(pair.value)
                 live[pair.key.decode()] = 0 if is_tombstone(place) else len(pair.key) + len(pair.value)
-    sizes = {folder: [size for key, size in live.items() if size and key[:3] == folder] for folder in stored}
+    sizes = {
+        directory: [size for key, size in live.items() if size and key[:3] == directory]
+        for directory in stored
+    }
     return {
-        folder: (len(own), sum(own), stored[folder] - len(own), stored_bytes[folder] - sum(own))
-        for folder, own in sizes.items()
+        directory: (len(own), sum(own), stored[directory] - len(own), stored_bytes[directory] - sum(own))
+        for directory, own in sizes.items()
     }
 
 
@@ -85,7 +88,7 @@ def test_it_agrees_with_the_snapshot_before_and_after_a_compaction(client, tmp_p
         client.compact(revision, physical=True)
 
 
-def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_commands_free_its_room(client):
+def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_commands_free_its_space(client):
     client.put("/blobs/large", incompressible(100_000))
     client.put("/gone/old", "value")
     for number in range(310):
@@ -97,7 +100,7 @@ def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_comman
     assert (estimated.pop("exact"), exact.pop("exact")) == (False, True)
     assert (estimated["groups"], estimated["most_rewritten"]) == (exact["groups"], exact["most_rewritten"])
     assert next(iter(by_group(exact).items())) == ("/locks/", (1, 5013, 300, 300 * 5013))
-    assert [one["key_text"] for one in exact["largest"]] == ["/blobs/large", "/locks/leader"]
+    assert [entry["key_text"] for entry in exact["largest"]] == ["/blobs/large", "/locks/leader"]
     assert list(by_group(du(client, "/blobs", "-w=json"))) == ["/blobs/*"]
 
     client.maintenance.defragment()  # commits, so that the file has all writes

@@ -20,21 +20,25 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("top")
-    make_certificates(f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
+    directory = tmp_path_factory.mktemp("top")
+    make_certificates(f"--out={directory}", "--member=n1", "--member=n2", "--member=n3")
     flags = ("--bcrypt-cost=4", "--strict-reconfig-check=false")
-    with Patient(folder, (sys.executable, "-m", "miniraft"), 2, *flags, certificates=folder) as cluster:
+    with Patient(directory, (sys.executable, "-m", "miniraft"), 2, *flags, certificates=directory) as cluster:
         client, learner = cluster.client, cluster.new_member("n3")
         added = cluster.run("member", "add", "n3", "--learner", f"--peer-urls={learner.peer_url}")
         cluster.join(learner, added.out.decode())
-        until(lambda: all(one.client_urls for one in client.cluster.members()), "the learner to start")
+        until(lambda: all(member.client_urls for member in client.cluster.members()), "the learner to start")
         client.auth.add_role("all")
         client.auth.permit("all", prefix("/"), "READWRITE")
         for user, role in (("root", "root"), ("ada", "all"), ("bob", "all")):
             client.auth.add_user(user, "secret")
             client.auth.grant_role(user, role)
         client.auth.enable()
-        files = {"cacert": folder / "ca.crt", "cert": folder / "client.crt", "key": folder / "client.key"}
+        files = {
+            "cacert": directory / "ca.crt",
+            "cert": directory / "client.crt",
+            "key": directory / "client.key",
+        }
         cluster.connect = lambda user, member: Client(
             member.url, user=user, password="secret", timeout=PATIENCE_SECONDS, **files
         )

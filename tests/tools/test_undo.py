@@ -22,8 +22,8 @@ from tests.support.stored_objects import secret, stored
 from tests.support.undo_page import reader_of_the_page
 
 
-def start(folder, *flags, program="miniraft", tls=None):
-    return running_server(folder, *FAST_ELECTION, *flags, program=PROGRAMS[program](), tls=tls)
+def start(directory, *flags, program="miniraft", tls=None):
+    return running_server(directory, *FAST_ELECTION, *flags, program=PROGRAMS[program](), tls=tls)
 
 
 class Operator:
@@ -272,17 +272,17 @@ def test_on_a_terminal_it_asks(operator, tmp_path):
 @pytest.mark.slow
 @pytest.mark.programs
 @pytest.mark.parametrize(("program", "shell"), [("miniraft", "zsh"), ("etcd", "bash"), ("etcd-3.4", "zsh")])
-def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, program, shell):
+def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, ca, program, shell):
     """The printed revert is typed in another folder, where the relative path of a variable is wrong."""
     require(shutil.which(shell) is not None, shell, f"install {shell}")
     name = b"=it's $x\xff*/"
-    issued = authority.issue("undo")
-    shutil.copy(authority.cert_file, tmp_path / "my ca.crt")
+    issued = ca.issue("undo")
+    shutil.copy(ca.cert_file, tmp_path / "my ca.crt")
     variables = {"ETCDCTL_CACERT": "my ca.crt", "ETCDCTL_USER": "ann:hunter2"}
 
-    def typed(line, folder, variables, code=0):
+    def typed(line, directory, variables, code=0):
         path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-        options = {"cwd": folder, "env": path | variables, "timeout": PATIENCE_SECONDS, "text": True}
+        options = {"cwd": directory, "env": path | variables, "timeout": PATIENCE_SECONDS, "text": True}
         done = subprocess.run([shell, "-c", line], input="hunter2\n", capture_output=True, **options)
         assert done.returncode == code, done.stderr
         assert "hunter2" not in done.stdout + done.stderr
@@ -293,7 +293,7 @@ def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, authority, prog
             tmp_path / "live", "--bcrypt-cost=4", program=program, tls=Tls(issued.cert_file, issued.key_file)
         ) as live,
         start(tmp_path / "past") as past,
-        Client(live, cacert=authority.cert_file, user="root", password="r", timeout=PATIENCE_SECONDS) as root,
+        Client(live, cacert=ca.cert_file, user="root", password="r", timeout=PATIENCE_SECONDS) as root,
         Client(past, timeout=PATIENCE_SECONDS) as backup,
     ):
         for user, password in (("root", "r"), ("ann", "hunter2")):
@@ -354,12 +354,12 @@ def test_the_page(tmp_path, program):
     [(1, "The last deletion took 2 keys"), (0, "Keys with a lease were last deleted")],
 )
 def test_history_counts_deleted_keys_with_a_lease_and_leads_back_to_them(operator, plain, conclusion):
-    client, folder = operator.client, f"leased{plain}/"
-    client.put(f"{folder}a", "v", lease=int(client.leases.grant(1000)))
+    client, directory = operator.client, f"leased{plain}/"
+    client.put(f"{directory}a", "v", lease=int(client.leases.grant(1000)))
     if plain:
-        client.put(f"{folder}b", "v")
-    client.delete(prefix(folder))
-    _, err = operator.run("history", folder, "--prefix")
+        client.put(f"{directory}b", "v")
+    client.delete(prefix(directory))
+    _, err = operator.run("history", directory, "--prefix")
     assert conclusion in err
     operator.run(*without_connection(printed_command(err)), "--yes")
-    assert operator.values(folder) == [b"v"] * (1 + plain)
+    assert operator.values(directory) == [b"v"] * (1 + plain)

@@ -92,7 +92,7 @@ class Disturbed:
                 for _ in range(self.chance.choice((0, 1, 1, 2))):
                     self.late.append((self.ms + self.chance.choice((0, 0, 100, 300, 1000)), report))
         due = [report for at_ms, report in self.late if at_ms <= self.ms]
-        self.late = [one for one in self.late if one[0] > self.ms]
+        self.late = [report for report in self.late if report[0] > self.ms]
         self.chance.shuffle(due)
         if not (is_disturbed or due or self.late):
             due = map(self.report, self.started_ms)

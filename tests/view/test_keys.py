@@ -136,16 +136,20 @@ def test_the_tree_and_the_search_go_page_by_page(server, page):
     assert page.names("search", b"/tree/", isAnywhere=True) == ["x/tree/"]
     assert page.ask("about", b"/tree/many/")["keys"] == 250
 
-    room = page.ask("room", b"/tree/")
-    groups = [(one["name"], one["id"], one["keys"]) for one in room["groups"]]
+    usage = page.ask("room", b"/tree/")
+    groups = [(group["name"], group["id"], group["keys"]) for group in usage["groups"]]
     assert groups == [("keys directly here", None, 3), ("many/", b"/tree/many/".hex(), 250)]
     changes = page.ask("changes", b"/tree/", isFolder=True, withPuts=True)
-    assert [(one["puts"], len(one["keys"])) for one in changes["changes"]] == [(3, 3), (125, 3), (125, 3)]
+    assert [(change["puts"], len(change["keys"])) for change in changes["changes"]] == [
+        (3, 3),
+        (125, 3),
+        (125, 3),
+    ]
     others = [page.ask("folder", b"/tree/"), page.ask("versions", b"/tree/a")]
     table = page.ask("table", b"/tree/")
     assert (table["keys"], len(table["rows"])) == (253, reader.TABLE_ROWS)
     assert [table["rows"][0][name] for name in ("name", "bytes", "version")] == ["a", len("private"), 1]
-    assert "private" not in str([room, changes, others, table])
+    assert "private" not in str([usage, changes, others, table])
 
 
 @pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.programs)])
@@ -155,7 +159,7 @@ def test_the_copied_commands_bring_back_a_value_and_a_deleted_folder(server, pag
     server.root.delete(ODD)
     revisions = [server.root.put(ODD, f"same\nline {number}").revision for number in range(25)]
     pages = page.pages("versions", ODD, "versions", place="revision")
-    assert [[one["revision"] for one in part] for part in pages] == [revisions[:4:-1], revisions[4::-1]]
+    assert [[change["revision"] for change in part] for part in pages] == [revisions[:4:-1], revisions[4::-1]]
     found = page.ask("value", ODD, revision=revisions[3])
     assert (found["value"]["text"], found["difference"]["text"]) == (
         "same\nline 3",
@@ -173,7 +177,7 @@ def test_the_copied_commands_bring_back_a_value_and_a_deleted_folder(server, pag
     run(f"{last['revert']} --yes", shell, ETCDCTL_PASSWORD="sesame")
     assert [pair.text for pair in server.root.get_range(prefix("/odd/"))] == ["same\nline 3", "stays"]
     listed = page.pages("changes", ODD, "changes", place="revision", isFolder=False, withPuts=True)
-    assert [one["revision"] for part in listed for one in part][3:28] == revisions[::-1]
+    assert [change["revision"] for part in listed for change in part][3:28] == revisions[::-1]
 
 
 def test_a_compaction_leaves_the_last_value_and_its_command(server, page):
@@ -182,7 +186,7 @@ def test_a_compaction_leaves_the_last_value_and_its_command(server, page):
     server.root.compact(server.root.put("/other", "").revision, physical=True)
     server.root.put("/kept", "new")
     found = page.ask("versions", b"/kept")
-    assert ([one["version"] for one in found["versions"]], found["isCompacted"]) == ([3, 2], True)
+    assert ([version["version"] for version in found["versions"]], found["isCompacted"]) == ([3, 2], True)
     assert "compacted" in page.ask("value", b"/kept", revision=kept - 1)["message"]
     old = page.ask("value", b"/kept", revision=kept)
     assert (old["value"]["text"], old["difference"]) == ("old", None)
@@ -208,10 +212,11 @@ def test_secrets_stay_hidden_and_values_are_bounded(server, page):
     assert page.ask("value", b"/large\0x")["revert"] == ""
 
 
-def test_doctors_commands_mend_what_it_finds(server, page):
+def test_doctors_commands_fix_what_it_finds(server, page):
     server.root.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", memberID=1, alarm="NOSPACE"))
     (finding,) = until(
-        lambda: [one for one in page.ask("doctor")["findings"] if one["name"] == "alarm-nospace"], "the alarm"
+        lambda: [finding for finding in page.ask("doctor")["findings"] if finding["name"] == "alarm-nospace"],
+        "the alarm",
     )
     assert finding["needs_action"]
     for line in finding["commands"]:
@@ -326,7 +331,7 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             wait_for_text(tab, "#doctor summary", "Doctor: 1 problem")
             run("etcdctl-py alarm disarm", **variables)
             wait_for_text(tab, "#doctor summary", "Doctor: nothing needs action")
-            assert not [one for one in asked if one.endswith("/keys/value")]
+            assert not [url for url in asked if url.endswith("/keys/value")]
 
             tab.get_by_label("Search key names").fill("img")
             tab.keyboard.press("Enter")

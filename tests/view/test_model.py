@@ -55,11 +55,15 @@ class Viewer:
             self.model.silent(f"n{number}", START_MS + self.ms)
 
     def said(self, kind):
-        return [f"{one.member} {one.text}".strip() for one in self.waits().events if one.kind == kind]
+        return [f"{event.member} {event.text}".strip() for event in self.waits().events if event.kind == kind]
 
     def records(self, kind, member=None):
         self.waits()
-        return [one for one in self.model.history.all() if (one["kind"], one.get("member")) == (kind, member)]
+        return [
+            record
+            for record in self.model.history.all()
+            if (record["kind"], record.get("member")) == (kind, member)
+        ]
 
 
 @pytest.fixture
@@ -122,7 +126,7 @@ def test_a_late_viewer_sees_the_last_election_at_its_time_and_only_once():
     viewer.ms = 60_000
     for _ in range(2):  # the stream is opened again
         viewer.hears(2, events=election(20_000)[2], is_first=True, term=3, leader=2)
-        (elected,) = (one for one in viewer.waits().events if one.step.what == "elected")
+        (elected,) = (event for event in viewer.waits().events if event.step.what == "elected")
         assert milliseconds(elected.time) == START_MS + 20_007
     (process,) = viewer.records("process", "n2")
     assert (process["state"], process["started"], process["time"]) == ("running", START_MS, START_MS + 20_000)
@@ -181,7 +185,7 @@ def test_the_numbers_are_the_clusters_own(viewer):
 def test_members_of_one_name_are_kept_apart():
     viewer = Viewer()
     viewer.hears(1, 2, name="default", members=listed(1, 2, name="default"))
-    assert [(one.name, one.role) for one in viewer.waits().members] == [
+    assert [(member.name, member.role) for member in viewer.waits().members] == [
         ("default-1", "leader"),
         ("default-2", "follower"),
     ]
@@ -203,7 +207,11 @@ def test_a_leader_that_falls_silent_no_longer_counts(viewer):
     view = viewer.waits()
     assert (view.leader, view.alive, view.members[0].state) == (None, 2, "unreachable")
     viewer.hears(1, start_id=2, uptime_us=0)
-    assert [one["state"] for one in viewer.records("process", "n1")] == ["running", "unreachable", "running"]
+    assert [record["state"] for record in viewer.records("process", "n1")] == [
+        "running",
+        "unreachable",
+        "running",
+    ]
     assert len(viewer.records("answer", "n1")) == 2, "the same answer again, from the new process"
 
 
@@ -357,13 +365,21 @@ def test_once_late_repeated_and_reordered_reports_stop_the_truth_is_shown():
         run = Disturbed(seed)
         view, truth = run.model.view(), run.truth()
         assert truth == {
-            one.name: [one.is_alive, one.role, one.answer.term, one.leader, one.answer.applied_index]
-            for one in view.members
+            member.name: [
+                member.is_alive,
+                member.role,
+                member.answer.term,
+                member.leader,
+                member.answer.applied_index,
+            ]
+            for member in view.members
         }, f"seed {seed}"
         # The page takes the latest time for the present.
         by_time = sorted(run.model.history.all(), key=lambda record: record["time"])
         last = {(record["kind"], record.get("member")): record for record in by_time}
-        assert [one["name"] for one in last["membership", None]["members"]] == list(truth), f"seed {seed}"
+        assert [member["name"] for member in last["membership", None]["members"]] == list(truth), (
+            f"seed {seed}"
+        )
         for name, (_, role, term, leader, index) in truth.items():
             process, answer, raft, log = (last[kind, name] for kind in ("process", "answer", "raft", "log"))
             status = answer["answer"] or {}

@@ -106,7 +106,7 @@ def test_the_leader_with_the_higher_term_is_shown():
 
 def test_a_member_without_an_answer_or_leader_says_so():
     view = ClusterView("/d", (member(1, answer=False), member(2, leader=0)))
-    assert [one.role for one in view.members] == ["no answer", "no leader"]
+    assert [member.role for member in view.members] == ["no answer", "no leader"]
     assert status_line(view) == (
         "status alive=1/2 quorum=2 can-lose=0 leader=- term=4 members=n1:no-answer,n2:no-leader"
     )
@@ -193,13 +193,13 @@ def test_events_are_merged_by_time():
         return ViewEvent(moment(second), "n1", text)
 
     events = EventLog()
-    assert [one.text for one in events.add([at(1, "one"), at(3, "three"), at(2, "two")])] == [
+    assert [event.text for event in events.add([at(1, "one"), at(3, "three"), at(2, "two")])] == [
         "one",
         "two",
         "three",
     ]
     events.add([at(2.5, "late")])
-    assert [one.text for one in events.newest_last()] == ["one", "two", "late", "three"]
+    assert [event.text for event in events.newest_last()] == ["one", "two", "late", "three"]
 
 
 def test_steady_writes_do_not_push_out_other_events():

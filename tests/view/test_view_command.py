@@ -21,8 +21,8 @@ from tests.support.terminal import Terminal
 VIEW = (sys.executable, "-m", "miniraft", "view")
 
 
-def viewing(folder, *words):
-    return running(folder, *words, command="view")
+def viewing(directory, *words):
+    return running(directory, *words, command="view")
 
 
 def view(*words, **variables):
@@ -89,7 +89,9 @@ def test_one_endpoint_shows_the_whole_cluster_its_elections_and_partitions(tmp_p
             hello, refused = visit(page_of(viewer), ("member", {"command": "kill", "member": "n1"}))
             assert (hello["source"], hello["detail"]) == ("view", "full")
             assert hello["can"] == ["partition", "key", "writer"]
-            assert {"membership", "pulse", "log", "raft", "cuts"} <= {one["kind"] for one in hello["records"]}
+            assert {"membership", "pulse", "log", "raft", "cuts"} <= {
+                record["kind"] for record in hello["records"]
+            }
             assert "does not run the members" in refused["message"]
             assert viewer.stop() == 0
             assert not [line for line in viewer.lines if not re.match("web|status|ready|event|stopped", line)]
@@ -131,12 +133,12 @@ def test_only_root_sees_more_than_the_status(tmp_path):
 
 
 @contextlib.contextmanager
-def real_etcd(folder, port, peer_port):
+def real_etcd(directory, port, peer_port):
     client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
     flags = [f"--{kind}-client-urls={client}" for kind in ("listen", "advertise")]
     flags += [f"--{kind}-peer-urls={peer}" for kind in ("listen", "initial-advertise")]
     words = [real_binary("etcd"), "--name=e1", f"--initial-cluster=e1={peer}", *flags]
-    with subprocess.Popen(words, cwd=folder, env=ENVIRONMENT, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(words, cwd=directory, env=ENVIRONMENT, stderr=subprocess.DEVNULL) as process:
         try:
             yield
         finally:

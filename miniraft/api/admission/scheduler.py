@@ -59,11 +59,11 @@ class Scheduler:
     def __init__(self, service: Service, limits: AdmissionLimits | None = None) -> None:
         self.limits = limits = limits or AdmissionLimits()
         self._host = host = service.host
-        self.clock = service.member.figures.clock
+        self.clock = service.member.metrics.clock
         self.open_until = _CLOSED  # until then, work may run without asking `may_run`
         sizes, applies = (
             (limits.write_window, limits.max_write_window, limits.write_burst),
-            service.member.figures.applies,
+            service.member.metrics.applies,
         )
         self.writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
         self.urgent_writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)

@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.admission.windows import PUT_BYTES, write_cost
 from miniraft.api.callers import common_name, token_of
-from miniraft.api.responses.memory import Holder, NoRoomError
+from miniraft.api.responses.memory import Holder, OutOfSpaceError
 from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import (
     OUT_OF_SPACE,
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from miniraft.api.admission.windows import Window
     from miniraft.api.call.route import Route
     from miniraft.api.context import Context, Endpoint
-    from miniraft.member.commands import Kind
+    from miniraft.member.commands import CommandKind
     from miniraft.member.service import Service
     from miniraft.pb.rpc_pb2 import ResponseHeader
 
@@ -102,7 +102,9 @@ class Call(Holder):
         """Returns the same header as a message. Revision 0 omits the field, as in the Cluster service."""
         return self.context.headers.message(self.context.service.revision if revision is None else revision)
 
-    async def propose(self, kind: Kind[Request, Result], request: bytes, operations: int = 0) -> Result:
+    async def propose(
+        self, kind: CommandKind[Request, Result], request: bytes, operations: int = 0
+    ) -> Result:
         """Replicates a request on behalf of the caller; returns the result of its command.
 
         `operations`: of a transaction, for its cost.
@@ -218,12 +220,12 @@ class Call(Holder):
 
     # Response memory --------------------------------------------------------------------------
     def reserve(self, size_bytes: int) -> None:
-        """Reserves memory for the response, as counted by `memory_for`. Raises NoRoomError.
+        """Reserves memory for the response, as counted by `memory_for`. Raises OutOfSpaceError.
 
         A unary call is then served again once there is room, so it must not have changed anything yet.
         """
         if not self.route.context.memory.reserve(self, size_bytes):
-            raise NoRoomError(size_bytes)
+            raise OutOfSpaceError(size_bytes)
 
     def count_unread(self) -> None:
         self.route.endpoint.send_failures += 1

@@ -30,7 +30,7 @@ class StreamCall(Call):
     fault: EtcdError | None  # a malformed request after `requests`: no more are accepted
     incoming: Signal
     on_incoming: Callable[[], None]  # called when requests begin to queue, after their end, or after a fault
-    room: Signal  # set when the client has read enough for more to be sent
+    writable: Signal  # set when the client has read enough for more to be sent
     background: Task | None  # see `run_in_background`
     shares_responses = True  # with other streams that send the same bytes
     pending_bytes: Callable[[], int] | None = None  # of responses that the operation has not written yet
@@ -42,7 +42,7 @@ class StreamCall(Call):
         self.fault = None
         self.incoming = Signal()
         self.on_incoming = self.incoming.set
-        self.room = Signal()
+        self.writable = Signal()
         self.background = None
 
     # Implemented by the subclass
@@ -64,7 +64,7 @@ class StreamCall(Call):
         raise NotImplementedError
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether more can be sent now: False while the client does not read."""
         raise NotImplementedError
 
@@ -112,15 +112,15 @@ class StreamCall(Call):
     async def send(self, response: bytes | Message) -> None:
         """Sends a response, then waits until the client has room for more."""
         self.send_now((response if isinstance(response, bytes) else response.SerializeToString(),))
-        await self.wait_for_room()
+        await self.wait_for_capacity()
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Waits until the client has read enough for more to be sent."""
-        while not self.has_room:
-            await self.room.wait()
+        while not self.has_capacity:
+            await self.writable.wait()
 
     def send_now(self, pieces: Sequence[bytes]) -> None:
-        """Sends a response without waiting, in pieces (see `responses/pieces.py`). Check `has_room` first."""
+        """Sends a response without waiting, in pieces (see `responses/pieces.py`). Check `has_capacity` first."""
         size_bytes = sum(map(len, pieces))
         self.route.endpoint.messages_sent += 1
         self.route.context.stream_sent(self, size_bytes)
@@ -129,7 +129,7 @@ class StreamCall(Call):
             self.context.memory.written(self)
 
     def send_all_now(self, responses: Sequence[bytes]) -> None:
-        """Sends several responses at nearly the cost of one, without waiting. Check `has_room` first."""
+        """Sends several responses at nearly the cost of one, without waiting. Check `has_capacity` first."""
         self.route.endpoint.messages_sent += len(responses)
         self.route.context.stream_sent(self, sum(map(len, responses)))
         self.write_all(responses)

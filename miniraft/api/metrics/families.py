@@ -50,23 +50,23 @@ def gauge(name: str, help_text: str, value: Value) -> Metric:
 def histogram(name: str, help_text: str, value: Histogram | Iterable[tuple[Labels, Histogram]]) -> Metric:
     """Returns a histogram family: a single histogram, or one for each set of labels."""
     labelled = [({}, value)] if isinstance(value, Histogram) else value
-    samples = [sample for labels, one in labelled for sample in _buckets(name, labels, one)]
+    samples = [sample for labels, histogram in labelled for sample in _buckets(name, labels, histogram)]
     return Metric("histogram", name, help_text, samples)
 
 
 def _samples(name: str, value: Value) -> list[Sample]:
     if isinstance(value, int | float):
         return [Sample(name, {}, value)]
-    return [Sample(name, labels, one) for labels, one in value]
+    return [Sample(name, labels, number) for labels, number in value]
 
 
-def _buckets(name: str, labels: Labels, one: Histogram) -> Iterator[Sample]:
+def _buckets(name: str, labels: Labels, histogram: Histogram) -> Iterator[Sample]:
     total = 0
-    bounds = [*map(go_number, one.bounds), "+Inf"]
-    for bound, count in zip(bounds, one.counts, strict=True):
+    bounds = [*map(go_number, histogram.bounds), "+Inf"]
+    for bound, count in zip(bounds, histogram.counts, strict=True):
         total += count
         yield Sample(f"{name}_bucket", {**labels, "le": bound}, total)
-    yield Sample(f"{name}_sum", labels, one.sum)
+    yield Sample(f"{name}_sum", labels, histogram.sum)
     yield Sample(f"{name}_count", labels, total)
 
 

@@ -14,8 +14,8 @@ from miniraft.member.maintenance.alarms import alarm_name
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from miniraft.api.metrics.counters import Metrics
     from miniraft.api.metrics.families import Metric
-    from miniraft.api.metrics.figures import Metrics
     from miniraft.member.member import Member
     from miniraft.member.service import Service
 
@@ -40,46 +40,46 @@ def all_families(service: Service, metrics: Metrics) -> Iterator[Metric]:
 
 
 def _raft(member: Member) -> Iterable[Metric]:
-    status, figures = member.status(), member.figures
+    status, metrics = member.status(), member.metrics
     leads = status.leader == member.member_id
     yield gauge("etcd_server_has_leader", "Whether a leader is known.", bool(status.leader))
     yield gauge("etcd_server_is_leader", "Whether this member is the leader.", leads)
     yield gauge("etcd_server_is_learner", "Whether this member is a learner.", status.is_learner)
-    yield counter("etcd_server_leader_changes_seen_total", "Leader changes noticed.", figures.leader_changes)
+    yield counter("etcd_server_leader_changes_seen_total", "Leader changes noticed.", metrics.leader_changes)
     # As in etcd, these two are gauges although they only increase.
     yield gauge("etcd_server_proposals_committed_total", "Commit index.", status.commit_index)
     yield gauge("etcd_server_proposals_applied_total", "Applied index.", status.applied_index)
     yield gauge("etcd_server_proposals_pending", "Proposals in flight.", status.pending_proposals)
-    yield counter("etcd_server_proposals_failed_total", "Proposals that failed.", figures.proposals_failed)
+    yield counter("etcd_server_proposals_failed_total", "Proposals that failed.", metrics.proposals_failed)
     yield counter(
         "etcd_server_heartbeat_send_failures_total",
         "Heartbeats that the leader sent late because it was overloaded.",
-        figures.heartbeats_late,
+        metrics.heartbeats_late,
     )
     yield counter(
         "etcd_server_slow_read_indexes_total",
         "Read index rounds that took too long.",
-        figures.read_rounds_slow,
+        metrics.read_rounds_slow,
     )
     yield counter(
         "etcd_server_read_indexes_failed_total",
         "Read index rounds that failed.",
-        figures.read_rounds_failed,
+        metrics.read_rounds_failed,
     )
     yield counter(
         "etcd_server_learner_promote_successes",
         "Learners promoted while this member was the leader.",
-        figures.learner_promotions,
+        metrics.learner_promotions,
     )
     yield counter(
         "etcd_server_learner_promote_failures",
         "Learners that could not be promoted while this member was the leader.",
-        [({"Reason": reason}, count) for reason, count in figures.learner_promotion_failures.items()],
+        [({"Reason": reason}, count) for reason, count in metrics.learner_promotion_failures.items()],
     )
 
 
 def _applies(member: Member) -> Iterable[Metric]:
-    applies = member.figures.applies
+    applies = member.metrics.applies
     yield counter(
         "etcd_server_slow_apply_total",
         "Slow applies and reads.",
@@ -118,7 +118,7 @@ def _identity(member: Member) -> Iterable[Metric]:
 
 def _known_peers(member: Member, metrics: Metrics) -> Metric:
     known = dict.fromkeys(filter(member.cluster.is_removed, metrics.peers()), 0)
-    known |= {one.id: 1 for one in member.cluster.members()}
+    known |= {listed.id: 1 for listed in member.cluster.members()}
     return gauge(
         "etcd_network_known_peers",
         "1 for each member, this one too; 0 for a peer that was removed since the start.",

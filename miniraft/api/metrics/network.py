@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
     from miniraft.api.admission.scheduler import Scheduler
     from miniraft.api.context import Context, Endpoint
+    from miniraft.api.metrics.counters import PeerStatistics
     from miniraft.api.metrics.families import Labels, Metric
-    from miniraft.api.metrics.figures import PeerStatistics
     from miniraft.api.responses.memory import ResponseMemory
 
 _STREAMS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
@@ -69,7 +69,9 @@ def _by_success(pairs: Iterable[tuple[Labels, Sequence[BatchedHistogram]]]) -> l
     """Adds up the histograms (failed, succeeded) that have the same labels; leaves out empty ones."""
     totals: dict[tuple[tuple[str, str], ...], Histogram] = {}
     for labels, pair in pairs:
-        for success, seconds in zip(("false", "true"), (one.settle() for one in pair), strict=True):
+        for success, seconds in zip(
+            ("false", "true"), (statistics.settle() for statistics in pair), strict=True
+        ):
             if seconds.count:
                 totals.setdefault((*labels.items(), ("success", success)), Histogram(seconds.bounds)).add(
                     seconds
@@ -121,11 +123,11 @@ def _calls(methods: Sequence[tuple[Labels, list[Endpoint]]]) -> Iterable[Metric]
     def total(count: Callable[[Endpoint], int]) -> list[tuple[Labels, float]]:
         return [(labels, sum(map(count, same))) for labels, same in methods]
 
-    yield counter("grpc_server_started_total", "Calls started.", total(lambda one: one.started))
+    yield counter("grpc_server_started_total", "Calls started.", total(lambda method: method.started))
     yield counter(
-        "grpc_server_msg_received_total", "Messages received.", total(lambda one: one.messages_received)
+        "grpc_server_msg_received_total", "Messages received.", total(lambda method: method.messages_received)
     )
-    yield counter("grpc_server_msg_sent_total", "Messages sent.", total(lambda one: one.messages_sent))
+    yield counter("grpc_server_msg_sent_total", "Messages sent.", total(lambda method: method.messages_sent))
     handled = [
         ({**labels, "grpc_code": code.go_name}, sum(endpoint.handled[code] for endpoint in same))
         for labels, same in methods
@@ -215,7 +217,9 @@ def peer_families(own_id: str, peers: Mapping[int, PeerStatistics]) -> Iterable[
             yield make(f"etcd_network_{name}", help_text, values)
     for name, help_text, label, attribute in _TIMES:
         times = [({label: peer}, getattr(statistics, attribute)) for peer, statistics in named]
-        yield histogram(f"etcd_network_{name}", help_text, [one for one in times if one[1].count])
+        yield histogram(
+            f"etcd_network_{name}", help_text, [labelled for labelled in times if labelled[1].count]
+        )
     pairs = [({"Local": own_id, "Remote": peer}, statistics) for peer, statistics in named]
     yield gauge(
         "etcd_network_active_peers",

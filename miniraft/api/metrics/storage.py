@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.api.metrics.counters import SYNC_SECONDS, TRANSFER_SECONDS
 from miniraft.api.metrics.families import counter, gauge, histogram
-from miniraft.api.metrics.figures import SYNC_SECONDS, TRANSFER_SECONDS
 from miniraft.common.histogram import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from miniraft.api.metrics.counters import Metrics
     from miniraft.api.metrics.families import Metric
-    from miniraft.api.metrics.figures import Metrics
     from miniraft.member.member import Member
 
 
@@ -84,13 +84,13 @@ def _disk(member: Member, metrics: Metrics) -> Iterable[Metric]:
         ("snap_db_fsync", "Time to sync a snapshot of the leader.", synced),
         ("snap_db_save_total", "Time to receive a snapshot of the leader and sync it.", received),
         ("mvcc_hash", "Time to hash the whole store.", storage.hash_seconds),
-        ("mvcc_hash_rev", "Time to hash the keyspace at a revision.", member.figures.hash_seconds),
+        ("mvcc_hash_rev", "Time to hash the keyspace at a revision.", member.metrics.hash_seconds),
     ):
         yield histogram(f"etcd_{name}_duration_seconds", help_text, seconds)
 
 
 def _operations(member: Member) -> Iterable[Metric]:
-    operations = member.figures.operations
+    operations = member.metrics.operations
     yield counter("etcd_mvcc_put_total", "Puts.", operations.puts)
     yield counter("etcd_mvcc_delete_total", "Deletes.", operations.deletes)
     yield counter("etcd_mvcc_range_total", "Ranges.", operations.ranges)
@@ -109,7 +109,7 @@ def _operations(member: Member) -> Iterable[Metric]:
 
 
 def _compactions(member: Member, metrics: Metrics) -> Iterable[Metric]:
-    compactions = member.figures.compactions
+    compactions = member.metrics.compactions
     yield histogram(
         "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
         "Time for which one step of a compaction blocks other work.",

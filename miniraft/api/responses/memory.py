@@ -42,7 +42,7 @@ _POLL_MS: Final = 1000
 _BUSY_POLL_MS: Final = 20  # while calls wait
 
 
-class NoRoomError(Exception):
+class OutOfSpaceError(Exception):
     """Unwinds a call that has to wait for memory, and with it all that the call has built."""
 
     def __init__(self, size_bytes: int) -> None:
@@ -104,7 +104,7 @@ class _Part:
         self.line: dict[Caller, dict[Claim, None]] = {}
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         return self.used_bytes < self.limit_bytes
 
     def join(self, claim: Claim) -> None:
@@ -213,7 +213,7 @@ class ResponseMemory:
         return None
 
     def admit_response(self, call: Call, size_bytes: int) -> None:
-        """Call this before a unary response is written, and `written` after it. Raises NoRoomError."""
+        """Call this before a unary response is written, and `written` after it. Raises OutOfSpaceError."""
         main, size_bytes = self._main, call.memory_for(size_bytes)
         fits = not main.line and main.used_bytes + size_bytes <= main.limit_bytes
         if call.is_read and not fits:
@@ -287,11 +287,11 @@ class ResponseMemory:
         """Admits one call of each line, because each starts to read at once."""
         self._is_admission_due = False
         main, lane = self._main, self._lane
-        if main.line and main.has_room and self._turn is None:
+        if main.line and main.has_capacity and self._turn is None:
             self._turn = main.next()
             self._resume(self._turn, main)
-        if lane.line and (lane.has_room or (main.has_room and not main.line)):
-            self._resume(lane.next(), lane if lane.has_room else main)
+        if lane.line and (lane.has_capacity or (main.has_capacity and not main.line)):
+            self._resume(lane.next(), lane if lane.has_capacity else main)
 
     def _resume(self, claim: Claim, part: _Part) -> None:
         if claim.waiting is not None:
@@ -323,16 +323,16 @@ class ResponseMemory:
         if self._claims:
             self._poll_within(_BUSY_POLL_MS if self.waiting_count else _POLL_MS)
         for part in (self._main, self._lane):
-            if part.line and not part.has_room:
+            if part.line and not part.has_capacity:
                 self._cut_off_stalled(part, now_ms)
         self._schedule_admission()
 
     def _cut_off_stalled(self, part: _Part, now_ms: int) -> None:
         """Ends responses that are not being read, the longest stalled first, until the part has room."""
-        holders = (one for one in self._claims if one.part is part and one.size_bytes)
-        stalled = [one for one in holders if now_ms - one.read_ms >= STALL_MS]
-        for claim in sorted(stalled, key=lambda one: one.read_ms):
-            if part.has_room:
+        holders = (claim for claim in self._claims if claim.part is part and claim.size_bytes)
+        stalled = [claim for claim in holders if now_ms - claim.read_ms >= STALL_MS]
+        for claim in sorted(stalled, key=lambda held: held.read_ms):
+            if part.has_capacity:
                 return
             call = claim.call
             self.cut_off_count += 1

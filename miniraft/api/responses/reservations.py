@@ -47,7 +47,7 @@ _UNSTORED_COPIES = 2  # changes that the store's size does not include: pending 
 
 
 def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> Steps[Result]:
-    """Runs a read, and reserves memory for the pairs that it yields. Raises NoRoomError.
+    """Runs a read, and reserves memory for the pairs that it yields. Raises OutOfSpaceError.
 
     `keeps_pairs`: they are encoded only when the read is complete, not step by step.
     """
@@ -70,9 +70,9 @@ def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> 
 
 
 def reserve_for_encoding(call: Call, result: TxnResult) -> None:
-    """Reserves memory for the response to a read-only transaction. Raises NoRoomError."""
+    """Reserves memory for the response to a read-only transaction. Raises OutOfSpaceError."""
     if result.size_bytes > SMALL_RESPONSE_BYTES and not result.is_too_large:
-        count = sum(len(one.kvs) for one in result.responses if isinstance(one, RangeResult))
+        count = sum(len(response.kvs) for response in result.responses if isinstance(response, RangeResult))
         if count <= STEP_KEYS:  # more were read in steps, and have their memory
             call.reserve(result.size_bytes + call.memory_for(result.size_bytes))
 
@@ -80,12 +80,12 @@ def reserve_for_encoding(call: Call, result: TxnResult) -> None:
 async def reserve_for_read(call: Call, returning: Sequence[Returning]) -> None:
     """Refuses a read that is too large, and reserves memory for its ranges that are sorted by value.
 
-    Raises RESOURCE_EXHAUSTED, NoRoomError.
+    Raises RESOURCE_EXHAUSTED, OutOfSpaceError.
     """
     ranges = [*map(_range_of, returning)]
     if _may_be_too_large(call.service.member, ranges):
         await _measure(call, ranges)
-    if by_value := [one for one in ranges if one.sort_target == _BY_VALUE]:
+    if by_value := [request for request in ranges if request.sort_target == _BY_VALUE]:
         call.reserve(_PAIRS_AND_RESPONSE * call.memory_for(*await _measure(call, by_value)))
 
 
@@ -104,7 +104,7 @@ async def reserve_for_write(
 ) -> None:
     """Reserves memory for the pairs that a write may return, in either branch.
 
-    Raises RESOURCE_EXHAUSTED if they are too large, NoRoomError.
+    Raises RESOURCE_EXHAUSTED if they are too large, OutOfSpaceError.
     """
     service = call.route.context.service
     if service.authorization.enabled:

@@ -68,7 +68,7 @@ class DelayedRenewals:
         waiting = [
             stream
             for stream in self._streams
-            if (stream.taken or stream.call.requests) and (stream.has_ended or stream.call.has_room)
+            if (stream.taken or stream.call.requests) and (stream.has_ended or stream.call.has_capacity)
         ]
         delayed = [stream for stream in waiting if stream.has_ended or stream in self._waiting]
         self._waiting = set(waiting)

@@ -105,7 +105,7 @@ async def keep_alive(call: StreamCall) -> None:
     with call.context.renewals.delayed.recording(call) as recorded:
         while True:
             await call.context.renewals.serve(call)
-            await call.wait_for_room()
+            await call.wait_for_capacity()
             requests = await call.receive_some(rpc.LeaseKeepAliveRequest, MAX_BATCH)
             if not requests:
                 return

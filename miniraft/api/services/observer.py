@@ -58,7 +58,7 @@ async def observe(call: StreamCall) -> None:
     service = call.service
     host, viewers = service.host, call.context.viewers
     if len(viewers) >= MAX_VIEWERS:
-        stalled = next((other for other in viewers if not other.has_room), None)
+        stalled = next((other for other in viewers if not other.has_capacity), None)
         if stalled is None:
             raise _TooManyViewers
         stalled.cut_off(_NotRead())

@@ -29,5 +29,5 @@ def serve_plain_get(call: Call, raw: bytes) -> bytes | None:
     call.is_read = True
     keyspace = member.keyspace
     pair = keyspace.get(raw[2:-2])
-    context.range_seconds[True].observe(member.figures.applies.read(READ, call.began))
+    context.range_seconds[True].observe(member.metrics.applies.read(READ, call.began))
     return one_key_response(context.headers.field(keyspace.revision), pair)

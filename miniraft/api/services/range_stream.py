@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.operation import stream
 from miniraft.api.responses.encoding import long_range_response
-from miniraft.api.responses.memory import NoRoomError
+from miniraft.api.responses.memory import OutOfSpaceError
 from miniraft.api.responses.pieces import enclosed
 from miniraft.api.responses.reservations import reserving
 from miniraft.errors import Code, KnownError
@@ -78,7 +78,7 @@ async def _send_parts(call: StreamCall, request: rpc.RangeRequest) -> None:
         part_keys = _next_part_keys(len(result.kvs), sent_bytes, service.member.limits.max_request_bytes)
         request.key = KeyValue.FromString(result.kvs[-1]).key + b"\0"
         del result  # not counted while the client does not read
-        await call.wait_for_room()
+        await call.wait_for_capacity()
         await service.turns.next()
 
 
@@ -91,7 +91,7 @@ async def _read_part(call: StreamCall, request: rpc.RangeRequest, max_bytes: int
                     reserving(call, keyspace.range_in_steps(request), keeps_pairs=True), max_bytes
                 )
             )
-        except NoRoomError as error:
+        except OutOfSpaceError as error:
             size_bytes = error.size_bytes  # waiting here would keep the pairs, through the traceback
         await call.context.memory.wait(call, size_bytes)
 

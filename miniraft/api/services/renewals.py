@@ -125,7 +125,7 @@ class SharedRenewals:
             left = self._served.get(call)
             if left is None:
                 continue  # the stream has ended
-            if not can_share or call.requests_have_ended or call.fault is not None or not call.has_room:
+            if not can_share or call.requests_have_ended or call.fault is not None or not call.has_capacity:
                 left.resolve(None)
             elif len(requests) >= MAX_BATCH:
                 self._ready[call] = None

@@ -55,10 +55,10 @@ async def _is_authorized(call: StreamCall, watches: WatchStream, request: WatchR
     """Whether the client is authorized; if not, sends the refusal."""
     if not call.service.authorization.enabled or not request.HasField("create_request"):
         return True
-    wanted = request.create_request
+    creation = request.create_request
     try:
         caller = await call.caller()
-        call.service.authorization.check_read(caller, wanted.key or FIRST_KEY, wanted.range_end)
+        call.service.authorization.check_read(caller, creation.key or FIRST_KEY, creation.range_end)
         call.user = caller.username
     except EtcdError as error:
         watches.refuse(f"rpc error: code = {error.code.go_name} desc = {error.message}")
@@ -69,9 +69,9 @@ async def _is_authorized(call: StreamCall, watches: WatchStream, request: WatchR
 def _handle(sender: _Sender, request: WatchRequest, planner: _ProgressPlanner) -> None:
     watches, kind = sender.watches, request.WhichOneof("request_union")
     if kind == "create_request":
-        wanted = request.create_request
-        sender.new_watches.add(wanted.key or FIRST_KEY, wanted.range_end)
-        watcher = watches.create(wanted)
+        creation = request.create_request
+        sender.new_watches.add(creation.key or FIRST_KEY, creation.range_end)
+        watcher = watches.create(creation)
         if watcher is not None and watcher.wants_progress:
             planner.begin()
     elif kind == "cancel_request":
@@ -138,7 +138,7 @@ class _Sender:
         """Sends pending messages for as long as the client has room."""
         call, watches, unsent = self._call, self.watches, self._unsent
         try:
-            while call.has_room and self._long is None and not self.new_watches.are_in_doubt:
+            while call.has_capacity and self._long is None and not self.new_watches.are_in_doubt:
                 if unsent:
                     call.send_now(unsent.popleft())
                     continue
@@ -153,7 +153,7 @@ class _Sender:
 
     def _is_being_read(self) -> bool:
         before, self._unsent_bytes = self._unsent_bytes, self._call.unsent_bytes
-        return self._call.has_room or self._unsent_bytes != before
+        return self._call.has_capacity or self._unsent_bytes != before
 
     def _notice_sent(self, notice: Notice) -> None:
         if notice.cancel_reason and not notice.created:  # etcd's Go client does not pass the reason on
@@ -168,7 +168,7 @@ class _Sender:
     def send_at_once(self, message: EventsMessage) -> bool:
         """See WatchStream. Called only if no other message is pending there."""
         call = self._call
-        if self._unsent or self._long is not None or not call.has_room or self.new_watches.are_in_doubt:
+        if self._unsent or self._long is not None or not call.has_capacity or self.new_watches.are_in_doubt:
             return False
         if message.size_bytes > SMALL_RESPONSE_BYTES and (message.is_long or not call.shares_responses):
             return False  # this stream needs memory of its own for it
@@ -182,7 +182,7 @@ class _Sender:
         responses = self._responses(message)
         if responses is None:
             self._long = cast("EventsMessage", message)
-            self._call.room.set()  # wakes `run`
+            self._call.writable.set()  # wakes `run`
             return
         self._call.send_now(responses[0])
         if len(responses) > 1:
@@ -198,7 +198,7 @@ class _Sender:
             memory.add(call, total_bytes)
             return True
         # If the stream has something to send, the watcher tries again after that.
-        if not self._is_waiting and call.has_room and not self._pending_bytes():
+        if not self._is_waiting and call.has_capacity and not self._pending_bytes():
             self._is_waiting = True
             memory.wait(call, size_bytes).when_done(partial(self._granted, size_bytes))
         return False
@@ -219,7 +219,7 @@ class _Sender:
         """Continues to send each time the client has room again, and encodes long messages."""
         call = self._call
         while True:
-            await call.room.wait()
+            await call.writable.wait()
             if self._long is not None:
                 await call.service.turns.next()  # many streams may have got the message in this turn
                 self._unsent += await call.service.in_turns(call.context.watch_responses.in_steps(self._long))

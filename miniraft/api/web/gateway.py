@@ -270,7 +270,7 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
         else:
             self.begin(raw, request)
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         """See Receiver. Not needed for a single response."""
 
     def respond(self, message: bytes) -> None:
@@ -367,16 +367,16 @@ class JsonStreamCall(_JsonCall, StreamCall):
 
     # Responses --------------------------------------------------------------------------------
     @property
-    def has_room(self) -> bool:
-        return self.exchange.has_room and self._conversion is None
+    def has_capacity(self) -> bool:
+        return self.exchange.has_capacity and self._conversion is None
 
     @property
     def waits_for_client(self) -> bool:
         """See Call. Unsent bytes may all be in the socket's buffer, while more responses are pending."""
-        return self.unsent_bytes > 0 or not self.exchange.has_room
+        return self.unsent_bytes > 0 or not self.exchange.has_capacity
 
-    def room_available(self) -> None:
-        self.room.set()
+    def capacity_available(self) -> None:
+        self.writable.set()
 
     def write(self, pieces: Sequence[bytes], _size_bytes: int) -> None:
         """See StreamCall. Each line is sent as a separate chunk, because some clients rely on it."""
@@ -388,7 +388,7 @@ class JsonStreamCall(_JsonCall, StreamCall):
 
     def _write_line(self, texts: list[bytes]) -> None:
         self.exchange.write(b'{"result":', *texts, b"}\n")
-        self.room.set()
+        self.writable.set()
 
     def finish(self) -> None:
         self._start()

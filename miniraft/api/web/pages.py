@@ -23,7 +23,7 @@ from miniraft.pb.rpc_pb2 import RangeRequest
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from miniraft.api.metrics.figures import Metrics
+    from miniraft.api.metrics.counters import Metrics
     from miniraft.http.exchange import Headers, RequestHead
     from miniraft.member.service import Service
 

@@ -35,7 +35,7 @@ def find_roots(client: Client) -> Roots:
 
     with suppress(PermissionDeniedError):
         listed = islice(client.list_folder("/"), _MAX_FOLDERS)
-        for folder in dict.fromkeys((kubernetes.ROOT, *(one.key for one in listed if one.is_folder))):
+        for folder in dict.fromkeys((kubernetes.ROOT, *(entry.key for entry in listed if entry.is_folder))):
             if own := [root for root in (folder, folder + b"registry/") if is_object(root + b"namespaces/")]:
                 roots.main.extend(own)
             elif folder != kubernetes.ROOT and is_object(folder):

@@ -126,7 +126,7 @@ def with_roots(call: Invocation, selection: Selection, client: Client) -> Select
         call.console.error_line(
             f"Kubernetes's keys are under {', '.join(map(values.word, (root, *others)))}."
         )
-    if left_out := [values.word(one) for one in further if one not in (root, *others)]:
+    if left_out := [values.word(prefix) for prefix in further if prefix not in (root, *others)]:
         call.console.error_line(f"Warning: the objects under {', '.join(left_out)} are left out.")
     return selection._replace(name=root, further_roots=tuple(others))
 

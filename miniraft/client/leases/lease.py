@@ -281,4 +281,4 @@ class Leases(Part[Mode]):
     async def list(self) -> tuple[int, ...]:
         """Returns the ids of all leases."""
         found = await self._connection.call(LEASE_LEASES, pb.LeaseLeasesRequest())
-        return tuple(one.ID for one in found.leases)
+        return tuple(lease.ID for lease in found.leases)

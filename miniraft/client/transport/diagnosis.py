@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.contexts import EtcdContext
-from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_AUTHORITY, weakness
+from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_CA, weakness
 from miniraft.client.transport.certificates import make_context, secure
 from miniraft.client.transport.endpoints import connect, host_and_port, uses_tls
 from miniraft.common.advice import Advice, Setting, Words
@@ -322,13 +322,13 @@ _CLIENT_CERTIFICATE_ALERTS = (
 
 def _certificate_cause(endpoint: _Endpoint, error: ssl.SSLCertVerificationError) -> Cause:
     code = error.verify_code
-    if code in UNKNOWN_AUTHORITY and endpoint.given_context:
+    if code in UNKNOWN_CA and endpoint.given_context:
         return Cause(
             "the server's certificate is signed by an authority unknown to ssl_context",
             f"{endpoint.peer_port_hint}Load that CA's certificate with load_verify_locations().",
             is_permanent=True,
         )
-    if code in UNKNOWN_AUTHORITY:
+    if code in UNKNOWN_CA:
         trusted = endpoint.files[0] or "the system's CAs"
         return Cause(
             f"the server's certificate is signed by an authority unknown to {trusted}",

@@ -238,7 +238,7 @@ class _Replay:
         self._probe_at: float | None = None  # when to send the empty range; infinite once it has been sent
         self._is_probing = False
 
-    async def receive(self, connection: Connection, wanted: int) -> pb.WatchResponse | None:
+    async def receive(self, connection: Connection, min_revision: int) -> pb.WatchResponse | None:
         """Returns events, progress or a cancellation, or None if none has come yet. Raises RpcFailure."""
         try:
             message = await self.stream.receive(min(self._pause_seconds, connection.left))
@@ -259,8 +259,8 @@ class _Replay:
         if response.created and not response.canceled:
             if not response.watch_id:
                 # A proxy that shares another watch's stream makes up the header.
-                revision = response.header.revision if response.header.cluster_id else wanted
-                await self._confirm(connection, revision, wanted)
+                revision = response.header.revision if response.header.cluster_id else min_revision
+                await self._confirm(connection, revision, min_revision)
             return None
         if response.watch_id > 0 and response.compact_revision:
             return await self._mark(response.watch_id)
@@ -269,9 +269,11 @@ class _Replay:
             self._probe_at = None
         return response
 
-    async def _confirm(self, connection: Connection, revision: int, wanted: int) -> None:
-        if revision < wanted:
-            raise RpcFailure(Code.UNAVAILABLE, f"the member is at revision {revision}, not yet at {wanted}")
+    async def _confirm(self, connection: Connection, revision: int, min_revision: int) -> None:
+        if revision < min_revision:
+            raise RpcFailure(
+                Code.UNAVAILABLE, f"the member is at revision {revision}, not yet at {min_revision}"
+            )
         self._needs_marks = not await reports_progress(connection, self.endpoint)
         self._revision = revision
         await self._ask()

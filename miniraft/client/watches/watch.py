@@ -65,11 +65,11 @@ class Event(NamedTuple):
         return not self.deleted and self.pair.create_revision == self.pair.mod_revision
 
 
-def compacted(oldest: int, wanted: int) -> CompactedError:
+def compacted(oldest: int, requested: int) -> CompactedError:
     """Returns the error for a watch whose next revision has been compacted."""
     error = CompactedError(errors.Compacted.code, errors.Compacted.message)
     error.revision = oldest
-    return explain(error, f"revision {wanted} has been compacted; the oldest available is {oldest}")
+    return explain(error, f"revision {requested} has been compacted; the oldest available is {oldest}")
 
 
 def to_event(message: pb.Event) -> Event:
@@ -386,7 +386,7 @@ class Watch(ResumingFeed[Mode, Event]):
         self._fragments.extend(response.events)
         if response.created or response.fragment:
             return
-        events = [to_event(one) for one in self._fragments if one.kv.mod_revision >= position]
+        events = [to_event(event) for event in self._fragments if event.kv.mod_revision >= position]
         if events:
             last, position = events[-1], events[-1].revision + 1
             # No call comes between these statements, so no KeyboardInterrupt does.

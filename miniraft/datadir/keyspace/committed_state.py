@@ -11,7 +11,7 @@ import lmdb
 from google_crc32c import extend
 
 from miniraft.common import system
-from miniraft.datadir.disk import FILE_MODE, sync_folder
+from miniraft.datadir.disk import FILE_MODE, sync_directory
 from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, as_os_error
 from miniraft.datadir.keyspace.packing import plain_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
@@ -120,7 +120,7 @@ class CommittedState:
             self._environment.copyfd(descriptor, compact=True, txn=self._transaction)
             if sync:
                 system.sync(descriptor)
-                sync_folder(path.parent)
+                sync_directory(path.parent)
         except BaseException as error:
             # Converted first: once the file is gone, the disk no longer looks full.
             converted = as_os_error(error, Path(self._name)) if isinstance(error, lmdb.Error) else None

@@ -17,8 +17,8 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft.common.program import install_command
-from miniraft.datadir.disk import FILE_MODE, make_folder, sync_folder
-from miniraft.datadir.room import NoRoomError, is_address_space_limited, is_disk_full, no_address_space
+from miniraft.datadir.disk import FILE_MODE, make_directory, sync_directory
+from miniraft.datadir.space import OutOfSpaceError, is_address_space_limited, is_disk_full, no_address_space
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
 
 if TYPE_CHECKING:
@@ -89,7 +89,7 @@ def check_library() -> None:
 
 def create_file(path: Path) -> None:
     """Atomically and durably creates an empty store. Raises OSError."""
-    make_folder(path.parent)
+    make_directory(path.parent)
     unfinished = path.with_name(path.name + _UNFINISHED_SUFFIX)
     unfinished.unlink(missing_ok=True)
     environment, _ = open_file(unfinished, SMALLEST_MAP_BYTES, unsafe_no_fsync=False)
@@ -102,7 +102,7 @@ def create_file(path: Path) -> None:
     finally:
         environment.close()
     unfinished.replace(path)
-    sync_folder(path.parent)
+    sync_directory(path.parent)
 
 
 def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any, int]:
@@ -175,8 +175,8 @@ def _name_with_locks(path: Path) -> Iterator[Path]:
         elsewhere = _locks_elsewhere(path)
         if elsewhere is None:
             raise OSError(error.errno, f"{error.strerror}: free some disk space", str(locks)) from error
-        with elsewhere as folder:
-            yield Path(folder, path.name)
+        with elsewhere as directory:
+            yield Path(directory, path.name)
     else:
         yield path
     finally:
@@ -187,16 +187,16 @@ def _name_with_locks(path: Path) -> Iterator[Path]:
 def _locks_elsewhere(path: Path) -> tempfile.TemporaryDirectory[str] | None:
     """Returns a private folder with a link to the file and a lock file, if there is room for one."""
     for parent in ("/dev/shm", None):  # noqa: S108 (the folder in it has a random name)
-        folder = None
+        directory = None
         try:
-            folder = tempfile.TemporaryDirectory(prefix="miniraft-", dir=parent)
-            Path(folder.name, path.name).symlink_to(path.absolute())
-            _write_locks(Path(folder.name, path.name + _LOCKS_SUFFIX))
+            directory = tempfile.TemporaryDirectory(prefix="miniraft-", dir=parent)
+            Path(directory.name, path.name).symlink_to(path.absolute())
+            _write_locks(Path(directory.name, path.name + _LOCKS_SUFFIX))
         except OSError:
-            if folder is not None:
-                folder.cleanup()
+            if directory is not None:
+                directory.cleanup()
         else:
-            return folder
+            return directory
     return None
 
 
@@ -235,7 +235,7 @@ def open_tables(environment: Any, path: Path) -> Tables:
         with environment.begin(write=True) as transaction:  # only a commit makes the handles valid
             buckets, packing = find_tables(environment, transaction, path)
             return Tables(
-                buckets, packing or [environment.open_db(one, transaction) for one in _PACKING_NAMES]
+                buckets, packing or [environment.open_db(name, transaction) for name in _PACKING_NAMES]
             )
     except lmdb.Error as error:
         raise as_os_error(error, path) from error
@@ -274,7 +274,7 @@ def checked_runs(
                     key = next(key for key, value in some if crc32c(key + value))
                     raise StoreDamaged(name, f"the checksum of {key.hex()} in the table {table} is wrong")
                 if not all(map(lt, [before, *keys], keys)):
-                    key = next(key for one, key in pairwise([before, *keys]) if one >= key)
+                    key = next(key for previous, key in pairwise([before, *keys]) if previous >= key)
                     raise StoreDamaged(name, f"{key.hex()} is out of order in the table {table}")
                 count, before = count + len(keys), keys[-1]
                 yield keys, stored, joined
@@ -308,7 +308,7 @@ def as_os_error(error: lmdb.Error, path: Path) -> OSError:
     if _system_error(error) == errno.EIO and is_disk_full(path.parent):
         number = errno.ENOSPC
     if number in (errno.ENOSPC, errno.EDQUOT):
-        return NoRoomError(number, os.strerror(number), str(path))
+        return OutOfSpaceError(number, os.strerror(number), str(path))
     return OSError(number, f"the store failed: {text}", str(path))
 
 

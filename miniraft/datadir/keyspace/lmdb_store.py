@@ -45,7 +45,12 @@ from miniraft.datadir.keyspace.packing import MARKER, PackedValues
 from miniraft.datadir.keyspace.reclaiming import Reclaimer, copy_allowance_bytes, no_work, parts_owed
 from miniraft.datadir.keyspace.rewriting import LOAD_BYTES, load_some, rewrite, rewrite_in_process
 from miniraft.datadir.keyspace.uncommitted import Changes, merge
-from miniraft.datadir.room import NoRoomError, has_address_space, is_address_space_limited, no_address_space
+from miniraft.datadir.space import (
+    OutOfSpaceError,
+    has_address_space,
+    is_address_space_limited,
+    no_address_space,
+)
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, CheckedStore, StoreDamaged
 
 if TYPE_CHECKING:
@@ -99,7 +104,7 @@ class LmdbStore(CheckedStore):
         self._pending_bytes = 0
         self._commit: LmdbCommit | None = None
         self._committing = 0, 0  # its operations and bytes
-        self._found_no_room = False  # in the last commit
+        self._was_out_of_space = False  # in the last commit
         self._readers_at_reclaiming: list[CommittedState] = []  # they keep the pages that it has copied
         self._defragmented: OpenFile | None = None  # has replaced the old file, but is not in use yet
         self._replaced: list[OpenFile] = []  # earlier files that are still being read
@@ -162,8 +167,8 @@ class LmdbStore(CheckedStore):
     def _unpack_each(self, keys: Sequence[bytes], stored: list[bytes], max_bytes: int) -> list[bytes]:
         found, unpack = [], self._packed.unpack
         try:
-            for key, one in zip(keys, stored, strict=True):
-                value = (unpack(key, one) if one[0] == MARKER else one)[_WITHOUT_CHECKSUM]
+            for key, record in zip(keys, stored, strict=True):
+                value = (unpack(key, record) if record[0] == MARKER else record)[_WITHOUT_CHECKSUM]
                 found.append(value)
                 max_bytes -= len(value)
                 if max_bytes < 0:
@@ -272,19 +277,19 @@ class LmdbStore(CheckedStore):
 
     # Commits ------------------------------------------------------------------------------
     def begin_commit(self) -> LmdbCommit | None:
-        """See `Store.begin_commit`. Raises NoRoomError if the map cannot grow; the changes stay pending."""
+        """See `Store.begin_commit`. Raises OutOfSpaceError if the map cannot grow; the changes stay pending."""
         if self.failure is not None:
             raise self.refusal()
         if self._commit is not None or self.is_changing or self._defragmented:
             return None
         allowance_bytes = 0
         # After a failure the changes go alone, since they may fit into free pages where more does not.
-        if self.can_reclaim() and not (self._found_no_room and self._pending_operations):
+        if self.can_reclaim() and not (self._was_out_of_space and self._pending_operations):
             free_bytes = self._size_bytes - self._used_bytes
             allowance_bytes = copy_allowance_bytes(self._size_bytes, free_bytes, self._pending_bytes)
         elif not self._pending_operations:
             return None
-        if not self._make_room(self._pending_bytes + allowance_bytes):
+        if not self._grow_map_for(self._pending_bytes + allowance_bytes):
             return None
         reclaiming = self._reclaiming(allowance_bytes) if allowance_bytes else no_work
         commit = self._commit = LmdbCommit(self, self._layers[::-1], reclaiming)
@@ -319,7 +324,7 @@ class LmdbStore(CheckedStore):
         """Implements `Commit.finish`."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
-        self._commit, self._found_no_room = None, False
+        self._commit, self._was_out_of_space = None, False
         self._reclaimer.committed()
         del self._layers[self._pending_layers :]
         self._list_values()
@@ -327,8 +332,8 @@ class LmdbStore(CheckedStore):
         self._begin_reader()
 
     def retract_commit(self) -> None:
-        """Makes the changes of the running commit pending again, after its `write` raised NoRoomError."""
-        self._commit, self._found_no_room = None, True
+        """Makes the changes of the running commit pending again, after its `write` raised OutOfSpaceError."""
+        self._commit, self._was_out_of_space = None, True
         self._reclaimer.failed()
         self._pending_operations += self._committing[0]
         self._pending_bytes += self._committing[1]
@@ -365,7 +370,7 @@ class LmdbStore(CheckedStore):
         """
         is_over = False
         while not is_over:
-            self._make_room(2 * LOAD_BYTES)
+            self._grow_map_for(2 * LOAD_BYTES)
             try:
                 is_over = load_some(self._file, runs)
             except lmdb.Error as error:
@@ -381,7 +386,7 @@ class LmdbStore(CheckedStore):
     def fail_commit(self, error: lmdb.Error) -> OSError:
         """Like `fail`, except that the store survives a full disk: the last commit's pages are untouched."""
         converted = as_os_error(error, self._path)
-        if not isinstance(converted, NoRoomError):
+        if not isinstance(converted, OutOfSpaceError):
             self.failure = converted
         return converted
 
@@ -412,10 +417,10 @@ class LmdbStore(CheckedStore):
         self._size_in_use_bytes: int = self._used_bytes - self._reclaimer.gap_bytes(self._reader)
         self._size_bytes: int = (self._file.environment.info()["last_pgno"] + 1) * page_bytes
 
-    def _make_room(self, changed_bytes: int) -> bool:
+    def _grow_map_for(self, changed_bytes: int) -> bool:
         """Grows the map well before a commit could fill it; LMDB copies each page that it changes.
 
-        Returns whether there is enough room: the map cannot grow while a thread reads. Raises NoRoomError.
+        Returns whether there is enough room: the map cannot grow while a thread reads. Raises OutOfSpaceError.
         """
         needed = self._size_bytes + 4 * changed_bytes + SMALLEST_MAP_BYTES // 4
         if needed <= self._file.map_bytes:

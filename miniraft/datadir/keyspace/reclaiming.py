@@ -130,7 +130,9 @@ class Reclaimer:
         if self._places or self._awaits_places:
             self.has_work = bool(self._places)
         else:
-            self.has_work = self._awaits_count or any(one.count or one.refill_end for one in self._tables)
+            self.has_work = self._awaits_count or any(
+                table.count or table.refill_end for table in self._tables
+            )
 
     def gap_bytes(self, transaction: Any) -> int:
         """Returns the room in the leaves that writing the file anew would free, as far as it is known."""

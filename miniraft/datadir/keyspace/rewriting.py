@@ -30,7 +30,7 @@ from miniraft.datadir.keyspace.lmdb_file import (
 )
 from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.datadir.keyspace.packing import Packer, storing
-from miniraft.datadir.room import NoRoomError
+from miniraft.datadir.space import OutOfSpaceError
 from miniraft.storage.store import Bucket, StoreDamaged
 
 if TYPE_CHECKING:
@@ -90,7 +90,7 @@ def rewrite_in_process(source: Path, path: Path) -> None:
         if is_damage:
             raise StoreDamaged(str(source), text)
         is_shortage = number in (errno.ENOSPC, errno.EDQUOT, errno.ENOMEM)
-        raise (NoRoomError if is_shortage else OSError)(number, text, str(path))
+        raise (OutOfSpaceError if is_shortage else OSError)(number, text, str(path))
 
 
 @contextmanager

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from miniraft.datadir.keyspace.reclaiming import parts_owed
 from miniraft.datadir.keyspace.rewriting import rewrite
-from miniraft.datadir.room import NoRoomError, require_disk
-from miniraft.member.monitoring.figures import StorageFigures
+from miniraft.datadir.space import OutOfSpaceError, require_disk
+from miniraft.member.monitoring.counters import StorageMetrics
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -37,8 +37,8 @@ _FEW_LAYERS = 2
 _RETRY_SECONDS = 0.01
 _RECLAIMING_PAUSE_SECONDS = 0.001
 _MAX_RECLAIMING_SECONDS = 0.02  # of the event loop, at a time
-_NO_ROOM_SECONDS = 1.0  # until the next attempt, at least
-_NO_ROOM_PAUSES = 5  # and that many times as long as the failed one took
+_NO_SPACE_SECONDS = 1.0  # until the next attempt, at least
+_NO_SPACE_PAUSES = 5  # and that many times as long as the failed one took
 # Hashes, and exports for clients, that run at once; others wait. Each takes one of LMDB's 126 reader slots,
 # and a thread or a process.
 MAX_READERS = 2
@@ -70,26 +70,26 @@ class StoreCommitter:
         on_committed: Callable[[SnapshotMetadata], None],
         on_failure: Callable[[OSError], None],
         policy: CommitPolicy,
-        figures: StorageFigures | None = None,
+        metrics: StorageMetrics | None = None,
     ) -> None:
         """`applied` returns the log position of the store's contents, including uncommitted changes.
 
-        `on_failure` is called once, when the store can no longer be used. `figures` are updated from
+        `on_failure` is called once, when the store can no longer be used. `metrics` are updated from
         threads.
         """
         self.store = store
         self.committed = applied()  # nothing is uncommitted in a store just opened
-        self.shortage: NoRoomError | None = None  # why the last commit failed
+        self.shortage: OutOfSpaceError | None = None  # why the last commit failed
         self.is_committing = False
         self.hash_slots = asyncio.Semaphore(MAX_READERS)
         self.export_slots = asyncio.Semaphore(MAX_READERS)
-        self._no_room_seconds = _NO_ROOM_SECONDS
+        self._no_space_seconds = _NO_SPACE_SECONDS
         self._loop = asyncio.get_running_loop()
         self._applied = applied
         self._on_committed = on_committed
         self._on_failure = on_failure
         self._policy = policy
-        self._figures = figures or StorageFigures()
+        self._metrics = metrics or StorageMetrics()
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store")
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None  # of the running commit
@@ -120,7 +120,7 @@ class StoreCommitter:
             if store.pending_bytes() >= policy.max_pending_bytes:
                 self._fail(self.shortage)
             elif self._timer is None:
-                self._timer = self._loop.call_later(self._no_room_seconds, self._interval_over)
+                self._timer = self._loop.call_later(self._no_space_seconds, self._interval_over)
         elif can_reclaim or is_batch_full:
             is_writing = not self._begin() and self._task is not None and not self._task.done()
             if is_writing and store.pending_bytes() >= policy.max_pending_bytes:
@@ -207,7 +207,7 @@ class StoreCommitter:
         return self._loop.run_in_executor(self._thread, work)
 
     async def flush(self) -> None:
-        """Waits until all writes made so far are on disk. Raises OSError, including NoRoomError."""
+        """Waits until all writes made so far are on disk. Raises OSError, including OutOfSpaceError."""
         await self._wait_until_idle()
         while self.store.pending_operations() and not self._begin() and self.shortage is None:
             await asyncio.sleep(_RETRY_SECONDS)  # a change is incomplete, or the file is in exclusive use
@@ -215,7 +215,7 @@ class StoreCommitter:
         await self._wait_until_idle()
         self.schedule()
         if (shortage := self.shortage) is not None:
-            raise NoRoomError(shortage.errno, shortage.strerror, shortage.filename)
+            raise OutOfSpaceError(shortage.errno, shortage.strerror, shortage.filename)
 
     async def _wait_until_idle(self) -> None:
         self._idle_waiters += 1
@@ -251,7 +251,7 @@ class StoreCommitter:
         applied = self._applied()
         try:
             commit = self.store.begin_commit()
-        except NoRoomError as error:
+        except OutOfSpaceError as error:
             self.shortage = error
             return False
         except OSError as error:
@@ -279,10 +279,10 @@ class StoreCommitter:
             await self.in_thread(commit.abandon)
             self.is_committing = False
             self._idle.set()
-            if isinstance(error, NoRoomError):
+            if isinstance(error, OutOfSpaceError):
                 self.store.retract_commit()
                 self.shortage = error
-                self._no_room_seconds = max(_NO_ROOM_SECONDS, _NO_ROOM_PAUSES * (perf_counter() - began))
+                self._no_space_seconds = max(_NO_SPACE_SECONDS, _NO_SPACE_PAUSES * (perf_counter() - began))
                 self.schedule()
             else:
                 self._fail(
@@ -318,7 +318,7 @@ class StoreCommitter:
     def _write(self, commit: LmdbCommit) -> None:
         started = perf_counter()
         commit.write()
-        self._figures.commit_seconds.observe(perf_counter() - started)
+        self._metrics.commit_seconds.observe(perf_counter() - started)
 
     def _copy(self, state: CommittedState, path: Path, *, check: bool, unpacks: bool) -> None:
         started = perf_counter()
@@ -326,4 +326,4 @@ class StoreCommitter:
             rewrite(state, path, packs=False)
         else:
             state.copy_to(path, check=check, sync=False)
-        self._figures.copy_seconds.observe(perf_counter() - started)
+        self._metrics.copy_seconds.observe(perf_counter() - started)

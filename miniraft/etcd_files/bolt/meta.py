@@ -76,7 +76,7 @@ def read_meta(data: bytes | mmap, name: str) -> Meta:
                 break
     if not found:
         raise BoltError(name, f"no valid meta page: {reason}")
-    meta = max(found, key=lambda one: one.transaction)
+    meta = max(found, key=lambda candidate: candidate.transaction)
     if meta.page_bytes not in PAGE_SIZES:
         raise BoltError(name, f"unsupported page size of {meta.page_bytes} bytes")
     needed = meta.page_count * meta.page_bytes

@@ -158,8 +158,10 @@ class Database:
         if not visited.visit(number, page.span):
             raise self._pages.error(number, "it is used twice")
         if page.kind not in kinds:
-            wanted = " or ".join(KIND_NAMES[kind] for kind in kinds)
-            raise self._pages.error(number, f"expected a {wanted} page, found a {KIND_NAMES[page.kind]} page")
+            expected = " or ".join(KIND_NAMES[kind] for kind in kinds)
+            raise self._pages.error(
+                number, f"expected a {expected} page, found a {KIND_NAMES[page.kind]} page"
+            )
         return page
 
     def _check_bounds(self, number: int, keys: list[bytes], low: bytes, high: bytes | None) -> None:

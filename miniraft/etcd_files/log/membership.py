@@ -73,7 +73,7 @@ def decode_snap_file(data: bytes) -> tuple[tuple[int, int], SnapFile] | None:
         return None
     metadata = snapshot.metadata
     listed = corrected(Membership(tuple(members), tuple(removed)), config_in(metadata.configuration), ())
-    unplaced_ids = tuple(one.id for one in members if not one.peer_urls)
+    unplaced_ids = tuple(member.id for member in members if not member.peer_urls)
     return (metadata.index, metadata.term), SnapFile(listed, has_v2_keys, unplaced_ids)
 
 
@@ -105,7 +105,11 @@ def corrected(listed: Membership, config: ConfigState, entries: Iterable[Entry])
     for change in (change_in(entry) for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE):
         if change.kind not in (ConfigChange.REMOVE, ConfigChange.UPDATE):
             is_learner[change.member_id] = change.kind == ConfigChange.ADD_LEARNER
-    members = (one._replace(is_learner=is_learner[one.id]) for one in listed.members if one.id in is_learner)
+    members = (
+        member._replace(is_learner=is_learner[member.id])
+        for member in listed.members
+        if member.id in is_learner
+    )
     return listed._replace(members=tuple(members))
 
 

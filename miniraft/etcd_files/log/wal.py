@@ -39,7 +39,7 @@ _RECORD_START = re.compile(rb"\x08[\x01-\x05]\x10")  # its kind, and the tag of 
 _MAX_SEARCHED_BYTES = 1 << 30  # bounds the work on a segment that is full of what looks like records
 
 
-class Hole(NamedTuple):
+class Gap(NamedTuple):
     """A part of a segment that cannot be read."""
 
     start: int
@@ -94,8 +94,8 @@ class RecordReader:
 
     def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[tuple[int, Record | None]]:
         """Yields the offset of each record, and what it says to Raft, if anything. Raises UnusableError."""
-        for offset, record in self._with_holes(name, data):
-            if not isinstance(record, Hole):
+        for offset, record in self._with_gaps(name, data):
+            if not isinstance(record, Gap):
                 yield offset, record
                 continue
             damaged = f"{name} is damaged at offset {offset}"
@@ -109,13 +109,13 @@ class RecordReader:
         if not self.end_offset:
             raise UnusableError(f"{name} is empty")
 
-    def salvage(self, name: str, data: bytes, *, follows: bool) -> Iterator[tuple[int, Record | Hole | None]]:
+    def salvage(self, name: str, data: bytes, *, follows: bool) -> Iterator[tuple[int, Record | Gap | None]]:
         """Like `read`, but goes on after damage. `follows`: whether the segment before it was read."""
         if not follows:
             self._crc = None
-        return self._with_holes(name, data)
+        return self._with_gaps(name, data)
 
-    def _with_holes(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Hole | None]]:
+    def _with_gaps(self, name: str, data: bytes) -> Iterator[tuple[int, Record | Gap | None]]:
         offset = self.end_offset = 0
         written_end = end_of_nonzero(data, 0)
         while offset < written_end:
@@ -124,7 +124,7 @@ class RecordReader:
                 self._crc = record.crc  # earlier segments may have been purged
             if record is None or self._crc is None or extend(self._crc, record.data) != record.crc:
                 end, self._crc = _next_intact(data, offset, written_end)
-                yield offset, Hole(offset, end, is_at_end=self._crc is None)
+                yield offset, Gap(offset, end, is_at_end=self._crc is None)
             else:
                 self._crc, self.end_offset = record.crc, end
                 try:

@@ -136,7 +136,10 @@ def _bolt_node(data: bytes, offset: int) -> Node | None:
         children, elements = [], [*bolt.LEAF_ELEMENT.iter_unpack(table)]
     else:
         branches = [*bolt.BRANCH_ELEMENT.iter_unpack(table)]
-        children, elements = [one[2] for one in branches], [(0, one[0], one[1], 0) for one in branches]
+        children, elements = (
+            [branch[2] for branch in branches],
+            [(0, branch[0], branch[1], 0) for branch in branches],
+        )
     if not elements:
         return Node([], [], 1) if kind == bolt.LEAF and not any(data[element : 2 * element]) else None
     if element + elements[0][1] != content:  # the count is wrong
@@ -188,7 +191,9 @@ class LmdbPages(Pages):
             return None
         node = Node([], [], 1)
         pointers = struct.unpack_from(f"<{(min(lower, len(data)) - _HEADER.size) // 2}H", data, _HEADER.size)
-        if len(set(pointers)) < len(pointers) or not all(upper <= one <= len(data) - 8 for one in pointers):
+        if len(set(pointers)) < len(pointers) or not all(
+            upper <= pointer <= len(data) - 8 for pointer in pointers
+        ):
             return None
         large_bytes = 0
         for pointer in pointers:

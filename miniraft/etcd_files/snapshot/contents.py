@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import lmdb
 
-from miniraft.datadir.disk import FolderLock
+from miniraft.datadir.disk import DirectoryLock
 from miniraft.datadir.keyspace.lmdb_file import (
     CHECKSUM_BYTES,
     TABLE_COUNT,
@@ -127,9 +127,9 @@ def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
 
 
 # Opening --------------------------------------------------------------------------------------
-def is_own_data_directory(folder: Path) -> bool:
+def is_own_data_directory(directory: Path) -> bool:
     """Whether the folder is a miniraft data directory."""
-    return is_own_directory(folder)
+    return is_own_directory(directory)
 
 
 def format_of(file: Path) -> str:
@@ -150,12 +150,14 @@ def open_contents(path: Path) -> Iterator[Contents]:
         with closing(BoltContents(file)) as snapshot:
             yield snapshot
         return
-    folder = file.absolute().parent.parent.parent
+    directory = file.absolute().parent.parent.parent
     lock = (
-        _lock(folder) if file.absolute() == keyspace_file(folder) and is_own_data_directory(folder) else None
+        _lock(directory)
+        if file.absolute() == keyspace_file(directory) and is_own_data_directory(directory)
+        else None
     )
     try:
-        if lock is not None and (received := received_files(folder)):
+        if lock is not None and (received := received_files(directory)):
             file = max([file, *received], key=_index_or_damaged)  # all of them hold only committed entries
         problems = verify_store(file)  # LMDB trusts its file: a damaged one could crash the process
         if problems:
@@ -178,12 +180,12 @@ def _index_or_damaged(file: Path) -> int:
     return -1
 
 
-def _lock(folder: Path) -> FolderLock:
+def _lock(directory: Path) -> DirectoryLock:
     try:
-        return FolderLock(folder)
+        return DirectoryLock(directory)
     except BlockingIOError as error:
         raise SnapshotError(
-            f"{folder}: {error.strerror}",
+            f"{directory}: {error.strerror}",
             "A running member's store cannot be read from outside: ask it for a snapshot with "
             "`etcdctl-py snapshot save FILE`, or stop it first",
         ) from error

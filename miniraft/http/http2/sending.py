@@ -184,7 +184,7 @@ class Sender:
         if self._send_some(stream):
             self.queue(stream)
         elif stream.end_frame is None and not stream.waiting_bytes:
-            stream.room_available()
+            stream.capacity_available()
 
     def drop_waiting(self, stream: Http2Stream) -> None:
         """Discards the queued data of a stream that ends early."""

@@ -72,12 +72,12 @@ class Http2Stream:
         """The stream was reset with `code`, or (None) the connection was closed."""
         raise NotImplementedError
 
-    def room_available(self) -> None:
-        """`has_room` has changed from false to true."""
+    def capacity_available(self) -> None:
+        """`has_capacity` has changed from false to true."""
 
     # For subclasses ---------------------------------------------------------------------------
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether no written data is queued."""
         return not self.waiting_bytes
 
@@ -161,8 +161,8 @@ class Http2Exchange(Http2Stream, Exchange):
     def closed(self, _code: int | None, _text: str) -> None:
         self.receiver.client_gone()
 
-    def room_available(self) -> None:
-        self.receiver.room_available()
+    def capacity_available(self) -> None:
+        self.receiver.capacity_available()
 
     # Called by the application ----------------------------------------------------------------
     def start(self, status: int, headers: Sequence[Field]) -> None:

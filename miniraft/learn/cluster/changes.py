@@ -44,22 +44,22 @@ class ProcessOwner(Owner):
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
         """The names are n1 to n7, and each has its ports."""
         layout = self._cluster.layout
-        free = {one.name: one for one in layout.places() if one.name not in joined}
-        for one in waiting:
-            if one.name == text or not text:
-                text = one.name if one.name in free else ""
+        free = {place.name: place for place in layout.places() if place.name not in joined}
+        for pending in waiting:
+            if pending.name == text or not text:
+                text = pending.name if pending.name in free else ""
         if not free or (text and text not in free):
             advice = f"leave out the name, or use {next(iter(free))}" if free else "remove one first"
             raise ClusterError(f"a new member cannot be called {text!r}; {advice}")
         member = free[text or next(iter(free))]
-        for one in waiting if member not in layout.members else ():
+        for pending in waiting if member not in layout.members else ():
             if (
-                one.name not in free
-                and not one.has_started
-                and one.peer_urls
-                and layout.port_in(one.peer_urls[0])
+                pending.name not in free
+                and not pending.has_started
+                and pending.peer_urls
+                and layout.port_in(pending.peer_urls[0])
             ):
-                return member.name, one.peer_urls[0]  # it was added by hand, with a port of its own
+                return member.name, pending.peer_urls[0]  # it was added by hand, with a port of its own
         return member.name, layout.peer_url(member)
 
     def prepare(self, name: str, peer_url: str) -> None:
@@ -74,9 +74,9 @@ class ProcessOwner(Owner):
     async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
         if name not in self._cluster.processes:
             peers = (
-                f"{name if one.id == listed.id else one.name}={url}"
-                for one in self.standing().members
-                for url in one.peer_urls
+                f"{name if member.id == listed.id else member.name}={url}"
+                for member in self.standing().members
+                for url in member.peer_urls
             )
             self._supervisor.take_in(self._member(name, peer_url), ",".join(peers))
         if not self._cluster.processes[name].state.is_alive:
@@ -89,7 +89,7 @@ class ProcessOwner(Owner):
     async def retire(self, name: str, *, keeps_data: bool) -> None:
         """The data is kept in NAME.old."""
         layout = self._cluster.layout
-        member = next((one for one in layout.places() if one.name == name), None)
+        member = next((place for place in layout.places() if place.name == name), None)
         if member is None:
             return
         await self._supervisor.drop(name)
@@ -109,5 +109,5 @@ class ProcessOwner(Owner):
 
     def _member(self, name: str, peer_url: str) -> MemberLayout:
         layout = self._cluster.layout
-        member = next(one for one in layout.places() if one.name == name)
+        member = next(place for place in layout.places() if place.name == name)
         return member._replace(peer_port=layout.port_in(peer_url) or member.peer_port)

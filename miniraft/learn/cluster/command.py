@@ -15,7 +15,7 @@ import click
 from click.core import ParameterSource
 
 from miniraft.common.program import run_command
-from miniraft.learn.cluster.folder import hides_running_cluster, is_from_variable, with_origin
+from miniraft.learn.cluster.directory import hides_running_cluster, is_from_variable, with_origin
 from miniraft.local import layout as layouts
 from miniraft.local.control import is_served
 from miniraft.local.state import CHANGES, COMMANDS, ClusterError
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 FOLLOW_SECONDS = 0.3
 _CONTEXT = {"help_option_names": ["-h", "--help"]}
 
-_HELP = f"The cluster's folder.  [default: ${layouts.FOLDER_VARIABLE}, or {layouts.DEFAULT_FOLDER}]"
+_HELP = f"The cluster's folder.  [default: ${layouts.DIRECTORY_VARIABLE}, or {layouts.DEFAULT_DIRECTORY}]"
 _data_dir = click.option("--data-dir", help=_HELP)
 
 
@@ -37,7 +37,7 @@ _data_dir = click.option("--data-dir", help=_HELP)
 @click.option(
     "--nodes", type=int, help="Number of members, 1 to 7.  [default: 3, or that of the existing cluster]"
 )
-@click.option("--data-dir", envvar=layouts.FOLDER_VARIABLE, help=_HELP)
+@click.option("--data-dir", envvar=layouts.DIRECTORY_VARIABLE, help=_HELP)
 @click.option(
     "--base-port",
     type=int,
@@ -85,20 +85,20 @@ def command(
         return
     from miniraft.learn.cluster.run import Options, difference, locked, run
 
-    folder = Path(data_dir or layouts.DEFAULT_FOLDER)
-    if not _is_chosen(context, None) and is_from_variable(folder):
-        _note(with_origin(f"this is the cluster in {layouts.as_typed(folder)}", folder))
+    directory = Path(data_dir or layouts.DEFAULT_DIRECTORY)
+    if not _is_chosen(context, None) and is_from_variable(directory):
+        _note(with_origin(f"this is the cluster in {layouts.as_typed(directory)}", directory))
     interactive = sys.stdin.isatty() and sys.stdout.isatty() and not plain
-    options = Options(folder, nodes, base_port, tls, fresh, web_port, not no_web, not no_keys)
+    options = Options(directory, nodes, base_port, tls, fresh, web_port, not no_web, not no_keys)
     for extension in _extensions(context):
         extension.check(values)
-    existing = layouts.load(folder)
+    existing = layouts.load(directory)
     if existing and interactive and not fresh and (found := difference(existing, options)):
         click.echo(f"{found}.")
         options = options._replace(fresh=True)
     if existing and options.fresh and not yes:
-        with locked(folder):  # a running cluster cannot be deleted
-            _confirm(folder)
+        with locked(directory):  # a running cluster cannot be deleted
+            _confirm(directory)
     context.exit(run(options, interactive=interactive, extensions=_extensions(context), values=values))
 
 
@@ -106,20 +106,20 @@ def _extensions(context: click.Context) -> Sequence[Extension]:
     return context.obj or ()
 
 
-def _confirm(folder: Path) -> None:
+def _confirm(directory: Path) -> None:
     if not sys.stdin.isatty():
-        raise ClusterError(f"--fresh would delete the cluster in {folder}; to confirm that, add --yes")
-    question = f"Delete the cluster in {folder} with all its keys? Type 'delete' to confirm: "
+        raise ClusterError(f"--fresh would delete the cluster in {directory}; to confirm that, add --yes")
+    question = f"Delete the cluster in {directory} with all its keys? Type 'delete' to confirm: "
     if input(question) != "delete":
         raise ClusterError(
-            f"nothing was deleted; for a second cluster, choose another --data-dir than {folder}"
+            f"nothing was deleted; for a second cluster, choose another --data-dir than {directory}"
         )
 
 
-def _folder(context: click.Context, data_dir: str | None) -> Path:
+def _directory(context: click.Context, data_dir: str | None) -> Path:
     """Returns the --data-dir given after or before the subcommand, or the default."""
     outer = context.parent.params.get("data_dir") if context.parent else None
-    return Path(data_dir or outer or layouts.DEFAULT_FOLDER)
+    return Path(data_dir or outer or layouts.DEFAULT_DIRECTORY)
 
 
 def _is_chosen(context: click.Context, data_dir: str | None) -> bool:
@@ -132,19 +132,21 @@ def _note(text: str) -> None:
     click.echo(f"miniraft cluster: {text}", err=True)
 
 
-def _layout(folder: Path) -> ClusterLayout:
-    layout = layouts.load(folder)
+def _layout(directory: Path) -> ClusterLayout:
+    layout = layouts.load(directory)
     if layout is None:
-        start = f"miniraft cluster --data-dir {shlex.quote(str(folder))}"
-        raise ClusterError(with_origin(f"there is no cluster in {folder}; start one with: {start}", folder))
+        start = f"miniraft cluster --data-dir {shlex.quote(str(directory))}"
+        raise ClusterError(
+            with_origin(f"there is no cluster in {directory}; start one with: {start}", directory)
+        )
     return layout
 
 
-def _note_if_stopped(folder: Path) -> None:
-    if not is_served(folder):
-        name = layouts.as_typed(folder)
+def _note_if_stopped(directory: Path) -> None:
+    if not is_served(directory):
+        name = layouts.as_typed(directory)
         start = f"miniraft cluster --data-dir {shlex.quote(name)}"
-        _note(with_origin(f"the cluster in {name} is not running; start it with: {start}", folder))
+        _note(with_origin(f"the cluster in {name} is not running; start it with: {start}", directory))
 
 
 def _member_command(name: str, words: str) -> Callable[..., None]:
@@ -155,10 +157,10 @@ def _member_command(name: str, words: str) -> Callable[..., None]:
     def act(context: click.Context, member: str, data_dir: str | None) -> None:
         from miniraft.learn.cluster.control import ask, wait_until_ready
 
-        folder = _folder(context, data_dir)
-        reply = ask(folder, name, member)
+        directory = _directory(context, data_dir)
+        reply = ask(directory, name, member)
         click.echo(reply["message"])
-        if name == "restart" and reply.get("is_for_members", True) and not wait_until_ready(folder):
+        if name == "restart" and reply.get("is_for_members", True) and not wait_until_ready(directory):
             click.echo("not all members answer yet; see the events in the cluster's terminal")
 
     return act
@@ -177,7 +179,7 @@ def _change_command(name: str, words: str) -> Callable[..., None]:
     def act(context: click.Context, member: str | None, data_dir: str | None) -> None:
         from miniraft.learn.cluster.control import ask
 
-        click.echo(ask(_folder(context, data_dir), name, member or "", click.echo)["message"])
+        click.echo(ask(_directory(context, data_dir), name, member or "", click.echo)["message"])
 
     return act
 
@@ -198,7 +200,7 @@ def partition(context: click.Context, groups: tuple[str, ...], data_dir: str | N
     """
     from miniraft.learn.cluster.control import ask
 
-    click.echo(ask(_folder(context, data_dir), "partition", " ".join(groups))["message"])
+    click.echo(ask(_directory(context, data_dir), "partition", " ".join(groups))["message"])
 
 
 @command.command()
@@ -208,7 +210,7 @@ def heal(context: click.Context, data_dir: str | None) -> None:
     """Restore every link that was cut."""
     from miniraft.learn.cluster.control import ask
 
-    click.echo(ask(_folder(context, data_dir), "heal")["message"])
+    click.echo(ask(_directory(context, data_dir), "heal")["message"])
 
 
 @command.command()
@@ -221,7 +223,7 @@ def status(context: click.Context, data_dir: str | None, as_json: bool) -> None:
 
     from miniraft.learn.cluster.control import ask
 
-    found = ask(_folder(context, data_dir), "status")
+    found = ask(_directory(context, data_dir), "status")
     click.echo(json.dumps(found["status"]) if as_json else found["message"])
 
 
@@ -236,11 +238,11 @@ def restore(context: click.Context, snapshot: Path, data_dir: str | None) -> Non
     """
     from miniraft.learn.cluster.restore import restore as restore_all
 
-    layout = _layout(_folder(context, data_dir))
-    if not _is_chosen(context, data_dir) and hides_running_cluster(layout.folder):
-        name = layouts.as_typed(layout.folder)
+    layout = _layout(_directory(context, data_dir))
+    if not _is_chosen(context, data_dir) and hides_running_cluster(layout.directory):
+        name = layouts.as_typed(layout.directory)
         text = f"nothing was changed: {name} is stopped; to restore it, add --data-dir {shlex.quote(name)}"
-        raise ClusterError(with_origin(text, layout.folder))
+        raise ClusterError(with_origin(text, layout.directory))
     flags = [flag for extension in _extensions(context) for flag in extension.restore_flags(layout)]
     restore_all(layout, snapshot, click.echo, flags)
 
@@ -258,22 +260,22 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 
     If the cluster in $MINIRAFT_CLUSTER is stopped and the one in cluster-data runs, it takes that one.
     """
-    folder = _folder(context, data_dir)
-    if not _is_chosen(context, data_dir) and hides_running_cluster(folder):
-        _note(f"using {layouts.DEFAULT_FOLDER}, as no cluster runs in {layouts.as_typed(folder)}")
-        folder = Path(layouts.DEFAULT_FOLDER)
-    layout = _layout(folder)
+    directory = _directory(context, data_dir)
+    if not _is_chosen(context, data_dir) and hides_running_cluster(directory):
+        _note(f"using {layouts.DEFAULT_DIRECTORY}, as no cluster runs in {layouts.as_typed(directory)}")
+        directory = Path(layouts.DEFAULT_DIRECTORY)
+    layout = _layout(directory)
     if member == "leader":
         from miniraft.learn.cluster.control import ask
 
-        member = str(ask(layout.folder, "leader")["message"])
+        member = str(ask(layout.directory, "leader")["message"])
     only = None if member is None else layout.member(member)
-    _note_if_stopped(layout.folder)
+    _note_if_stopped(layout.directory)
     programs = str(Path(sys.argv[0]).absolute().parent)
     if shutil.which("etcdctl-py") is None and Path(programs, "etcdctl-py").exists():
         click.echo(f'export PATH={shlex.quote(programs)}:"$PATH"')
-    _offer_etcds_tools(layout.folder / layouts.TOOLS_FOLDER)
-    click.echo(f"export {layouts.FOLDER_VARIABLE}={shlex.quote(str(layout.folder.absolute()))}")
+    _offer_etcds_tools(layout.directory / layouts.TOOLS_DIRECTORY)
+    click.echo(f"export {layouts.DIRECTORY_VARIABLE}={shlex.quote(str(layout.directory.absolute()))}")
     if not layout.tls:
         click.echo("unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY")
     variables = layout.client_environment(only)
@@ -284,20 +286,20 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
         click.echo(f"export {name}={before}{shlex.quote(value)}")
 
 
-def _offer_etcds_tools(folder: Path) -> None:
+def _offer_etcds_tools(directory: Path) -> None:
     """Puts a folder with etcdctl and etcdutl at the end of the PATH, if one of them is missing."""
     from miniraft.local.launchers import ETCDS_TOOLS, write_launchers
 
-    is_on_path = str(folder) in os.get_exec_path()
+    is_on_path = str(directory) in os.get_exec_path()
     if not is_on_path and all(map(shutil.which, ETCDS_TOOLS)):
         return
     try:
-        write_launchers(folder, ETCDS_TOOLS)
+        write_launchers(directory, ETCDS_TOOLS)
     except OSError as error:
-        _note(f"cannot write to {folder}: {error.strerror}; type etcdctl-py in place of etcdctl")
+        _note(f"cannot write to {directory}: {error.strerror}; type etcdctl-py in place of etcdctl")
         return
     if not is_on_path:
-        click.echo(f'export PATH="$PATH":{shlex.quote(str(folder))}')
+        click.echo(f'export PATH="$PATH":{shlex.quote(str(directory))}')
 
 
 @command.command()
@@ -310,13 +312,13 @@ def logs(context: click.Context, member: str, data_dir: str | None, follow: bool
     from miniraft.local.logs import Tail
     from miniraft.server.reporting.log import readable
 
-    layout = _layout(_folder(context, data_dir))
+    layout = _layout(_directory(context, data_dir))
     others = (extension.log_file(layout, member) for extension in _extensions(context))
     file = next(filter(None, others), None) or layout.log_file(layout.member(member))
     if not file.exists():
         raise ClusterError(f"{file} does not exist: {member} was never started")
-    if not _is_chosen(context, data_dir) and is_from_variable(layout.folder):
-        _note_if_stopped(layout.folder)
+    if not _is_chosen(context, data_dir) and is_from_variable(layout.directory):
+        _note_if_stopped(layout.directory)
     file.open().close()  # raises if it cannot be read, which a Tail would wait out
     tail = Tail(file, from_start=True)
     while (lines := tail.read()) or follow:
@@ -331,10 +333,10 @@ def extended(extensions: Sequence[Extension]) -> click.Group:
     """Returns the command with the options and subcommands of extensions."""
     group = copy.copy(command)
     group.context_settings = {**command.context_settings, "obj": extensions}
-    group.params = [*command.params, *(option for one in extensions for option in one.options)]
+    group.params = [*command.params, *(option for extension in extensions for option in extension.options)]
     group.commands = {
         **command.commands,
-        **{str(sub.name): sub for one in extensions for sub in one.commands},
+        **{str(sub.name): sub for extension in extensions for sub in extension.commands},
     }
     return group
 

@@ -7,7 +7,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from miniraft.learn.cluster.folder import with_origin
+from miniraft.learn.cluster.directory import with_origin
 from miniraft.local import control
 from miniraft.local.layout import as_typed
 from miniraft.local.state import CHANGES, ClusterError
@@ -27,7 +27,7 @@ READY_TIMEOUT_SECONDS = 30.0
 
 def control_server(supervisor: Supervisor) -> AbstractAsyncContextManager[None]:
     """Serves commands from other terminals while the body runs."""
-    return control.serving(supervisor.cluster.layout.folder, partial(_reply, supervisor))
+    return control.serving(supervisor.cluster.layout.directory, partial(_reply, supervisor))
 
 
 async def _reply(
@@ -67,7 +67,7 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
             }
             for member in view.members
         ],
-        "folder": str(supervisor.cluster.layout.folder),
+        "folder": str(supervisor.cluster.layout.directory),
         "page_url": view.page_url,
         "leader": leader.name if leader else "",
         "term": view.term,
@@ -79,23 +79,23 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
     } | {extension.name: extension.status() for extension in supervisor.extensions}
 
 
-def is_running(folder: Path) -> bool:
+def is_running(directory: Path) -> bool:
     """Returns whether a cluster runs in the folder."""
     try:
-        ask(folder, "status")
+        ask(directory, "status")
     except ClusterError:
         return False
     return True
 
 
-def wait_until_ready(folder: Path) -> bool:
+def wait_until_ready(directory: Path) -> bool:
     """Waits until all running members answer and there is a leader; returns whether that is so in time.
 
     A member that refuses the viewer serves clients, and no more can be known of it.
     """
     until = time.monotonic() + READY_TIMEOUT_SECONDS
     while time.monotonic() < until:
-        status = ask(folder, "status")["status"]
+        status = ask(directory, "status")["status"]
         running = [member for member in status["members"] if member["state"] == "running"]
         if len(running) < status["quorum"]:
             return False
@@ -110,20 +110,20 @@ def wait_until_ready(folder: Path) -> bool:
 
 
 def ask(
-    folder: Path, command: str, member: str = "", report: Callable[[str], object] = str
+    directory: Path, command: str, member: str = "", report: Callable[[str], object] = str
 ) -> dict[str, Any]:
-    """Sends a command to the cluster that runs in `folder`, and returns its reply. `report` gets each step.
+    """Sends a command to the cluster that runs in `directory`, and returns its reply. `report` gets each step.
 
     Raises ClusterError if no cluster runs there, or if the command fails.
     """
-    name = as_typed(folder)
+    name = as_typed(directory)
     try:
         timeout_seconds = CHANGE_TIMEOUT_SECONDS if command in CHANGES else REPLY_TIMEOUT_SECONDS
-        return control.send(folder, {"command": command, "member": member}, timeout_seconds, report)
+        return control.send(directory, {"command": command, "member": member}, timeout_seconds, report)
     except TimeoutError:
         raise ClusterError(f"the cluster in {name} does not answer; check its terminal") from None
     except PermissionError:
         raise ClusterError(f"the cluster in {name} belongs to another user; run this as that user") from None
     except OSError:
         text = f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {shlex.quote(name)}"
-        raise ClusterError(with_origin(text, folder)) from None
+        raise ClusterError(with_origin(text, directory)) from None

@@ -38,17 +38,17 @@ def restore(
         for member in layout.members:
             shutil.rmtree(_new_data_directory(layout, member), ignore_errors=True)
         raise
-    if not is_running(layout.folder):
-        with locked(layout.folder):
+    if not is_running(layout.directory):
+        with locked(layout.directory):
             _replace_data(layout, log)
         log("restored; the next start uses the restored data")
         return
-    log(ask(layout.folder, "stop", "all")["message"])
+    log(ask(layout.directory, "stop", "all")["message"])
     try:
         _replace_data(layout, log)
     finally:
-        log(ask(layout.folder, "restart", "all")["message"])
-    if not wait_until_ready(layout.folder):
+        log(ask(layout.directory, "restart", "all")["message"])
+    if not wait_until_ready(layout.directory):
         raise ClusterError(
             "all members are restored, but not all of them answer yet; check the cluster's terminal"
         )
@@ -63,10 +63,10 @@ def _create_data(
     flags: Sequence[str],
 ) -> None:
     """Runs etcdutl-py for one member."""
-    folder = as_typed(_new_data_directory(layout, member))
-    shutil.rmtree(folder, ignore_errors=True)
+    directory = as_typed(_new_data_directory(layout, member))
+    shutil.rmtree(directory, ignore_errors=True)
     words = [
-        *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={folder}"),
+        *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={directory}"),
         f"--initial-cluster={layout.initial_cluster}",
         f"--initial-advertise-peer-urls={layout.peer_url(member)}",
         *flags,
@@ -84,7 +84,9 @@ def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
         with ExitStack() as undo:
             for member in layout.members:
                 data, made = layout.data_directory(member), _new_data_directory(layout, member)
-                old = next(folder for folder in layout.old_data_directorys(member) if not folder.exists())
+                old = next(
+                    directory for directory in layout.old_data_directorys(member) if not directory.exists()
+                )
                 for source, target in ((data, old), (made, data)):
                     if source.exists():  # a member may never have been started
                         log(shlex.join(["mv", as_typed(source), as_typed(target)]))
@@ -100,4 +102,4 @@ def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
 
 
 def _new_data_directory(layout: ClusterLayout, member: MemberLayout) -> Path:
-    return layout.folder / f"{member.name}.restored"
+    return layout.directory / f"{member.name}.restored"

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 class Options(NamedTuple):
     """The options of the command line; None where an option was not given."""
 
-    folder: Path
+    directory: Path
     nodes: int | None = None
     base_port: int | None = None
     tls: bool | None = None
@@ -55,7 +55,7 @@ def run(
     `values` are those of the extensions' options.
     """
     with (
-        locked(options.folder, fresh=options.fresh, extensions=extensions),
+        locked(options.directory, fresh=options.fresh, extensions=extensions),
         contextlib.closing(ForkServer()) as forks,
     ):
         layout = prepare(options)
@@ -67,9 +67,11 @@ def run(
 
 def prepare(options: Options) -> ClusterLayout:
     """Returns the existing cluster in the folder, or creates one with certificates. Raises ClusterError."""
-    existing = layouts.load(options.folder)
+    existing = layouts.load(options.directory)
     nodes = layouts.DEFAULT_NODES if options.nodes is None else options.nodes
-    layout = existing or layouts.plan(options.folder, nodes, options.base_port, tls=options.tls is not False)
+    layout = existing or layouts.plan(
+        options.directory, nodes, options.base_port, tls=options.tls is not False
+    )
     if existing and (found := difference(existing, options)):
         # Do not replace an existing cluster by accident.
         raise ClusterError(
@@ -87,7 +89,7 @@ def prepare(options: Options) -> ClusterLayout:
 def difference(existing: ClusterLayout, options: Options) -> str:
     """Describes the existing cluster if the options ask for another one, else "". Raises ClusterError."""
     nodes = len(existing.members) if options.nodes is None else options.nodes
-    layouts.plan(options.folder, nodes, options.base_port, tls=existing.tls)  # checks both
+    layouts.plan(options.directory, nodes, options.base_port, tls=existing.tls)  # checks both
     has_ports = options.base_port is None or all(
         member.client_port == options.base_port + 2 * (member.number - 1) for member in existing.members
     )
@@ -95,7 +97,7 @@ def difference(existing: ClusterLayout, options: Options) -> str:
         return ""
     ports = ", ".join(str(member.client_port) for member in existing.members)
     return (
-        f"{options.folder} holds a cluster of {len(existing.members)} members on ports {ports}, "
+        f"{options.directory} holds a cluster of {len(existing.members)} members on ports {ports}, "
         f"{'with' if existing.tls else 'without'} TLS"
     )
 
@@ -115,35 +117,37 @@ def page_place(layout: ClusterLayout, options: Options) -> WebPort:
 
 
 @contextlib.contextmanager
-def locked(folder: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
+def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
     """Creates the folder and locks it, so that only one cluster can run in it. Raises ClusterError."""
-    known = (folder / layouts.LAYOUT_FILE).exists()
+    known = (directory / layouts.LAYOUT_FILE).exists()
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        own = {"lock", layouts.UNFINISHED_FILE, layouts.TOOLS_FOLDER}
-        if not known and {path.name for path in folder.iterdir()} - own:
-            raise ClusterError(f"{folder} contains files that are not a cluster's; choose another --data-dir")
-        handle = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        own = {"lock", layouts.UNFINISHED_FILE, layouts.TOOLS_DIRECTORY}
+        if not known and {path.name for path in directory.iterdir()} - own:
+            raise ClusterError(
+                f"{directory} contains files that are not a cluster's; choose another --data-dir"
+            )
+        handle = os.open(directory / "lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise ClusterError(f"cannot use {folder}: {error.strerror}; choose another --data-dir") from None
+        raise ClusterError(f"cannot use {directory}: {error.strerror}; choose another --data-dir") from None
     try:
         try:
             fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
             raise ClusterError(
-                f"a cluster is already running in {folder}; "
-                f"see: miniraft cluster status --data-dir {shlex.quote(str(folder))}"
+                f"a cluster is already running in {directory}; "
+                f"see: miniraft cluster status --data-dir {shlex.quote(str(directory))}"
             ) from None
         if fresh:
-            _wipe(folder, extensions)
+            _wipe(directory, extensions)
         yield
     finally:
         os.close(handle)
 
 
-def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
+def _wipe(directory: Path, extensions: Sequence[Extension]) -> None:
     """Deletes the files of the cluster, but no other files in the folder."""
-    layout = layouts.load(folder)
+    layout = layouts.load(directory)
     if layout is None:
         return
     for extension in extensions:
@@ -155,7 +159,7 @@ def _wipe(folder: Path, extensions: Sequence[Extension]) -> None:
         layout.log_file(member).unlink(missing_ok=True)
         layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)
     shutil.rmtree(layout.certificates, ignore_errors=True)
-    (folder / layouts.LAYOUT_FILE).unlink()
+    (directory / layouts.LAYOUT_FILE).unlink()
 
 
 async def _run(
@@ -197,7 +201,7 @@ async def _run(
         _print_problems(supervisor)
         return 1
     if interactive:
-        _print_how_to_continue(cluster.layout.folder)
+        _print_how_to_continue(cluster.layout.directory)
     return 0
 
 
@@ -208,8 +212,8 @@ async def _until_stopped(supervisor: Supervisor, stop: asyncio.Event) -> None:
             await asyncio.wait_for(stop.wait(), 0.2)
 
 
-def _print_how_to_continue(folder: Path) -> None:
-    name = layouts.as_typed(folder)
+def _print_how_to_continue(directory: Path) -> None:
+    name = layouts.as_typed(directory)
     with contextlib.suppress(OSError):  # the terminal may be gone
         sys.stdout.write(
             f"The cluster has stopped. Its data is kept in {name} for the next start; "

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from miniraft.certs import client_certificate
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.learn.cluster.changes import ProcessOwner
-from miniraft.local.layout import DEFAULT_FOLDER, as_typed
+from miniraft.local.layout import DEFAULT_DIRECTORY, as_typed
 from miniraft.local.logs import MemberLog
 from miniraft.local.membership import Change
 from miniraft.local.state import CHANGES, COMMANDS, DONE, ClusterError, ProcessState
@@ -52,7 +52,9 @@ class Supervisor:
         files = client_certificate(layout.certificates) if layout.tls else (None, None, None)
         self.cluster = cluster
         self.extensions = extensions
-        self.source = LiveSource(Access(TlsFiles(files, make_context)), self._offer(), _remedy(layout.folder))
+        self.source = LiveSource(
+            Access(TlsFiles(files, make_context)), self._offer(), _remedy(layout.directory)
+        )
         self.line: Callable[[str], None] = lambda _text: None
         self._model = self.source.model
         self._processes = cluster.processes
@@ -70,16 +72,16 @@ class Supervisor:
         self._model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}
 
     def _offer(self) -> Offer:
-        folder = self.cluster.layout.folder
-        arguments = _quoted_arguments(folder)
+        directory = self.cluster.layout.directory
+        arguments = _quoted_arguments(directory)
         words = dict.fromkeys((*COMMANDS, *CHANGES), " {name}") | {"partition": " {groups}", "heal": ""}
         offer = Offer(
             kind="cluster",
             can=(*COMMANDS, *CHANGES, "partition", "key", "writer"),
             execute=self.execute,
             commands={name: f"miniraft cluster {name}{rest}{arguments}" for name, rest in words.items()},
-            folder=as_typed(folder),
-            facts={"folder": str(folder), "arguments": arguments},
+            directory=as_typed(directory),
+            facts={"folder": str(directory), "arguments": arguments},
             start_line=self.start_line,
             lines=lambda: [line for extension in self.extensions for line in extension.lines()],
             opening_lines=self._member_lines,
@@ -176,7 +178,9 @@ class Supervisor:
     async def _change_members(self, command: str, text: str, report: Callable[[str], None]) -> str:
         await self.source.check_admitted()
         if command == "add":
-            name = next((one.name for one in self.cluster.layout.places() if str(one.number) == text), text)
+            name = next(
+                (place.name for place in self.cluster.layout.places() if str(place.number) == text), text
+            )
         else:
             name = await self._find(text)
         result = await Change(ProcessOwner(self, report), report).execute(command, name)
@@ -203,7 +207,11 @@ class Supervisor:
         if name != "all":
             return await self._execute(command, await self._find(name))
         results = await for_each(
-            (self._execute(command, one.name) for one in group if one.state.is_changed_by(command))
+            (
+                self._execute(command, process.name)
+                for process in group
+                if process.state.is_changed_by(command)
+            )
             for group in self._leader_last()
         )
         if command == "restart" and not results:
@@ -231,8 +239,8 @@ class Supervisor:
         wait.
         """
         leader = self.source.view().leader
-        last = [one for one in self._processes.values() if leader and one.name == leader.name]
-        return [one for one in self._processes.values() if one not in last], last
+        last = [process for process in self._processes.values() if leader and process.name == leader.name]
+        return [process for process in self._processes.values() if process not in last], last
 
     async def _execute(self, command: str, name: str) -> str:
         async with self._locks.get(name, asyncio.Lock()):
@@ -265,7 +273,9 @@ class Supervisor:
         while process.pid == pid and not (had_data and log.raft_lines > before) and time.monotonic() < until:
             if (state := self._model.state_of(name)) and state.leader:
                 break
-            if any(one.name == name for one in self.source.view().refusing):  # so it has the cluster's users
+            if any(
+                member.name == name for member in self.source.view().refusing
+            ):  # so it has the cluster's users
                 break
             await asyncio.sleep(START_POLL_SECONDS)
             self._read_logs()
@@ -284,7 +294,7 @@ class Supervisor:
         """A member's own advice, to remove it and add it again, is one command here."""
         if self._model.members and all(member.name != name for member in self._model.members):
             return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
-        if self._changing.locked() or not any(one.state.is_alive for one in self._processes.values()):
+        if self._changing.locked() or not any(process.state.is_alive for process in self._processes.values()):
             return ""
         return f". If its data is lost or damaged: miniraft cluster replace {name}"
 
@@ -360,15 +370,15 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
     return text
 
 
-def _remedy(folder: Path) -> str:
+def _remedy(directory: Path) -> str:
     """`miniraft cluster` takes no password, so it cannot be told to log in."""
     return (
-        f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(folder)})"`, watch '
+        f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(directory)})"`, watch '
         "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
     )
 
 
-def _quoted_arguments(folder: Path) -> str:
+def _quoted_arguments(directory: Path) -> str:
     """Returns the --data-dir option that commands such as `miniraft cluster kill n1` need, if any."""
-    is_default = folder == Path(DEFAULT_FOLDER).absolute()
-    return "" if is_default else f" --data-dir {shlex.quote(str(folder))}"
+    is_default = directory == Path(DEFAULT_DIRECTORY).absolute()
+    return "" if is_default else f" --data-dir {shlex.quote(str(directory))}"

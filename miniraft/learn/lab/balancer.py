@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.learn.lab.node import Node
-    from miniraft.learn.lab.settings import Settings
+    from miniraft.learn.lab.settings import LabSettings
 
 _CONFIGURATION = """\
 # Written at each start of the cluster.
@@ -39,7 +39,7 @@ listen apiservers
     retries {nodes}
     option redispatch 1
     option httpchk GET /readyz
-    default-server check check-ssl verify required ca-file {authority} inter 2s fall 2 rise 1
+    default-server check check-ssl verify required ca-file {ca} inter 2s fall 2 rise 1
 {servers}
 
 listen statistics
@@ -50,23 +50,23 @@ listen statistics
 """
 
 
-def haproxy_command(program: Path, settings: Settings, nodes: Sequence[Node]) -> list[str]:
+def haproxy_command(program: Path, settings: LabSettings, nodes: Sequence[Node]) -> list[str]:
     """Writes HAProxy's configuration and returns its command line. Raises OSError."""
-    file = settings.folder / "haproxy.cfg"
+    file = settings.directory / "haproxy.cfg"
     file.write_text(
         _CONFIGURATION.format(
             host=HOST,
             port=settings.port,
             nodes=len(nodes),
-            authority=(nodes[0].pki / "ca.crt").relative_to(settings.folder),  # needs no quoting
+            ca=(nodes[0].pki / "ca.crt").relative_to(settings.directory),  # needs no quoting
             servers="\n".join(f"    server {node.name} {HOST}:{node.port}" for node in nodes),
             statistics_port=settings.statistics_port(len(nodes)),
         )
     )
-    return [str(program), "-db", "-C", str(settings.folder), "-f", file.name]
+    return [str(program), "-db", "-C", str(settings.directory), "-f", file.name]
 
 
-def gateway_command(settings: Settings, nodes: Sequence[Node]) -> list[str]:
+def gateway_command(settings: LabSettings, nodes: Sequence[Node]) -> list[str]:
     """Returns the gateway's command line. It checks no health, and skips only who refuses a connection."""
     endpoints = ",".join(f"{HOST}:{node.port}" for node in nodes)
     flags = (f"--listen-addr={HOST}:{settings.port}", f"--endpoints={endpoints}", "--retry-delay=1s")

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from miniraft.learn.lab.component import Component
     from miniraft.learn.lab.node import Node
     from miniraft.learn.lab.programs import Programs
-    from miniraft.learn.lab.settings import Settings
+    from miniraft.learn.lab.settings import LabSettings
     from miniraft.learn.lab.state import ControlPlaneState
     from miniraft.local.cluster import LocalCluster
 
@@ -39,12 +39,12 @@ class ControlPlane(Running):
     modules = ("/lab/module.js",)
     _host: Supervisor
 
-    def __init__(self, settings: Settings, programs: Programs, cluster: LocalCluster) -> None:
+    def __init__(self, settings: LabSettings, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
         self._installation = Installation(settings, programs, cluster)
         self._monitor = Monitor(self._installation)
         self._requests = Requests(self._installation)
-        self._locks = {one.name: asyncio.Lock() for one in self._installation.all_components()}
+        self._locks = {component.name: asyncio.Lock() for component in self._installation.all_components()}
         self._tasks: list[asyncio.Task[None]] = []
         self._reported: ControlPlaneState | None = None
         self._highest_revision = 0
@@ -135,8 +135,11 @@ class ControlPlane(Running):
                 return await self._for_all(
                     command, self._installation.nodes, [self._installation.balancer], target
                 )
-            if one := next((one for one in self._installation.all_components() if one.name == target), None):
-                return await self._for_one(command, one)
+            if named := next(
+                (component for component in self._installation.all_components() if component.name == target),
+                None,
+            ):
+                return await self._for_one(command, named)
             node = self._find_node(target)
             return await self._for_all(command, [node], [], node.name)
         finally:
@@ -168,11 +171,20 @@ class ControlPlane(Running):
         """Carries out a command for everything on the nodes at once, if it applies."""
         installation, processes = self._installation, self._host.cluster.processes
         members = [name for name in map(installation.member_on, nodes) if name in processes]
-        components = [*more, *(one for node in nodes for one in installation.components[node].values())]
-        work = [
-            self._host.execute(command, one) for one in members if processes[one].state.is_changed_by(command)
+        components = [
+            *more,
+            *(component for node in nodes for component in installation.components[node].values()),
         ]
-        work += [self._for_one(command, one) for one in components if one.state.is_changed_by(command)]
+        work = [
+            self._host.execute(command, member)
+            for member in members
+            if processes[member].state.is_changed_by(command)
+        ]
+        work += [
+            self._for_one(command, component)
+            for component in components
+            if component.state.is_changed_by(command)
+        ]
         return await for_each([work]) or f"nothing to {command} in {target}"
 
     async def _use_topology(self, topology: str) -> str:

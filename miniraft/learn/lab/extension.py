@@ -10,17 +10,17 @@ import click
 
 from miniraft.learn.cluster.extension import Extension
 from miniraft.learn.lab import settings as lab_settings
-from miniraft.learn.lab.programs import PROGRAMS_VARIABLE, find_programs, named_folder
+from miniraft.learn.lab.programs import PROGRAMS_VARIABLE, find_programs, named_directory
 from miniraft.learn.lab.settings import (
     BALANCER,
     COMPONENTS,
     DEFAULT_PORT,
     PORT_OFFSET,
     TOPOLOGIES,
-    Settings,
-    folder_in,
+    LabSettings,
+    directory_in,
 )
-from miniraft.local.layout import DEFAULT_FOLDER, FOLDER_VARIABLE
+from miniraft.local.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -36,16 +36,18 @@ REVISION_MARGIN = 1_000_000  # more than is written between the question and the
 
 @click.command()
 @click.argument("name", type=click.Choice(TOPOLOGIES))
-@click.option("--data-dir", help=f"The cluster's folder.  [default: ${FOLDER_VARIABLE}, or {DEFAULT_FOLDER}]")
+@click.option(
+    "--data-dir", help=f"The cluster's folder.  [default: ${DIRECTORY_VARIABLE}, or {DEFAULT_DIRECTORY}]"
+)
 @click.pass_context
 def topology(context: click.Context, name: str, data_dir: str | None) -> None:
     """Change the topology of the running Kubernetes, which restarts its API servers."""
     from miniraft.learn.cluster.control import ask
 
-    folder = Path(data_dir or context.find_root().params["data_dir"] or DEFAULT_FOLDER)
-    if "kubernetes" not in ask(folder, "status")["status"]:
+    directory = Path(data_dir or context.find_root().params["data_dir"] or DEFAULT_DIRECTORY)
+    if "kubernetes" not in ask(directory, "status")["status"]:
         raise ClusterError("this cluster runs without Kubernetes; stop it, and start it with --kubernetes")
-    click.echo(ask(folder, "topology", name)["message"])
+    click.echo(ask(directory, "topology", name)["message"])
 
 
 class Kubernetes(Extension):
@@ -86,12 +88,12 @@ class Kubernetes(Extension):
             raise ClusterError(f"--{given[0].replace('_', '-')} contradicts --no-kubernetes; leave one out")
         if given or values["kubernetes"]:
             common = click.get_current_context().params
-            folder = folder_in(Path(common["data_dir"] or DEFAULT_FOLDER))
-            _find(values["programs"], None if common["fresh"] else lab_settings.load(folder))
+            directory = directory_in(Path(common["data_dir"] or DEFAULT_DIRECTORY))
+            _find(values["programs"], None if common["fresh"] else lab_settings.load(directory))
 
     def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
         layout = cluster.layout
-        saved = lab_settings.load(folder_in(layout.folder))
+        saved = lab_settings.load(directory_in(layout.directory))
         is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
         is_on = values["kubernetes"]
         if is_on is None:
@@ -102,12 +104,12 @@ class Kubernetes(Extension):
             return None
         from miniraft.learn.lab.control_plane import ControlPlane
 
-        settings = saved or Settings(folder_in(layout.folder), lab_settings.default_port(layout))
+        settings = saved or LabSettings(directory_in(layout.directory), lab_settings.default_port(layout))
         programs, port = _find(values["programs"], saved), values["kubernetes_port"]
         settings = settings._replace(
             port=settings.port if port is None else port,
             topology=values["topology"] or settings.topology,
-            programs=named_folder(values["programs"]) or settings.programs,
+            programs=named_directory(values["programs"]) or settings.programs,
             is_on=True,
         )
         lab_settings.check_ports(settings, layout)
@@ -115,22 +117,24 @@ class Kubernetes(Extension):
         return ControlPlane(settings, programs, cluster)
 
     def environment(self, layout: ClusterLayout) -> dict[str, str]:
-        settings = lab_settings.load(folder_in(layout.folder))
+        settings = lab_settings.load(directory_in(layout.directory))
         if settings is None or not settings.is_on:
             return {}
-        variables = lab_settings.kubectl_environment(settings.node_folder(1))
+        variables = lab_settings.kubectl_environment(settings.node_directory(1))
         if settings.programs and shutil.which("kubectl") is None:
             variables["PATH"] = str(settings.programs)
         return variables
 
     def wipe(self, layout: ClusterLayout) -> None:
-        if lab_settings.exists(folder_in(layout.folder)):  # otherwise, a folder of this name is the user's
-            shutil.rmtree(folder_in(layout.folder), ignore_errors=True)
+        if lab_settings.exists(
+            directory_in(layout.directory)
+        ):  # otherwise, a folder of this name is the user's
+            shutil.rmtree(directory_in(layout.directory), ignore_errors=True)
 
     def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
         if name != BALANCER and not name.startswith("node"):
             return None
-        settings = lab_settings.load(folder_in(layout.folder))
+        settings = lab_settings.load(directory_in(layout.directory))
         if settings is None:
             return None
         node, _, part = name.partition("/")
@@ -144,14 +148,16 @@ class Kubernetes(Extension):
         from miniraft.learn.cluster.control import ask, is_running
 
         running = (
-            ask(layout.folder, "status")["status"].get("kubernetes") if is_running(layout.folder) else None
+            ask(layout.directory, "status")["status"].get("kubernetes")
+            if is_running(layout.directory)
+            else None
         )
         if not running:
             return []
         return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
 
 
-def _find(given: Path | None, saved: Settings | None) -> Programs:
+def _find(given: Path | None, saved: LabSettings | None) -> Programs:
     """Finds the programs in the folder that is named now, or else in that of the last start."""
     last = saved.programs if saved and saved.programs and saved.programs.is_dir() else None
-    return find_programs(given or (None if named_folder() else last))
+    return find_programs(given or (None if named_directory() else last))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.learn.lab.programs import Programs
-    from miniraft.learn.lab.settings import Settings
+    from miniraft.learn.lab.settings import LabSettings
     from miniraft.local.cluster import LocalCluster
     from miniraft.local.fork_server import ForkServer
 
@@ -30,18 +30,18 @@ OBSERVER = "observer"  # the user as which the view asks, so that its requests a
 class Installation:
     """A node for each member that the cluster has at its start, and the load balancer. Starts nothing."""
 
-    def __init__(self, settings: Settings, programs: Programs, cluster: LocalCluster) -> None:
+    def __init__(self, settings: LabSettings, programs: Programs, cluster: LocalCluster) -> None:
         """Writes all files. Raises ClusterError."""
         self.settings = settings
         self.programs = programs
         self.cluster = cluster
         members, forks = cluster.layout.members, cluster.forks
         self.nodes = [
-            Node(settings.node_folder(position), settings.api_server_port(position))
+            Node(settings.node_directory(position), settings.api_server_port(position))
             for position in range(1, len(members) + 1)
         ]
         self._members = dict(zip(self.nodes, members, strict=True))
-        policy = settings.folder / "audit-policy.yaml"
+        policy = settings.directory / "audit-policy.yaml"
         self.audit_logs = {
             node: audit.AuditLog(settings.log_file(f"{node.name}/audit"), policy) for node in self.nodes
         }
@@ -60,7 +60,7 @@ class Installation:
 
     def all_components(self) -> list[Component]:
         """Returns the load balancer, and each node's components."""
-        return [self.balancer, *(one for own in self.components.values() for one in own.values())]
+        return [self.balancer, *(component for own in self.components.values() for component in own.values())]
 
     def member_on(self, node: Node) -> str:
         """Returns the name of the etcd member on a node; empty if etcd is external."""
@@ -94,7 +94,7 @@ class Installation:
             yield
         except OSError as error:
             raise ClusterError(
-                f"cannot write to {self.settings.folder}: {error.strerror}; free some space"
+                f"cannot write to {self.settings.directory}: {error.strerror}; free some space"
             ) from None
         except CertificateError as error:
             raise ClusterError(str(error)) from None
@@ -135,7 +135,7 @@ class Installation:
         for node in self.nodes:
             node.make_files(None if node == first else first, settings.url)
             self._link_etcd_files(node)
-        pki.write_client(settings.folder, first.pki, OBSERVER)
+        pki.write_client(settings.directory, first.pki, OBSERVER)
         if self.programs.haproxy:
             return balancer.haproxy_command(self.programs.haproxy, settings, self.nodes)
         return balancer.gateway_command(settings, self.nodes)

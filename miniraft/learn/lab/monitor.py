@@ -33,7 +33,7 @@ class Monitor:
     async def run(self) -> None:
         """Asks until it is cancelled. A server that hangs delays only the questions that go to it."""
         installation = self._installation
-        client = installation.settings.folder / OBSERVER
+        client = installation.settings.directory / OBSERVER
         probes = Probes(
             installation.nodes[0].pki / "ca.crt", client.with_suffix(".crt"), client.with_suffix(".key")
         )

@@ -48,13 +48,13 @@ class Etcd(NamedTuple):
 class Node(NamedTuple):
     """A node's folder, which is absolute, and the port of its API server."""
 
-    folder: Path
+    directory: Path
     port: int
 
     @property
     def name(self) -> str:
         """The node's name, which is that of its folder."""
-        return self.folder.name
+        return self.directory.name
 
     @property
     def url(self) -> str:
@@ -64,22 +64,22 @@ class Node(NamedTuple):
     @property
     def pki(self) -> Path:
         """The folder of certificates."""
-        return self.folder / "pki"
+        return self.directory / "pki"
 
     @property
     def kubeconfig(self) -> Path:
         """The administrator's kubeconfig."""
-        return self.folder / "admin.conf"
+        return self.directory / "admin.conf"
 
     @property
     def kubectl_environment(self) -> dict[str, str]:
         """The variables with which kubectl uses this cluster, and writes nothing to ~/.kube."""
-        return kubectl_environment(self.folder)
+        return kubectl_environment(self.directory)
 
     @property
     def environment(self) -> dict[str, str]:
         """The whole environment of a component. Nothing is inherited, such as a proxy or another cluster."""
-        return {"HOME": str(self.folder)}
+        return {"HOME": str(self.directory)}
 
     def make_files(self, first: Node | None = None, balancer_url: str = "") -> None:
         """Writes certificates and kubeconfigs. Raises ClusterError.
@@ -96,7 +96,7 @@ class Node(NamedTuple):
         """Writes the kubeconfigs, with the node's own authority. Raises CertificateError."""
         pki.write_kubeconfig(self.kubeconfig, self.pki, balancer_url or self.url, pki.ADMIN, "system:masters")
         for name in ("controller-manager", "scheduler"):
-            pki.write_kubeconfig(self.folder / f"{name}.conf", self.pki, self.url, f"system:kube-{name}")
+            pki.write_kubeconfig(self.directory / f"{name}.conf", self.pki, self.url, f"system:kube-{name}")
 
     def api_server(self, programs: Programs, etcd: Etcd) -> list[str]:
         """Returns the command line of kube-apiserver."""
@@ -138,19 +138,19 @@ class Node(NamedTuple):
         return [
             str(programs.controller_manager),
             *(LEADER_ELECTION if leader_elect else ["--leader-elect=false"]),
-            f"--kubeconfig={self.folder / 'controller-manager.conf'}",
+            f"--kubeconfig={self.directory / 'controller-manager.conf'}",
             "--secure-port=0",
             "--use-service-account-credentials=true",
             f"--service-account-private-key-file={self.pki / 'sa.key'}",
             f"--root-ca-file={self.pki / 'ca.crt'}",
             f"--cluster-signing-cert-file={self.pki / 'ca.crt'}",
             f"--cluster-signing-key-file={self.pki / 'ca.key'}",
-            f"--flex-volume-plugin-dir={self.folder / 'volume-plugins'}",  # else it creates one in /usr
+            f"--flex-volume-plugin-dir={self.directory / 'volume-plugins'}",  # else it creates one in /usr
         ]
 
     def scheduler(self, programs: Programs) -> list[str]:
         """Returns the command line of kube-scheduler."""
-        kubeconfig = self.folder / "scheduler.conf"
+        kubeconfig = self.directory / "scheduler.conf"
         return [str(programs.scheduler), *LEADER_ELECTION, f"--kubeconfig={kubeconfig}", "--secure-port=0"]
 
     def is_ready(self) -> bool:

@@ -13,8 +13,8 @@ import yaml
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
-from miniraft.certs.folder import CERTIFICATE_MODE, KEY_MODE, Folder
-from miniraft.certs.issue import CLIENT_USAGES, Issuer, make_authority, make_leaf, new_key
+from miniraft.certs.directory import CERTIFICATE_MODE, KEY_MODE, CertificateDirectory
+from miniraft.certs.issue import CLIENT_USAGES, Issuer, make_ca, make_leaf, new_key
 from miniraft.local.layout import HOST
 
 if TYPE_CHECKING:
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 ADMIN = "kubernetes-admin"
 SERVICE_RANGE = "10.96.0.0/12"
 _DAYS = 365
-_AUTHORITY_DAYS = 3650
-_AUTHORITIES = {"ca": "kubernetes", "front-proxy-ca": "front-proxy-ca"}  # file: common name
+_CA_DAYS = 3650
+_CA_NAMES = {"ca": "kubernetes", "front-proxy-ca": "front-proxy-ca"}  # file: common name
 _SHARED_FILES = ("ca.key", "ca.crt", "front-proxy-ca.key", "front-proxy-ca.crt", "sa.key")
 _API_SERVER_HOSTS = (
     *(HOST, "localhost", "10.96.0.1", "kubernetes", "kubernetes.default"),
@@ -43,31 +43,31 @@ def write_certificates(path: Path, first: Path | None = None, host_name: str = "
 
     The API server's certificate is valid for `host_name` too. Raises CertificateError.
     """
-    folder = Folder(path)
-    with folder.locked():
+    directory = CertificateDirectory(path)
+    with directory.locked():
         if first is None:
-            _create_shared_files(folder)
+            _create_shared_files(directory)
         else:
             for name in _SHARED_FILES:
                 mode = KEY_MODE if name.endswith(".key") else CERTIFICATE_MODE
-                folder.write(name, (first / name).read_bytes(), mode, replace=True)
-        public = folder.key("sa.key").public_key()
+                directory.write(name, (first / name).read_bytes(), mode, replace=True)
+        public = directory.key("sa.key").public_key()
         content = public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-        folder.write("sa.pub", content, CERTIFICATE_MODE, replace=True)
-        for file, name, group, hosts, authority in _LEAVES:
+        directory.write("sa.pub", content, CERTIFICATE_MODE, replace=True)
+        for file, name, group, hosts, ca in _LEAVES:
             key = new_key()
             usages = (ExtendedKeyUsageOID.SERVER_AUTH,) if hosts else CLIENT_USAGES
             names = (*hosts, host_name) if hosts and host_name else hosts
-            leaf = make_leaf(name, names, usages, key, _issuer(folder, authority), _DAYS, organization=group)
-            folder.write_key(f"{file}.key", key, replace=True)
-            folder.write_certificate(f"{file}.crt", leaf, replace=True)
+            leaf = make_leaf(name, names, usages, key, _issuer(directory, ca), _DAYS, organization=group)
+            directory.write_key(f"{file}.key", key, replace=True)
+            directory.write_certificate(f"{file}.crt", leaf, replace=True)
 
 
 def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str = "") -> None:
     """Writes a kubeconfig that contains a new certificate for the user. Raises CertificateError."""
-    issuer, key = _issuer(Folder(pki), "ca"), new_key()
+    issuer, key = _issuer(CertificateDirectory(pki), "ca"), new_key()
     certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization=group)
-    authority = _text(issuer.certificate.public_bytes(Encoding.PEM))
+    ca = _text(issuer.certificate.public_bytes(Encoding.PEM))
     credentials = {
         "client-certificate-data": _text(certificate.public_bytes(Encoding.PEM)),
         "client-key-data": _text(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())),
@@ -76,37 +76,37 @@ def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str =
     document = {
         "apiVersion": "v1",
         "kind": "Config",
-        "clusters": [
-            {"name": "miniraft", "cluster": {"server": server, "certificate-authority-data": authority}}
-        ],
+        "clusters": [{"name": "miniraft", "cluster": {"server": server, "certificate-authority-data": ca}}],
         "users": [{"name": user, "user": credentials}],
         "contexts": [{"name": context, "context": {"cluster": "miniraft", "user": user}}],
         "current-context": context,
     }
-    Folder(file.parent).write(file.name, yaml.safe_dump(document).encode(), KEY_MODE, replace=True)
+    CertificateDirectory(file.parent).write(
+        file.name, yaml.safe_dump(document).encode(), KEY_MODE, replace=True
+    )
 
 
 def write_client(path: Path, pki: Path, user: str) -> None:
     """Writes USER.crt and USER.key for one more administrator into a folder. Raises CertificateError."""
-    folder, issuer, key = Folder(path), _issuer(Folder(pki), "ca"), new_key()
+    directory, issuer, key = CertificateDirectory(path), _issuer(CertificateDirectory(pki), "ca"), new_key()
     certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization="system:masters")
-    folder.write_key(f"{user}.key", key, replace=True)
-    folder.write_certificate(f"{user}.crt", certificate, replace=True)
+    directory.write_key(f"{user}.key", key, replace=True)
+    directory.write_certificate(f"{user}.crt", certificate, replace=True)
 
 
-def _create_shared_files(folder: Folder) -> None:
-    for name in (*_AUTHORITIES, "sa"):
-        if not folder.exists(f"{name}.key"):
-            (folder.path / f"{name}.crt").unlink(missing_ok=True)  # it belongs to the lost key
-            folder.write_key(f"{name}.key", new_key())
-    for name, common_name in _AUTHORITIES.items():
-        if not folder.exists(f"{name}.crt"):
-            authority = make_authority(common_name, folder.key(f"{name}.key"), _AUTHORITY_DAYS)
-            folder.write_certificate(f"{name}.crt", authority)
+def _create_shared_files(directory: CertificateDirectory) -> None:
+    for name in (*_CA_NAMES, "sa"):
+        if not directory.exists(f"{name}.key"):
+            (directory.path / f"{name}.crt").unlink(missing_ok=True)  # it belongs to the lost key
+            directory.write_key(f"{name}.key", new_key())
+    for name, common_name in _CA_NAMES.items():
+        if not directory.exists(f"{name}.crt"):
+            ca = make_ca(common_name, directory.key(f"{name}.key"), _CA_DAYS)
+            directory.write_certificate(f"{name}.crt", ca)
 
 
-def _issuer(folder: Folder, name: str) -> Issuer:
-    return Issuer(folder.certificate(f"{name}.crt"), folder.key(f"{name}.key"))
+def _issuer(directory: CertificateDirectory, name: str) -> Issuer:
+    return Issuer(directory.certificate(f"{name}.crt"), directory.key(f"{name}.key"))
 
 
 def _text(content: bytes) -> str:

@@ -26,8 +26,8 @@ _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 class Probes:
     """A client that keeps its connections. No method raises for a server that fails."""
 
-    def __init__(self, authority: Path, certificate: Path, key: Path) -> None:
-        context = ssl.create_default_context(cafile=authority)
+    def __init__(self, ca: Path, certificate: Path, key: Path) -> None:
+        context = ssl.create_default_context(cafile=ca)
         context.load_cert_chain(certificate, key)
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(ssl=context), timeout=aiohttp.ClientTimeout(TIMEOUT_SECONDS)

@@ -12,7 +12,7 @@ from miniraft.local.state import ClusterError
 PROGRAMS_VARIABLE = "MINIRAFT_KUBERNETES"  # the folder of the programs, if they are not on the PATH
 TESTED_VERSION = "1.34.3"
 _NEEDED = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl")
-_SYSTEM_FOLDERS = ("/usr/local/sbin", "/usr/sbin")  # have HAProxy, and are only on root's PATH
+_SYSTEM_DIRECTORIES = ("/usr/local/sbin", "/usr/sbin")  # have HAProxy, and are only on root's PATH
 
 
 class Programs(NamedTuple):
@@ -25,30 +25,30 @@ class Programs(NamedTuple):
     haproxy: Path | None
 
 
-def named_folder(given: Path | None = None) -> Path | None:
+def named_directory(given: Path | None = None) -> Path | None:
     """Returns the given folder or else $MINIRAFT_KUBERNETES, as an absolute path."""
     named = given or os.environ.get(PROGRAMS_VARIABLE)
     return Path(named).absolute() if named else None
 
 
-def find_programs(folder: Path | None = None) -> Programs:
-    """Looks in `folder` or else in $MINIRAFT_KUBERNETES, then on the PATH. Raises ClusterError."""
-    named = named_folder(folder)
+def find_programs(directory: Path | None = None) -> Programs:
+    """Looks in `directory` or else in $MINIRAFT_KUBERNETES, then on the PATH. Raises ClusterError."""
+    named = named_directory(directory)
     if named and not named.is_dir():
-        source = "--programs" if folder else PROGRAMS_VARIABLE
+        source = "--programs" if directory else PROGRAMS_VARIABLE
         raise ClusterError(f"{named} is not a folder; set {source} to the folder that has kube-apiserver")
-    folders = [*([str(named)] if named else []), *os.get_exec_path()]
-    found = {name: _find(name, folders) for name in _NEEDED}
+    directories = [*([str(named)] if named else []), *os.get_exec_path()]
+    found = {name: _find(name, directories) for name in _NEEDED}
     paths = [path for path in found.values() if path]
     if missing := [name for name, path in found.items() if path is None]:
         raise ClusterError(_how_to_get(missing, f"in {named} or on the PATH" if named else "on the PATH"))
     api_server, controller_manager, scheduler, kubectl = paths
-    haproxy = _find("haproxy", [*folders, *_SYSTEM_FOLDERS])
+    haproxy = _find("haproxy", [*directories, *_SYSTEM_DIRECTORIES])
     return Programs(api_server, controller_manager, scheduler, kubectl, haproxy)
 
 
-def _find(name: str, folders: list[str]) -> Path | None:
-    found = shutil.which(name, path=os.pathsep.join(folders))
+def _find(name: str, directories: list[str]) -> Path | None:
+    found = shutil.which(name, path=os.pathsep.join(directories))
     return Path(found).absolute() if found else None
 
 

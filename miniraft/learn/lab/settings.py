@@ -29,10 +29,10 @@ PORT_OFFSET = 20  # from --base-port
 _FILE = "plan.json"
 
 
-class Settings(NamedTuple):
+class LabSettings(NamedTuple):
     """What the user chose. `port` is the load balancer's; the others follow it."""
 
-    folder: Path  # absolute
+    directory: Path  # absolute
     port: int
     topology: str = STACKED
     programs: Path | None = None  # the folder of the programs, if one was named
@@ -46,7 +46,7 @@ class Settings(NamedTuple):
     @property
     def logs(self) -> Path:
         """The folder of logs."""
-        return self.folder / "logs"
+        return self.directory / "logs"
 
     def api_server_port(self, position: int) -> int:
         """Returns the port of a node's API server. The first node is at position 1."""
@@ -56,28 +56,28 @@ class Settings(NamedTuple):
         """Returns the port of HAProxy's own page, the last one."""
         return self.port + nodes + 1
 
-    def node_folder(self, position: int) -> Path:
+    def node_directory(self, position: int) -> Path:
         """Returns the folder of a node. It has the node's name."""
-        return self.folder / f"node{position}"
+        return self.directory / f"node{position}"
 
     def log_file(self, component: str) -> Path:
         """Returns the log of a component such as `node1/scheduler`."""
         return self.logs / f"{component.replace('/', '-')}.log"
 
 
-def folder_in(cluster_folder: Path) -> Path:
+def directory_in(cluster_directory: Path) -> Path:
     """Returns the folder of a cluster's control plane."""
-    return cluster_folder / "kubernetes"
+    return cluster_directory / "kubernetes"
 
 
-def kubectl_environment(node_folder: Path) -> dict[str, str]:
+def kubectl_environment(node_directory: Path) -> dict[str, str]:
     """Returns the variables with which kubectl uses a node's admin.conf, and writes nothing to ~/.kube."""
-    return {"KUBECONFIG": str(node_folder / "admin.conf"), "KUBECACHEDIR": str(node_folder / "cache")}
+    return {"KUBECONFIG": str(node_directory / "admin.conf"), "KUBECACHEDIR": str(node_directory / "cache")}
 
 
-def exists(folder: Path) -> bool:
+def exists(directory: Path) -> bool:
     """Returns whether the folder is a control plane's."""
-    return (folder / _FILE).exists()
+    return (directory / _FILE).exists()
 
 
 def default_port(layout: ClusterLayout) -> int:
@@ -85,23 +85,25 @@ def default_port(layout: ClusterLayout) -> int:
     return DEFAULT_PORT if layout.base_port is None else layout.base_port + PORT_OFFSET
 
 
-def load(folder: Path) -> Settings | None:
+def load(directory: Path) -> LabSettings | None:
     """Reads the settings in a control plane's folder; returns None if there are none. Raises ClusterError."""
-    file = folder / _FILE
+    file = directory / _FILE
     try:
         saved = json.loads(file.read_text())
         programs = Path(saved["programs"]) if saved["programs"] else None
         topology = TOPOLOGIES[TOPOLOGIES.index(saved["topology"])]
-        return Settings(folder, int(saved["port"]), topology, programs, bool(saved["is_on"]))
+        return LabSettings(directory, int(saved["port"]), topology, programs, bool(saved["is_on"]))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
         raise ClusterError(f"cannot read {file}: {error.strerror}; run this as its owner") from None
     except (ValueError, KeyError, TypeError):
-        raise ClusterError(f"{file} is damaged; delete {folder}, and start again with --kubernetes") from None
+        raise ClusterError(
+            f"{file} is damaged; delete {directory}, and start again with --kubernetes"
+        ) from None
 
 
-def save(settings: Settings) -> None:
+def save(settings: LabSettings) -> None:
     """Writes the settings atomically. Raises ClusterError."""
     programs = str(settings.programs or "")
     saved = {
@@ -110,20 +112,22 @@ def save(settings: Settings) -> None:
         "programs": programs,
         "is_on": settings.is_on,
     }
-    unfinished = settings.folder / f".{_FILE}"
+    unfinished = settings.directory / f".{_FILE}"
     try:
-        settings.folder.mkdir(mode=0o700, exist_ok=True)
-        if not exists(settings.folder) and set(settings.folder.iterdir()) - {unfinished}:
+        settings.directory.mkdir(mode=0o700, exist_ok=True)
+        if not exists(settings.directory) and set(settings.directory.iterdir()) - {unfinished}:
             raise ClusterError(
-                f"{settings.folder} contains files that are not a control plane's; move it away"
+                f"{settings.directory} contains files that are not a control plane's; move it away"
             )
         system.write_synced(unfinished, f"{json.dumps(saved, indent=2)}\n".encode(), 0o666)
-        system.rename_durably(unfinished, settings.folder / _FILE)
+        system.rename_durably(unfinished, settings.directory / _FILE)
     except OSError as error:
-        raise ClusterError(f"cannot write to {settings.folder}: {error.strerror}; free some space") from None
+        raise ClusterError(
+            f"cannot write to {settings.directory}: {error.strerror}; free some space"
+        ) from None
 
 
-def check_ports(settings: Settings, layout: ClusterLayout) -> None:
+def check_ports(settings: LabSettings, layout: ClusterLayout) -> None:
     """Raises ClusterError if a port of the control plane cannot be used."""
     last = settings.statistics_port(len(layout.members))
     ours = {port for member in layout.places() for port in (member.client_port, member.peer_port)}

@@ -50,14 +50,14 @@ def _write_to_stderr(text: str) -> None:
     sys.stderr.write(f"{text}\n")
 
 
-def build(folder: Path, pyodide: str = "", report: Callable[[str], None] = _write_to_stderr) -> None:
+def build(directory: Path, pyodide: str = "", report: Callable[[str], None] = _write_to_stderr) -> None:
     """Writes the playground to a folder that is new, empty, or holds an earlier one. Other files stay.
 
     `pyodide` is the folder or URL of a Pyodide distribution; by default, that of the extra is used.
     Raises BuildError and OSError.
     """
-    if folder.exists() and any(folder.iterdir()) and not (folder / "code.zip").exists():
-        raise BuildError(f"{folder} holds other files: name a new or empty folder")
+    if directory.exists() and any(directory.iterdir()) and not (directory / "code.zip").exists():
+        raise BuildError(f"{directory} holds other files: name a new or empty folder")
     with TemporaryDirectory(prefix="miniraft-playground-") as temporary:
         new = Path(temporary, "files")
         shutil.copytree(_PAGE, new, copy_function=shutil.copyfile)
@@ -72,8 +72,8 @@ def build(folder: Path, pyodide: str = "", report: Callable[[str], None] = _writ
         has_snapshot = not pyodide and _add_snapshot(new, report)
         facts = json.dumps({"pyodide": origin if not pyodide else "", "hasSnapshot": has_snapshot})
         (new / "built.js").write_text(f"export default {facts};\n", "utf-8")
-        (folder / "memory.gz").unlink(missing_ok=True)
-        shutil.copytree(new, folder, dirs_exist_ok=True)
+        (directory / "memory.gz").unlink(missing_ok=True)
+        shutil.copytree(new, directory, dirs_exist_ok=True)
 
 
 def pack(file: Path) -> None:
@@ -86,7 +86,7 @@ def pack(file: Path) -> None:
         add("google/", b"")  # a namespace package, which Python finds only if the folder has an entry
         add("bcrypt.py", (_HERE / "passwords.py").read_bytes())
         for package in _CODE:
-            place = _folder_of(package)
+            place = _directory_of(package)
             if place is None:
                 raise BuildError(f"{package} is not installed: install miniraft again")
             for source in sorted(place.rglob("*.py")):
@@ -95,7 +95,7 @@ def pack(file: Path) -> None:
                     add(name, source.read_bytes())
 
 
-def _folder_of(package: str) -> Path | None:
+def _directory_of(package: str) -> Path | None:
     found = find_spec(package)
     return Path(found.submodule_search_locations[0]) if found and found.submodule_search_locations else None
 
@@ -124,9 +124,9 @@ def _add_pyodide(target: Path, pyodide: str) -> str:
 
 def _installed_pyodide() -> Path:
     with suppress(PackageNotFoundError):
-        folder = _folder_of(RUNTIME_PACKAGE.replace("-", "_"))
-        if folder is not None and version(RUNTIME_PACKAGE) == RUNTIME_VERSION:
-            return folder / "assets"
+        directory = _directory_of(RUNTIME_PACKAGE.replace("-", "_"))
+        if directory is not None and version(RUNTIME_PACKAGE) == RUNTIME_VERSION:
+            return directory / "assets"
     # Not `miniraft[playground]`: pip would look for miniraft on PyPI.
     raise BuildError(
         "Python for browsers is missing. Name a Pyodide of your own with --pyodide, or install the extra "
@@ -136,10 +136,15 @@ def _installed_pyodide() -> Path:
 
 
 # The snapshot ---------------------------------------------------------------------------------
-def _add_snapshot(folder: Path, report: Callable[[str], None]) -> bool:
+def _add_snapshot(directory: Path, report: Callable[[str], None]) -> bool:
     """Adds a snapshot of Python's memory, with which tabs start faster. Cached until the code changes."""
-    maker, target = _HERE / "snapshot.mjs", folder / "memory.gz"
-    parts = [maker, folder / "start.mjs", folder / "code.zip", *sorted((folder / "python").iterdir())]
+    maker, target = _HERE / "snapshot.mjs", directory / "memory.gz"
+    parts = [
+        maker,
+        directory / "start.mjs",
+        directory / "code.zip",
+        *sorted((directory / "python").iterdir()),
+    ]
     digest = sha256(b"".join(part.read_bytes() for part in parts)).hexdigest()
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "miniraft", "playground")
     kept = cache / f"{digest}.gz"
@@ -152,7 +157,7 @@ def _add_snapshot(folder: Path, report: Callable[[str], None]) -> bool:
         return False
     report("Loading the code once, so that tabs start faster …")
     try:
-        command = [node, str(maker), str(folder), str(target)]
+        command = [node, str(maker), str(directory), str(target)]
         subprocess.run(command, check=True, capture_output=True, timeout=_SNAPSHOT_TIMEOUT_SECONDS)
     except (OSError, subprocess.SubprocessError) as error:
         cause = (getattr(error, "stderr", b"") or b"").decode(errors="replace").strip()[-500:] or error
@@ -169,5 +174,5 @@ def _add_snapshot(folder: Path, report: Callable[[str], None]) -> bool:
 
 
 def _find_node() -> str | None:
-    playwright = _folder_of("playwright")  # includes a recent Node.js
+    playwright = _directory_of("playwright")  # includes a recent Node.js
     return shutil.which("node", path=playwright / "driver") if playwright else shutil.which("node")

@@ -72,18 +72,18 @@ def main(words: Sequence[str]) -> int:
     return run_command(command, "miniraft playground", words, BuildError)
 
 
-def _build(folder: Path, pyodide: str) -> None:
+def _build(directory: Path, pyodide: str) -> None:
     try:
-        build(folder, pyodide)
+        build(directory, pyodide)
     except OSError as error:
         raise BuildError(f"{error}: give --output a folder that can be written") from error
 
 
 def _serve(port: int, output: Path | None, pyodide: str) -> None:
     with TemporaryDirectory(prefix="miniraft-playground-") as temporary:
-        folder = output or Path(temporary)
+        directory = output or Path(temporary)
         try:  # before the build, because another process may be serving this folder
-            server = ThreadingHTTPServer(("127.0.0.1", port), partial(Files, directory=folder))
+            server = ThreadingHTTPServer(("127.0.0.1", port), partial(Files, directory=directory))
         except OSError as error:
             raise BuildError(
                 f"port {port} cannot be used: {error.strerror}. If a playground is already running there, "
@@ -92,7 +92,7 @@ def _serve(port: int, output: Path | None, pyodide: str) -> None:
         before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the files are removed
         try:
             with server, suppress(KeyboardInterrupt):
-                _build(folder, pyodide)
+                _build(directory, pyodide)
                 click.echo(f"playground: http://127.0.0.1:{server.server_port}/   (Ctrl-C to stop)")
                 server.serve_forever()
         finally:

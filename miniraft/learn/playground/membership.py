@@ -44,7 +44,7 @@ class SimulatedOwner(Owner):
         name = text or (waiting[0].name if waiting else next(free))
         if not _NAME.fullmatch(name):
             raise ClusterError(f"a member cannot be called {name!r} here; use a short host name, such as n4")
-        urls = (url for one in waiting if one.name == name for url in one.peer_urls)
+        urls = (url for member in waiting if member.name == name for url in member.peer_urls)
         return name, next(urls, default_peer_url(name))
 
     def prepare(self, name: str, peer_url: str) -> None:

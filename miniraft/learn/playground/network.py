@@ -176,7 +176,9 @@ def _type(message: raft.Message) -> str:
 
 
 def _fields(message: raft.Message, names: dict[int, str]) -> dict[str, Any]:
-    found = {one.name: getattr(message, one.name) for one in fields(message) if one.name not in _ENVELOPE}
+    found = {
+        field.name: getattr(message, field.name) for field in fields(message) if field.name not in _ENVELOPE
+    }
     if isinstance(message, raft.RequestVoteReply):
         found = {"granted": message.granted} | found
     if "reason" in found:
@@ -188,8 +190,8 @@ def _fields(message: raft.Message, names: dict[int, str]) -> dict[str, Any]:
     if "entries" in found:
         entries = found["entries"]
         shown = [
-            f"{f'{one.index} (term {one.term})' if one.index else 'new'}: {len(one.data)} bytes"
-            for one in entries[:_MAX_SHOWN_ENTRIES]
+            f"{f'{entry.index} (term {entry.term})' if entry.index else 'new'}: {len(entry.data)} bytes"
+            for entry in entries[:_MAX_SHOWN_ENTRIES]
         ]
         more = len(entries) - len(shown)
         found["entries"] = [*shown, f"and {more} more"] if more else shown

@@ -78,7 +78,10 @@ async def _leader(cluster: TabCluster) -> str:
         view = cluster.source.view()
         if view.leader:
             return view.leader.name
-        if sum(one.is_voter and one.state == ProcessState.RUNNING for one in view.members) < view.quorum:
+        if (
+            sum(member.is_voter and member.state == ProcessState.RUNNING for member in view.members)
+            < view.quorum
+        ):
             break
         await cluster.sleep(_POLL_US)
     raise ClusterError("there is no leader; give the name of a member")

@@ -218,7 +218,7 @@ class Page:
             "holdsVotes": run.cluster.network.holds_votes,
             "isCommandRunning": run.prompt.is_running,
             "flights": [
-                run.cluster.record_of(one) for one in run.cluster.network.flights.values() if is_still
+                run.cluster.record_of(flight) for flight in run.cluster.network.flights.values() if is_still
             ],
         }
 

@@ -42,7 +42,7 @@ class Action(NamedTuple):
 
 def _words(path: str, body: Any) -> str:
     if path == "/sequence":
-        return "; ".join(_words(one["path"], one["body"]) for one in body["requests"])
+        return "; ".join(_words(request["path"], request["body"]) for request in body["requests"])
     if path == "/partition" and "groups" in body:
         return "partition " + " | ".join(",".join(group) for group in body["groups"])
     if path == "/partition":
@@ -96,7 +96,7 @@ def from_link(link: str) -> Script:
         if form != _FORMAT:
             raise BadRequest("this link is from another version of miniraft; open it in that version")
         seed, members, listed, end_us, fingerprint = rest
-        script = Script(seed, members, tuple(Action(*one) for one in listed), end_us, fingerprint)
+        script = Script(seed, members, tuple(Action(*fields) for fields in listed), end_us, fingerprint)
     except (ValueError, TypeError, RecursionError, zlib.error):
         raise BadRequest(_DAMAGED) from None
     if not _is_valid(script):

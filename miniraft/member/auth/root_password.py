@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from miniraft.member.commands import Kind
+    from miniraft.member.commands import CommandKind
     from miniraft.member.service import Service
 
 
@@ -27,7 +27,7 @@ async def set_root_password(service: Service, password: str) -> bool:
     """Returns whether anything had to change. Raises EtcdError, also if another member was faster."""
     users, credentials = service.authorization.users, service.credentials
 
-    async def propose(kind: Kind[Any, None], request: Message) -> None:
+    async def propose(kind: CommandKind[Any, None], request: Message) -> None:
         header = ProposalHeader(username=ROOT, auth_revision=users.revision)
         await service.propose(kind, request.SerializeToString(), header.SerializeToString())
 

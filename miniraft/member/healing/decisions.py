@@ -45,7 +45,7 @@ LOST_MAJORITY = (
 )
 
 
-class Wanted(NamedTuple):
+class DesiredMembers(NamedTuple):
     """The members that a cluster should have. None at all: it is being shut down, and keeps those it has."""
 
     members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
@@ -91,7 +91,7 @@ def ordinal_of(name: str, statefulset: str) -> int | None:
     return int(match[1]) if match else None
 
 
-def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, running: int = 0) -> Wanted:
+def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, running: int = 0) -> DesiredMembers:
     """Returns what a StatefulSet wants. `own`: name and peer URLs of one pod; `running`: how many exist."""
     own_name, own_urls = own
 
@@ -99,7 +99,7 @@ def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, runnin
         names = (f"{statefulset}-{ordinal}" for ordinal in ordinals)
         return {name: tuple(url.replace(own_name, name, 1) for url in own_urls) for name in names}
 
-    return Wanted(addresses(range(replicas)), statefulset, addresses(range(replicas, running)))
+    return DesiredMembers(addresses(range(replicas)), statefulset, addresses(range(replicas, running)))
 
 
 class Sighting(NamedTuple):
@@ -123,7 +123,7 @@ class Holding(NamedTuple):
     last_index: int = 0
     is_alone: bool = False  # its member list has no other member
     is_removed: bool = False  # it has applied its own removal
-    is_optional: bool = False  # see `Wanted`; the others may have been restored while it was retired
+    is_optional: bool = False  # see `DesiredMembers`; the others may have been restored while it was retired
 
     @classmethod
     def of(cls, member: Member) -> Holding:
@@ -176,7 +176,7 @@ class Start(Enum):
     """How a member goes on."""
 
     WAIT = auto()
-    FOUND = auto()  # a cluster of one
+    BOOTSTRAP = auto()  # a cluster of one
     JOIN = auto()  # as `Place.member` of `Place.cluster`
     RESUME = auto()  # with the directory that it has
     SET_ASIDE = auto()  # that directory, and begin again with an empty one
@@ -192,21 +192,25 @@ class Place(NamedTuple):
     fix: str = ""
 
 
-def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_found: bool) -> Place:
+def place_for_empty(
+    name: str, desired: DesiredMembers, sightings: Sightings, *, may_bootstrap: bool
+) -> Place:
     """Decides for a member without a log."""
-    if name not in wanted.members:
+    if name not in desired.members:
         return _unwanted(name)
     clusters = [seen for seen in sightings.values() if seen.members]
     if not clusters:
-        if reason := _why_not_found(name, wanted, sightings):
-            return Place(Start.WAIT, reason=reason, fix=_fix_for_outsiders(wanted, sightings))
-        if not may_found:
+        if reason := _why_not_bootstrap(name, desired, sightings):
+            return Place(Start.WAIT, reason=reason, fix=_fix_for_outsiders(desired, sightings))
+        if not may_bootstrap:
             return Place(Start.WAIT, reason="no member has data, but --initial-cluster-state is existing")
-        if name != min(wanted.members):
-            return Place(Start.WAIT, reason=f"all are empty: {min(wanted.members)} bootstraps the cluster")
-        return Place(Start.FOUND)
+        if name != min(desired.members):
+            return Place(Start.WAIT, reason=f"all are empty: {min(desired.members)} bootstraps the cluster")
+        return Place(Start.BOOTSTRAP)
     cluster = max(clusters, key=lambda seen: (seen.has_leader, seen.applied_index))
-    own = next((one for one in cluster.members if set(one.peer_urls) == set(wanted.members[name])), None)
+    own = next(
+        (member for member in cluster.members if set(member.peer_urls) == set(desired.members[name])), None
+    )
     # A sole voter is the founder. It has run, even if this list is from the first entry and does not say so.
     has_run = own is not None and (own.has_run or list(voters_of(cluster.members)) == [own])
     # A voter that has never run was added by hand or by flags, and the others may need it for a leader.
@@ -218,34 +222,34 @@ def place_for_empty(name: str, wanted: Wanted, sightings: Sightings, *, may_foun
     reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
     fix = "see the leader's log; it needs --self-heal too"
     if own is None:
-        command = f"etcdctl member add {quote(name)} --peer-urls={quote_urls(wanted.members[name])}"
+        command = f"etcdctl member add {quote(name)} --peer-urls={quote_urls(desired.members[name])}"
         fix += f", and {name} among its wanted members. Or run '{command}'"
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 
-def place_for_founder(wanted: Wanted, kept_claims: Sequence[str] | None) -> Place:
+def place_for_bootstrap_member(desired: DesiredMembers, kept_claims: Sequence[str] | None) -> Place:
     """Decides for a pod that would found a cluster. `kept_claims`: of the pods that do not run, if known."""
     if kept_claims is None:
         return Place(Start.WAIT, reason="it is not known whether other volumes have data")
     if not kept_claims:
-        return Place(Start.FOUND)
+        return Place(Start.BOOTSTRAP)
     size = 1 + max(int(claim.rpartition("-")[2]) for claim in kept_claims)
     return Place(
         Start.WAIT,
         reason=f"a new cluster needs all volumes empty, but there may be data in {', '.join(kept_claims)}",
-        fix=f"to go on with that data: kubectl scale statefulset/{wanted.statefulset} --replicas={size}; "
+        fix=f"to go on with that data: kubectl scale statefulset/{desired.statefulset} --replicas={size}; "
         f"to delete it and start empty: kubectl delete pvc {' '.join(kept_claims)}",
     )
 
 
-def place_for_held(name: str, wanted: Wanted, sightings: Sightings, held: Holding) -> Place:
+def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, held: Holding) -> Place:
     """Decides for a member whose directory may be of no use: turned away, just restored, or never filled."""
     if (cluster := next((seen for seen in sightings.values() if is_disowned(held, seen)), None)) is not None:
-        return Place(Start.SET_ASIDE, cluster) if name in wanted.members else _unwanted(name, cluster)
+        return Place(Start.SET_ASIDE, cluster) if name in desired.members else _unwanted(name, cluster)
     if held.is_unused_restore:
-        if name not in wanted.members:
+        if name not in desired.members:
             return _unwanted(name)
-        if reason := _why_not_found(name, wanted, sightings):
+        if reason := _why_not_bootstrap(name, desired, sightings):
             fix = "to go on with their data, start the others; to start from the backup, empty their volumes"
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
     if held.applied_index:
@@ -261,8 +265,8 @@ def _unwanted(name: str, cluster: Sighting = Sighting()) -> Place:  # noqa: B008
     return Place(Start.WAIT, cluster, reason=f"{name} is not among the wanted members")
 
 
-def _why_not_found(name: str, wanted: Wanted, sightings: Sightings) -> str:
-    others = sorted({*wanted.members, *wanted.leaving} - {name})
+def _why_not_bootstrap(name: str, desired: DesiredMembers, sightings: Sightings) -> str:
+    others = sorted({*desired.members, *desired.leaving} - {name})
     if with_data := [other for other in others if other in sightings and not sightings[other].is_empty]:
         return f"a new cluster needs all other members empty, but there is data at {', '.join(with_data)}"
     if silent := [other for other in others if other not in sightings]:
@@ -270,8 +274,8 @@ def _why_not_found(name: str, wanted: Wanted, sightings: Sightings) -> str:
     return ""
 
 
-def _fix_for_outsiders(wanted: Wanted, sightings: Sightings) -> str:
-    if outsiders := sorted(wanted.leaving.keys() - wanted.members.keys() - sightings.keys()):
+def _fix_for_outsiders(desired: DesiredMembers, sightings: Sightings) -> str:
+    if outsiders := sorted(desired.leaving.keys() - desired.members.keys() - sightings.keys()):
         return f"start {', '.join(outsiders)}; if they are gone for good, restart this member"
     return ""
 
@@ -309,13 +313,13 @@ class Situation(NamedTuple):
     moved: Collection[str] = ()  # the pods that answer at their own URLs, and are listed elsewhere
 
 
-def next_step(wanted: Wanted, now: Situation) -> Step:
+def next_step(desired: DesiredMembers, now: Situation) -> Step:
     """Returns one change towards the wanted members, after which the active voters are still a majority."""
     leader = next((member for member in now.members if member.id == now.leader_id), None)
     if leader is None or not leader.has_run:  # a founder too is recorded before anyone depends on it
         return Step(Change.NONE)
     kinds = (_replacements, _moves, _promotions, _additions, _departures)
-    steps = [step for kind in kinds for step in kind(wanted, now)]
+    steps = [step for kind in kinds for step in kind(desired, now)]
     possible = (step for step in steps if step.change is not Change.NONE)
     return next(possible, steps[0] if steps else Step(Change.NONE))
 
@@ -335,62 +339,64 @@ def _is_empty(name: str, now: Situation) -> bool:
     return name in now.sightings and now.sightings[name].is_empty
 
 
-def _replacements(wanted: Wanted, now: Situation) -> Iterable[Step]:
+def _replacements(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
     for member in now.members:
-        if member.has_run and member.id not in now.active and _is_empty(wanted.name_of(member), now):
+        if member.has_run and member.id not in now.active and _is_empty(desired.name_of(member), now):
             yield _removal(member, now, "it has come back with an empty data directory")
 
 
-def _moves(wanted: Wanted, now: Situation) -> Iterable[Step]:
+def _moves(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
     for member in now.members:
-        name = wanted.name_of(member)
-        may_move = wanted.is_complete or name in now.moved
-        if name and may_move and set(member.peer_urls) != set(wanted.members[name]):
+        name = desired.name_of(member)
+        may_move = desired.is_complete or name in now.moved
+        if name and may_move and set(member.peer_urls) != set(desired.members[name]):
             yield Step(Change.MOVE, name, member.id, "it is wanted at another address")
 
 
-def _promotions(wanted: Wanted, now: Situation) -> Iterable[Step]:
+def _promotions(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
     for member in now.members:
         is_ready = member.is_learner and member.has_run and member.id in now.active
         if (
             is_ready
-            and wanted.name_of(member)
+            and desired.name_of(member)
             and _is_majority([*voters_of(now.members), member], now.active)
         ):
             yield Step(Change.PROMOTE, member.name, member.id, "it has caught up")
 
 
-def _additions(wanted: Wanted, now: Situation) -> Iterable[Step]:
-    listed = {wanted.name_of(member) for member in now.members}
+def _additions(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
+    listed = {desired.name_of(member) for member in now.members}
     learners = [member for member in now.members if member.is_learner]
-    voters = {wanted.name_of(member) for member in voters_of(now.members)}
-    awaited = sorted(wanted.members.keys() - voters - set(wanted.optional))
-    for name in wanted.members:
+    voters = {desired.name_of(member) for member in voters_of(now.members)}
+    awaited = sorted(desired.members.keys() - voters - set(desired.optional))
+    for name in desired.members:
         if name in listed or not _is_empty(name, now):
             continue
-        if name in wanted.optional and awaited:
+        if name in desired.optional and awaited:
             yield Step(Change.NONE, name, reason=f"it joins after {', '.join(awaited)}")
             continue
         if len(learners) < now.max_learners:
             yield Step(Change.ADD, name, reason="it is wanted, and its data directory is empty")
             continue
         for learner in learners:
-            if learner.id in now.absent and wanted.name_of(learner):
+            if learner.id in now.absent and desired.name_of(learner):
                 yield _removal(learner, now, f"this learner does not answer, and {name} waits for its turn")
-        if not any(map(wanted.name_of, learners)):
+        if not any(map(desired.name_of, learners)):
             reason = "--max-learners is reached: promote or remove the other learners"
             yield Step(Change.NONE, name, reason=reason)
 
 
-def _departures(wanted: Wanted, now: Situation) -> Iterable[Step]:
-    surplus = [one for one in now.members if wanted.is_surplus(one.name) and not wanted.name_of(one)]
-    reason = f"the StatefulSet has {len(wanted.members)} replicas"
-    if not wanted.statefulset:
-        reason = f"the wanted members are {', '.join(wanted.members)}"
+def _departures(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
+    surplus = [
+        member for member in now.members if desired.is_surplus(member.name) and not desired.name_of(member)
+    ]
+    reason = f"the StatefulSet has {len(desired.members)} replicas"
+    if not desired.statefulset:
+        reason = f"the wanted members are {', '.join(desired.members)}"
     # The leader goes first, to a member that stays: so the one that commits a removal is there to tell of it.
     if leader := next((member for member in surplus if member.id == now.leader_id), None):
         for voter in voters_of(now.members):
-            if voter.id in now.active and wanted.name_of(voter):
+            if voter.id in now.active and desired.name_of(voter):
                 yield Step(Change.HAND_OVER, voter.name, voter.id, reason)
         yield Step(Change.NONE, leader.name, leader.id, f"{reason}, but none of them is an active voter")
         surplus = [member for member in surplus if member.is_learner]

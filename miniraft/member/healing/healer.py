@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING, Protocol
 from miniraft.common.tasks import Future, gather
 from miniraft.errors import EtcdError
 from miniraft.member.healing import decisions
-from miniraft.member.healing.decisions import Change, Holding, Place, Sighting, Situation, Start, Wanted
+from miniraft.member.healing.decisions import (
+    Change,
+    DesiredMembers,
+    Holding,
+    Place,
+    Sighting,
+    Situation,
+    Start,
+)
 from miniraft.member.identity.ids import format_id, healed_member_id
 from miniraft.pb.log_pb2 import ConfigChange
 
@@ -52,7 +60,7 @@ class Surroundings(Protocol):
     def log(self, level: str, message: str, **fields: Any) -> None:
         """See `Host`."""
 
-    def read_wanted(self) -> Awaitable[Wanted | None]:
+    def read_desired(self) -> Awaitable[DesiredMembers | None]:
         """Returns the members that are wanted now; None, after logging why, if that cannot be read."""
 
     def look_at(self, name: str, urls: Sequence[str]) -> Awaitable[Sighting | None]:
@@ -68,13 +76,13 @@ class Surroundings(Protocol):
 class Healer:
     """Outlives the runs of a member in one process."""
 
-    def __init__(self, name: str, around: Surroundings, *, may_found: bool = True) -> None:
+    def __init__(self, name: str, around: Surroundings, *, may_bootstrap: bool = True) -> None:
         self.is_empty = False  # what it tells others: see `Sighting`
         self.is_running = False  # its member runs, so it names itself when it looks at others
         self._was_turned_away = False
         self._name = name
         self._around = around
-        self._may_found = may_found
+        self._may_bootstrap = may_bootstrap
         self._may_be_listed = True
         self._callers: Addresses = {}  # no cluster is founded until these are empty too
         self._with_data: Addresses = {}  # nor until these are
@@ -86,8 +94,8 @@ class Healer:
     # A start ----------------------------------------------------------------------------------
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:
         """Notes that a member of some cluster has called while this one does not run."""
-        has_room = name in self._callers or len(self._callers) < _MAX_CALLERS
-        if has_room and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
+        has_capacity = name in self._callers or len(self._callers) < _MAX_CALLERS
+        if has_capacity and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
             self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
 
     def note_turned_away(self) -> None:
@@ -110,7 +118,7 @@ class Healer:
                 waited_ms = self._around.now_ms() - began_ms
                 if place.start is Start.WAIT:
                     self._report(place.reason, place.fix)
-                elif _would_found(place, held) and waited_ms < LISTEN_MS:
+                elif _would_bootstrap(place, held) and waited_ms < LISTEN_MS:
                     self._report("before it bootstraps a cluster, it listens for one that has a member here")
                 # Without a leader, a member that lags may need the vote of one that was removed.
                 elif place.start is not Start.RESUME or not self._was_turned_away or waited_ms >= _RETRY_MS:
@@ -123,31 +131,31 @@ class Healer:
         return place
 
     async def _decide(self, held: Holding | None, *, has_former_data: bool) -> Place:
-        wanted = await self._around.read_wanted()
-        if wanted is None:
+        desired = await self._around.read_desired()
+        if desired is None:
             if held is not None and held.applied_index and not held.is_unused_restore:
                 return Place(Start.RESUME)
             return Place(Start.WAIT, reason="the size of the StatefulSet is not known")
-        sightings = await self._survey_all(wanted)
-        others = {**wanted.leaving, **self._with_data, **_without_pods(self._callers, wanted)}
-        wanted = wanted._replace(leaving=others)
+        sightings = await self._survey_all(desired)
+        others = {**desired.leaving, **self._with_data, **_without_pods(self._callers, desired)}
+        desired = desired._replace(leaving=others)
         if held is not None:
-            held = held._replace(is_optional=self._name in wanted.optional)
-            return decisions.place_for_held(self._name, wanted, sightings, held)
-        place = decisions.place_for_empty(self._name, wanted, sightings, may_found=self._may_found)
-        if place.start is Start.FOUND and wanted.statefulset:
-            return decisions.place_for_founder(wanted, await self._around.read_kept_claims())
-        if place.start is Start.FOUND and has_former_data:
+            held = held._replace(is_optional=self._name in desired.optional)
+            return decisions.place_for_held(self._name, desired, sightings, held)
+        place = decisions.place_for_empty(self._name, desired, sightings, may_bootstrap=self._may_bootstrap)
+        if place.start is Start.BOOTSTRAP and desired.statefulset:
+            return decisions.place_for_bootstrap_member(desired, await self._around.read_kept_claims())
+        if place.start is Start.BOOTSTRAP and has_former_data:
             reason = "this member has belonged to a cluster, and no member of that answers"
             fix = "start them; to bootstrap a new cluster, remove member.removed-* from the data directory"
             return Place(Start.WAIT, reason=reason, fix=fix)
         return place
 
-    async def _survey_all(self, wanted: Wanted) -> dict[str, Sighting]:
+    async def _survey_all(self, desired: DesiredMembers) -> dict[str, Sighting]:
         """Looks at the wanted members, and wherever else it has heard of a cluster."""
-        heard_of = (_without_pods(self._callers, wanted), _without_pods(self._last_listed, wanted))
+        heard_of = (_without_pods(self._callers, desired), _without_pods(self._last_listed, desired))
         addresses: Addresses = {}
-        for source in (wanted.members, wanted.leaving, self._with_data, *heard_of):
+        for source in (desired.members, desired.leaving, self._with_data, *heard_of):
             for name, urls in source.items():
                 addresses[name] = tuple(dict.fromkeys((*addresses.get(name, ()), *urls)))
         sightings = await self._survey(addresses)
@@ -204,12 +212,12 @@ class Healer:
             if member.name in self._replaced and member.id != self._replaced[member.name].id:
                 del self._replaced[member.name]
         earlier, self._last_listed = self._last_listed, decisions.addresses_to_keep(members)
-        if not self._may_found or self._last_listed.keys() <= earlier.keys():
+        if not self._may_bootstrap or self._last_listed.keys() <= earlier.keys():
             return
-        wanted = await self._around.read_wanted()
-        if wanted is None or wanted.statefulset or wanted.is_complete:
+        desired = await self._around.read_desired()
+        if desired is None or desired.statefulset or desired.is_complete:
             return
-        if missing := sorted(self._last_listed.keys() - {*wanted.members, *wanted.optional}):
+        if missing := sorted(self._last_listed.keys() - {*desired.members, *desired.optional}):
             self._around.log(
                 "warn",
                 f"self-heal: --initial-cluster lacks {', '.join(missing)}. If this member loses its data "
@@ -221,19 +229,19 @@ class Healer:
     async def _lead(self, service: Service, committed: int) -> bool:
         """Returns whether there was something to change. `committed`: the commit index a moment ago."""
         member, host = service.member, service.host
-        wanted = await self._around.read_wanted()
-        if wanted is None:
+        desired = await self._around.read_desired()
+        if desired is None:
             return False
 
         def is_connected(member_id: int) -> bool:
             return member_id == member.member_id or host.connected_since_ms(member_id) is not None
 
         members = member.cluster.members()
-        kept = {} if wanted.statefulset or wanted.is_complete else self._addresses_to_keep(members)
-        wanted = _with_members(wanted, kept)
-        present = {wanted.name_of(listed) for listed in members if is_connected(listed.id)}
-        wanted, sightings = await self._look_for_missing(wanted, present, kept)
-        moved = await self._look_for_moved(wanted, members, service)
+        kept = {} if desired.statefulset or desired.is_complete else self._addresses_to_keep(members)
+        desired = _with_members(desired, kept)
+        present = {desired.name_of(listed) for listed in members if is_connected(listed.id)}
+        desired, sightings = await self._look_for_missing(desired, present, kept)
+        moved = await self._look_for_moved(desired, members, service)
         if _is_outdated(members, service):
             return True
         sightings |= dict.fromkeys(present, Sighting())  # they answer, however far behind they are
@@ -243,20 +251,20 @@ class Healer:
             if is_connected(view.member_id) and view.match >= committed
         }.difference(member.raft.barriers) | {member.member_id}
         heard = {*present, *sightings}
-        absent = self._absent([listed.id for listed in members if wanted.name_of(listed) not in heard])
+        absent = self._absent([listed.id for listed in members if desired.name_of(listed) not in heard])
         max_learners = member.config.max_learners
         now = Situation(member.member_id, members, active, sightings, max_learners, absent, moved)
-        step = decisions.next_step(wanted, now)
+        step = decisions.next_step(desired, now)
         if step.change is Change.NONE:
             self._report(step.reason and f"{step.name}: {step.reason}")
             return False
         self._report("")
         deed = _DEEDS[step.change].format(step.name or format_id(step.member_id))
         self._around.log("info", f"self-heal: {deed}", reason=step.reason)
-        if step.change is Change.REMOVE and not wanted.is_surplus(step.name):
+        if step.change is Change.REMOVE and not desired.is_surplus(step.name):
             self._replaced |= {listed.name: listed for listed in members if listed.id == step.member_id}
         try:
-            await _carry_out(service, step, wanted)
+            await _carry_out(service, step, desired)
         except EtcdError as error:
             self._around.log("info", f"self-heal: {deed} has failed, and is tried again", error=error.message)
             await self._around.sleep(_IDLE_MS)
@@ -267,23 +275,27 @@ class Healer:
         return replaced | decisions.addresses_to_keep(members)
 
     async def _look_for_missing(
-        self, wanted: Wanted, present: Container[str], kept: Addresses
-    ) -> tuple[Wanted, dict[str, Sighting]]:
+        self, desired: DesiredMembers, present: Container[str], kept: Addresses
+    ) -> tuple[DesiredMembers, dict[str, Sighting]]:
         """A member that has moved since the flags were written is wanted where it answers."""
-        missing = {name: urls for name, urls in wanted.members.items() if name not in present}
+        missing = {name: urls for name, urls in desired.members.items() if name not in present}
         sightings = await self._survey(missing)
         silent = [name for name in missing if name not in sightings and name in kept]
         moved = await self._survey(
             {name: kept[name] for name in silent if set(kept[name]) != set(missing[name])}
         )
-        members = {**wanted.members, **{name: kept[name] for name in moved}}
-        return wanted._replace(members=members), sightings | moved
+        members = {**desired.members, **{name: kept[name] for name in moved}}
+        return desired._replace(members=members), sightings | moved
 
     async def _look_for_moved(
-        self, wanted: Wanted, members: Sequence[MemberInfo], service: Service
+        self, desired: DesiredMembers, members: Sequence[MemberInfo], service: Service
     ) -> list[str]:
         """A pod that does not answer at its new address may still run at the listed one."""
-        moving = {one.name: wanted.members[one.name] for one in members if wanted.is_listed_elsewhere(one)}
+        moving = {
+            member.name: desired.members[member.name]
+            for member in members
+            if desired.is_listed_elsewhere(member)
+        }
         sightings = await self._survey(moving) if moving else {}
         found = {name for name, seen in sightings.items() if seen.cluster_id == service.member.cluster_id}
         return [name for name in moving if name in found or name == self._name]
@@ -291,26 +303,32 @@ class Healer:
     def _absent(self, silent: Sequence[int]) -> list[int]:
         """Returns those of the members that are silent now which have been so for long."""
         now_ms = self._around.now_ms()
-        self._silent_since_ms = {one: self._silent_since_ms.get(one, now_ms) for one in silent}
-        return [one for one, since_ms in self._silent_since_ms.items() if now_ms >= since_ms + ABSENT_MS]
+        self._silent_since_ms = {
+            member_id: self._silent_since_ms.get(member_id, now_ms) for member_id in silent
+        }
+        return [
+            member_id
+            for member_id, since_ms in self._silent_since_ms.items()
+            if now_ms >= since_ms + ABSENT_MS
+        ]
 
     async def _is_disowned(self, service: Service) -> bool:
         """For a member without a leader, whose own list may have none of the present members."""
-        wanted = await self._around.read_wanted()
-        if wanted is None or not wanted.members:
+        desired = await self._around.read_desired()
+        if desired is None or not desired.members:
             return False
-        sightings = await self._survey(wanted.members)
+        sightings = await self._survey(desired.members)
         member = service.member
         if member.raft.leader:
             return False
-        held = Holding.of(member)._replace(is_optional=self._name in wanted.optional)
+        held = Holding.of(member)._replace(is_optional=self._name in desired.optional)
         if any(decisions.is_disowned(held, seen) for seen in sightings.values()):
             return True
         voters = [listed.name for listed in member.cluster.members() if not listed.is_learner]
-        if surplus := sorted(filter(wanted.is_surplus, voters)):
-            size = 1 + max(decisions.ordinal_of(name, wanted.statefulset) or 0 for name in surplus)
+        if surplus := sorted(filter(desired.is_surplus, voters)):
+            size = 1 + max(decisions.ordinal_of(name, desired.statefulset) or 0 for name in surplus)
             fix = f"scale the StatefulSet to {size}, wait until its pods are ready, then scale it down"
-            if wanted.retired:
+            if desired.retired:
                 fix = "start all five members with docker-compose.five.yml, then shrink the cluster again"
             self._report(f"there is no leader, and {', '.join(surplus)} are still voters", fix)
         elif empty := sorted(name for name, seen in sightings.items() if seen.is_empty):
@@ -324,10 +342,10 @@ class Healer:
         around, is_surplus = self._around, False
         began_ms = around.now_ms()
         while self._may_be_listed:
-            wanted = await around.read_wanted()
-            if wanted is not None and not wanted.is_surplus(self._name):
+            desired = await around.read_desired()
+            if desired is not None and not desired.is_surplus(self._name):
                 return
-            if wanted is not None and not is_surplus:
+            if desired is not None and not is_surplus:
                 is_surplus = True
                 around.log("info", "self-heal: the StatefulSet has shrunk; this member stays until removed")
             if around.now_ms() >= began_ms + (MAX_LEAVE_MS if is_surplus else _SIZE_WAIT_MS):
@@ -355,30 +373,30 @@ class Healer:
             )
 
 
-def _would_found(place: Place, held: Holding | None) -> bool:
+def _would_bootstrap(place: Place, held: Holding | None) -> bool:
     if held is None:
-        return place.start is Start.FOUND
+        return place.start is Start.BOOTSTRAP
     return place.start is Start.RESUME and held.is_unused_restore
 
 
-def _without_pods(addresses: Addresses, wanted: Wanted) -> Addresses:
+def _without_pods(addresses: Addresses, desired: DesiredMembers) -> Addresses:
     """Kubernetes says which pods there are today, so hearsay about them does not count."""
     return {
         name: urls
         for name, urls in addresses.items()
-        if decisions.ordinal_of(name, wanted.statefulset) is None
+        if decisions.ordinal_of(name, desired.statefulset) is None
     }
 
 
-def _with_members(wanted: Wanted, kept: Addresses) -> Wanted:
+def _with_members(desired: DesiredMembers, kept: Addresses) -> DesiredMembers:
     """Adds the members that the flags know neither by name nor by address."""
-    known_urls = {url for urls in wanted.members.values() for url in urls}
+    known_urls = {url for urls in desired.members.values() for url in urls}
     others = {
         name: urls
         for name, urls in kept.items()
-        if name not in wanted.members and name not in wanted.retired and known_urls.isdisjoint(urls)
+        if name not in desired.members and name not in desired.retired and known_urls.isdisjoint(urls)
     }
-    return wanted._replace(members={**wanted.members, **others})
+    return desired._replace(members={**desired.members, **others})
 
 
 def _is_outdated(members: Sequence[MemberInfo], service: Service) -> bool:
@@ -389,17 +407,17 @@ def _is_outdated(members: Sequence[MemberInfo], service: Service) -> bool:
     return not service.leads or members != service.member.cluster.members()
 
 
-async def _carry_out(service: Service, step: Step, wanted: Wanted) -> None:
+async def _carry_out(service: Service, step: Step, desired: DesiredMembers) -> None:
     if step.change is Change.HAND_OVER:
         await service.transfer_leadership(step.member_id)
     elif step.change is Change.ADD:
-        urls = wanted.members[step.name]
+        urls = desired.members[step.name]
         member_id = healed_member_id(urls, service.host.random.getrandbits(64))
         await service.changes.make_planned(
             ConfigChange(kind=ConfigChange.ADD_LEARNER, member_id=member_id, name=step.name, peer_urls=urls)
         )
     elif step.change is Change.MOVE:
-        await service.changes.update(step.member_id, wanted.members[step.name])
+        await service.changes.update(step.member_id, desired.members[step.name])
     else:
         kind = ConfigChange.PROMOTE if step.change is Change.PROMOTE else ConfigChange.REMOVE
         await service.changes.make_planned(ConfigChange(kind=kind, member_id=step.member_id))

@@ -60,7 +60,9 @@ def awaited(
     `has_waited`: for so long that a member which was stopping and still answers must be waiting too.
     """
     names = rollout.names
-    surplus = {one for one in voters if ordinal_of(one, rollout.name) is not None and one not in names}
+    surplus = {
+        voter for voter in voters if ordinal_of(voter, rollout.name) is not None and voter not in names
+    }
     if name not in voters or name not in names or (len(names) < _FEWEST_WITH_A_SPARE and not surplus):
         return []
 
@@ -70,7 +72,9 @@ def awaited(
             return has_waited and other in names[: names.index(name)]
         return not pod.unready_since
 
-    staying = {one for one in voters if one in following and one not in surplus and stays(one)} - {name}
+    staying = {voter for voter in voters if voter in following and voter not in surplus and stays(voter)} - {
+        name
+    }
     if len(staying) >= majority(len(voters)):
         return []
     return sorted({*names, *voters} - staying - {name})

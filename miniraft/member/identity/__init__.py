@@ -1,6 +1,6 @@
 """A member is its data directory: how wiped, foreign and old copies of one are recognised.
 
-Peers exchange an `introduction.py`, in which `old_copies.py` finds what a member has forgotten. `rules.py`
+Peers exchange an `introduction.py`, in which `stale_directories.py` finds what a member has forgotten. `rules.py`
 says what each difference means, and `recognition.py` acts.
 """
 

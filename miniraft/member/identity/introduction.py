@@ -17,7 +17,7 @@ from miniraft.common.advice import Advice, Fix
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import DirectoryIdentity, format_id
 from miniraft.member.identity.log_summary import LogSummary
-from miniraft.member.identity.old_copies import has_forked, is_old_copy
+from miniraft.member.identity.stale_directories import has_forked, is_stale
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -36,7 +36,9 @@ class Record(NamedTuple):
 
 def records_of(members: Iterable[MemberInfo]) -> tuple[Record, ...]:
     """Returns the records in a member list."""
-    return tuple(Record(one.id, one.has_run, one.directory_id, one.held_index) for one in members)
+    return tuple(
+        Record(member.id, member.has_run, member.directory_id, member.held_index) for member in members
+    )
 
 
 class Introduction(NamedTuple):
@@ -75,7 +77,7 @@ class Difference(StrEnum):
     LINEAGE = "wrong-lineage"
     DIRECTORY = "wrong-directory"
     ENTRIES = "other-entries"
-    OLD_COPY = "old-copy"  # that does not know it yet
+    STALE_DIRECTORY = "old-copy"  # that does not know it yet
     REMOVED = "removed-member"
 
 
@@ -158,9 +160,9 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
             ),
         )
     for subject, witness in pairs:
-        if is_old_copy(subject, witness) and not subject.directory.is_catching_up:
+        if is_stale(subject, witness) and not subject.directory.is_catching_up:
             return Verdict(
-                Difference.OLD_COPY,
+                Difference.STALE_DIRECTORY,
                 Advice(
                     f"{subject} has less data than {witness} knows it to have: its data directory is a stale "
                     "copy",

@@ -41,4 +41,4 @@ def find_move(
         and set(member.peer_urls).isdisjoint(initial_cluster[member.name])
     }
     moved = {member_id: tuple(advertised_urls)} | other_urls
-    return Move(other_urls, [remedies.update_member(*one) for one in moved.items()])
+    return Move(other_urls, [remedies.update_member(*move) for move in moved.items()])

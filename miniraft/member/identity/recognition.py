@@ -20,8 +20,8 @@ from miniraft.member.identity.introduction import (
     records_of,
 )
 from miniraft.member.identity.log_summary import LogSummary, contradicts, summarise
-from miniraft.member.identity.old_copies import is_old_copy
 from miniraft.member.identity.rules import Action, Fact, action_for
+from miniraft.member.identity.stale_directories import is_stale
 from miniraft.member.membership.member_list import voters_of
 from miniraft.raft.quorum import majority
 
@@ -66,7 +66,7 @@ def facts_in(own: Introduction, peer: Introduction) -> Fact:
         (Fact.HAS_PLACE, place is not None),
         (Fact.AWAITED, record is not None and not record.has_run),
         (Fact.REPLACED, is_replaced(own, record)),
-        (Fact.FORGOT, is_old_copy(own, peer)),
+        (Fact.FORGOT, is_stale(own, peer)),
         (Fact.REMOVED, peer.is_receiver_removed),
     )
 
@@ -162,7 +162,7 @@ class Recognition:
         verdict = compare(own, peer)
         facts = facts_in(own, peer) | _those(
             (Fact.LISTED, is_listed),
-            (Fact.JUST_FOUNDED, self.may_be_expected),
+            (Fact.JUST_BOOTSTRAPPED, self.may_be_expected),
             (Fact.SERVING, self._served_from is not None),
             (Fact.WENT_ON, self._served_from not in (None, self._revision())),
             (Fact.HAS_WRITES, self._revision() > 1),

@@ -21,7 +21,7 @@ class Fact(Flag):
     NEW = auto()  # its directory is not established: the cluster has not accepted it yet
     RESTORED = auto()  # it has a lineage
     EMPTY = auto()  # its log has no entry beyond the first
-    JUST_FOUNDED = auto()  # it founded a cluster alone, minutes ago: it may be a wiped first member
+    JUST_BOOTSTRAPPED = auto()  # it founded a cluster alone, minutes ago: it may be a wiped first member
     SOLE_VOTER = auto()
     HAS_LEADER = auto()
     SERVING = auto()  # this process has served clients
@@ -68,7 +68,7 @@ _CLUSTER: Final = (Difference.CLUSTER,)
 _LINEAGE: Final = (Difference.LINEAGE,)
 _DIRECTORY: Final = (Difference.DIRECTORY,)
 _ENTRIES: Final = (Difference.ENTRIES,)
-_SAME_HISTORY: Final = (None, Difference.OLD_COPY)
+_SAME_HISTORY: Final = (None, Difference.STALE_DIRECTORY)
 _OTHER_ORIGIN: Final = _CLUSTER + _LINEAGE
 _OTHER_HISTORY: Final = _OTHER_ORIGIN + _DIRECTORY + _ENTRIES
 
@@ -98,7 +98,7 @@ RULES: Final[dict[str, Rule]] = {
     ),
     # Callers
     "any other caller changes nothing": Rule(
-        _SAME_HISTORY + _OTHER_HISTORY, Action.GO_ON, unless=Fact.LISTED | Fact.JUST_FOUNDED
+        _SAME_HISTORY + _OTHER_HISTORY, Action.GO_ON, unless=Fact.LISTED | Fact.JUST_BOOTSTRAPPED
     ),
     "a leftover does not stop a new cluster that serves": Rule(
         _OTHER_HISTORY, Action.GO_ON, Fact.SERVING, unless=Fact.LISTED | Fact.PEER_HAS_LEADER

@@ -333,9 +333,9 @@ class PrimaryLessor:
         self._restart_ttls(clock_ms)
         if clock_ms >= self._next_pass_ms:
             self._next_pass_ms = clock_ms + _PASS_INTERVAL_MS
-            room = _MAX_EXPIRIES_PER_PASS + self._extra_expiries - len(self._expired)
+            capacity = _MAX_EXPIRIES_PER_PASS + self._extra_expiries - len(self._expired)
             self._extra_expiries = 0
-            self._expired.extend(self._deadlines.take_ended(clock_ms, max(room, 0)))
+            self._expired.extend(self._deadlines.take_ended(clock_ms, max(capacity, 0)))
             self._make_checkpoints(clock_ms)
         self.revoke_expired()
 
@@ -395,7 +395,7 @@ class PrimaryLessor:
 
     def _expire(self, now_ms: int) -> None:
         self._fail(chain(*self._questions.take_expired(now_ms)), TimedOut())
-        self._fail((one for one in self._waiting() if one.deadline_ms <= now_ms), TimedOut())
+        self._fail((renewal for renewal in self._waiting() if renewal.deadline_ms <= now_ms), TimedOut())
         for lease_id, questions in list(self._until_revoked.items()):
             self._until_revoked[lease_id] = [question for question in questions if not question.is_over]
             if not self._until_revoked[lease_id]:
@@ -419,7 +419,7 @@ class PrimaryLessor:
         """Returns the questions that await log entries, without duplicates."""
         until_revoked = chain.from_iterable(self._until_revoked.values())
         logged = (renewal.question for renewal in chain.from_iterable(self._logged_renewals.values()))
-        return [one for one in dict.fromkeys(chain(until_revoked, logged)) if not one.is_over]
+        return [renewal for renewal in dict.fromkeys(chain(until_revoked, logged)) if not renewal.is_over]
 
 
 def _times(timed: TimedLease | None, clock_ms: int) -> LeaseTimes | None:

@@ -44,13 +44,15 @@ class CorruptDataError(Exception):
 # Hashing ------------------------------------------------------------------------------------------
 async def hash_keyspace(service: Service, revision: int) -> RevisionHash:
     """Hashes this member's keyspace at a revision (0: the current one), in steps. Raises EtcdError."""
-    figures = service.member.figures
-    began = figures.clock()
+    metrics = service.member.metrics
+    began = metrics.clock()
     try:
-        hashed = await service.read_in_turns(lambda one: one.hash_in_steps(revision, _STEP_REVISIONS))
+        hashed = await service.read_in_turns(
+            lambda keyspace: keyspace.hash_in_steps(revision, _STEP_REVISIONS)
+        )
     except StoreDamaged:
         raise ServerStopped from None  # the member is about to stop, and logs the reason
-    figures.hash_seconds.observe(figures.clock() - began)
+    metrics.hash_seconds.observe(metrics.clock() - began)
     return hashed
 
 
@@ -206,7 +208,9 @@ async def _with_late_hashes(service: Service, hashes: Mapping[int, RevisionHash]
     own = hashes[service.member.member_id]
 
     def comparable(found: Mapping[int, RevisionHash]) -> dict[int, RevisionHash]:
-        return {key: one for key, one in found.items() if one.compact_revision == own.compact_revision}
+        return {
+            key: answer for key, answer in found.items() if answer.compact_revision == own.compact_revision
+        }
 
     known = comparable(hashes)
     for delay_ms in _LATE_HASH_DELAYS_MS:

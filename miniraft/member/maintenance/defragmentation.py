@@ -22,7 +22,7 @@ from miniraft.pb.rpc_pb2 import AlarmRequest
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.monitoring.counters import StorageMetrics
     from miniraft.member.service import Service
 
     Answers = Mapping[int, SpaceAnswer | None]  # by member; None: its release does not know the question
@@ -44,7 +44,7 @@ class _DegradedError(Exception):
     """The cluster is not whole. The message says why."""
 
 
-def has_room(size_bytes: int, quota_bytes: int, request_bytes: int) -> bool:
+def is_far_below_quota(size_bytes: int, quota_bytes: int, request_bytes: int) -> bool:
     """Whether a file is far enough below the quota that the next request does not raise NOSPACE again."""
     return quota_bytes < 0 or size_bytes + min(request_bytes, quota_bytes // 10) < quota_bytes
 
@@ -56,8 +56,10 @@ def is_worth_it(
     free_bytes = size_bytes - in_use_bytes
     if quota_bytes < 0:
         return is_rested and free_bytes >= max(in_use_bytes, _WORTH_FREEING_BYTES)
-    if not has_room(size_bytes, quota_bytes, request_bytes):
-        return free_bytes >= quota_bytes / 100 and has_room(in_use_bytes, quota_bytes, request_bytes)
+    if not is_far_below_quota(size_bytes, quota_bytes, request_bytes):
+        return free_bytes >= quota_bytes / 100 and is_far_below_quota(
+            in_use_bytes, quota_bytes, request_bytes
+        )
     if size_bytes >= quota_bytes * _NEARLY_FULL:
         return free_bytes >= quota_bytes / 10
     return is_rested and free_bytes >= max(in_use_bytes, min(_WORTH_FREEING_BYTES, quota_bytes / 10))
@@ -84,9 +86,9 @@ def trouble_of(answer: SpaceAnswer, leader: int, commit_index: int) -> str:
 class Defragmenter:
     """One member's part. Without the flag it only answers the others."""
 
-    def __init__(self, service: Service, figures: StorageFigures) -> None:
+    def __init__(self, service: Service, metrics: StorageMetrics) -> None:
         self._service = service
-        self._figures = figures
+        self._metrics = metrics
         self._is_on = False
         self._is_busy = False
         self._not_before_ms = self._rested_ms = service.host.now_ms()
@@ -206,9 +208,9 @@ class Defragmenter:
             applied_index=member.applied_snapshot.index,
             trouble=next((text for text, holds in troubles.items() if holds), ""),
             is_due=self._is_due(),
-            is_busy=self._is_busy or self._figures.is_defragmenting,
+            is_busy=self._is_busy or self._metrics.is_defragmenting,
             has_room=all(
-                has_room(size_bytes, quota_bytes, limits.max_request_bytes)
+                is_far_below_quota(size_bytes, quota_bytes, limits.max_request_bytes)
                 for size_bytes, quota_bytes in (
                     (member.store.size_bytes(), limits.effective_quota_bytes),
                     (member.store.uncompressed_bytes(), limits.effective_uncompressed_quota_bytes),

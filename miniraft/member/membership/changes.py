@@ -102,7 +102,7 @@ class MembershipChanges:
             return await self._propose(change)
         except EtcdError as error:
             if self._service.leads:
-                self._member.figures.count_failed_promotion(error.message)
+                self._member.metrics.count_failed_promotion(error.message)
             raise
 
     async def make_planned(self, change: ConfigChange) -> None:
@@ -215,7 +215,7 @@ class MembershipChanges:
             self._check_learner(question.member_id)
         except EtcdError as error:
             if not isinstance(error, NotLeader):
-                self._member.figures.count_failed_promotion(error.message)
+                self._member.metrics.count_failed_promotion(error.message)
             return peer_pb2.LearnerAnswer(error_code=error.code, error=error.message).SerializeToString()
         return b""
 
@@ -238,7 +238,10 @@ class Links(NamedTuple):
     def healthy_count(self, members: Iterable[MemberInfo]) -> int:
         """Returns the number of these members with a healthy connection to this one, including itself."""
         needed_ms = HEALTHY_AFTER_MS if self.healthy_after_ms is None else self.healthy_after_ms
-        ages_ms = (needed_ms if one.id == self.own_id else self.connected_since_ms(one.id) for one in members)
+        ages_ms = (
+            needed_ms if member.id == self.own_id else self.connected_since_ms(member.id)
+            for member in members
+        )
         return sum(age_ms is not None and age_ms >= needed_ms for age_ms in ages_ms)
 
 

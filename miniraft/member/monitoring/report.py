@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from miniraft.common.wire import embedded_fields
-from miniraft.member.commands import Kind, RequestKind
+from miniraft.member.commands import CommandKind, RequestKind
 from miniraft.member.effects import MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.proposals import peek_proposal
@@ -46,7 +46,9 @@ _CHANGES = {
     ConfigChangeKind.PROMOTE: ("member promote", "promoted"),
 }
 _OPERATIONS: dict[int, str] = {
-    kind: name.lower().replace("_", " ") for name, kind in vars(RequestKind).items() if isinstance(kind, Kind)
+    kind: name.lower().replace("_", " ")
+    for name, kind in vars(RequestKind).items()
+    if isinstance(kind, CommandKind)
 } | {RequestKind.DELETE_RANGE: "delete"}
 # Field numbers in rpc.proto
 _KEY, _RANGE_END = 1, 2

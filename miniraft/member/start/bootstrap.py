@@ -142,10 +142,10 @@ def find_own_member(
     `has_leader`: whether that cluster has one, which decides the remedy.
     Raises BootstrapError if no member has these peer URLs, or if the one that has them was started before.
     """
-    wanted = set(advertised_peer_urls)
+    advertised = set(advertised_peer_urls)
     listed = sorted(members)
     for member in listed:
-        if set(member.peer_urls) != wanted:
+        if set(member.peer_urls) != advertised:
             continue
         if member.has_run:
             raise BootstrapError(
@@ -158,17 +158,17 @@ def find_own_member(
                 )
                 + remedies.IF_ELSEWHERE
                 + " If it is lost, "
-                + remedies.replace_member(member.id, name, sorted(wanted), has_leader=has_leader)
+                + remedies.replace_member(member.id, name, sorted(advertised), has_leader=has_leader)
             )
         return member
     known = "; ".join(f"{format_id(m.id)} {','.join(m.peer_urls)}" for m in listed) or "no members"
     raise BootstrapError(
         Advice(
             Cause("member-list-mismatch"),
-            f"the running cluster has no member with peer URLs {','.join(sorted(wanted))} (it has {known})",
+            f"the running cluster has no member with peer URLs {','.join(sorted(advertised))} (it has {known})",
             Fix("; "),
             f"add it first with `etcdctl member add {name} "
-            f"--peer-urls={remedies.quote_urls(sorted(wanted))}`,"
+            f"--peer-urls={remedies.quote_urls(sorted(advertised))}`,"
             " or correct --initial-advertise-peer-urls",
         )
     )

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.config import MemberConfig
     from miniraft.member.identity.recognition import StoreIdentity
-    from miniraft.member.monitoring.figures import MemberFigures
+    from miniraft.member.monitoring.counters import MemberMetrics
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.store import Store
@@ -60,7 +60,7 @@ def restore_member(
     random: Random,
     first_request_id: int,
     now_ms: int,
-    figures: MemberFigures | None = None,
+    metrics: MemberMetrics | None = None,
     store_identity: StoreIdentity = keep_in_memory,
     first_forward_number: int = 1,
 ) -> Member:
@@ -84,7 +84,7 @@ def restore_member(
     raft.snapshot_available(position)
     cluster = Cluster(store)
     keyspace = Keyspace(store, config.thresholds)
-    member = Member(config, raft, keyspace, cluster, store, first_request_id, figures, store_identity)
+    member = Member(config, raft, keyspace, cluster, store, first_request_id, metrics, store_identity)
     member.start(now_ms)
     return member
 

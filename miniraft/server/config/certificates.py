@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 from warnings import catch_warnings
 
 from miniraft.certs.hosts import CertificateNames
-from miniraft.certs.remedies import OUT_OF_DATE, UNKNOWN_AUTHORITY, WRONG_PURPOSE
+from miniraft.certs.remedies import OUT_OF_DATE, UNKNOWN_CA, WRONG_PURPOSE
 from miniraft.server.config.assembly import client_tls, peer_tls
 from miniraft.server.config.checks import ConfigError, read_file
 from miniraft.server.tls.context import TlsError, load_pair
@@ -132,7 +132,7 @@ def _check_side(config: ServerConfig, side: _Side, warnings: Warnings) -> None:
         )
     _warn_plain(side, plain, warnings)
     certificate = _load_pair(side.prefix, side.tls.cert_file, side.tls.key_file)
-    authorities = (
+    ca_certificates = (
         _load_certificates(f"{side.prefix}trusted-ca-file", side.tls.trusted_ca_file)
         if side.tls.trusted_ca_file
         else []
@@ -144,7 +144,7 @@ def _check_side(config: ServerConfig, side: _Side, warnings: Warnings) -> None:
         is_current = certificate.not_valid_before_utc <= datetime.now(UTC) <= certificate.not_valid_after_utc
         is_reported = (code == WRONG_PURPOSE and not is_allowed) or (code in OUT_OF_DATE and not is_current)
         if not is_reported:
-            _warn_of_refusal(side, refusal, authorities, warnings)
+            _warn_of_refusal(side, refusal, ca_certificates, warnings)
 
 
 def _hosts(side: _Side) -> str:
@@ -269,17 +269,17 @@ def _rehearse(side: _Side) -> Refusal | None:
 
 
 def _warn_of_refusal(
-    side: _Side, refusal: Refusal, authorities: list[x509.Certificate], warnings: Warnings
+    side: _Side, refusal: Refusal, ca_certificates: list[x509.Certificate], warnings: Warnings
 ) -> None:
     file = side.tls.client_cert_file if refusal.is_of_caller else side.tls.cert_file
-    if side.prefix and authorities and getattr(refusal.error, "verify_code", None) in UNKNOWN_AUTHORITY:
+    if side.prefix and ca_certificates and getattr(refusal.error, "verify_code", None) in UNKNOWN_CA:
         warnings.add(
             "peer certificate is not issued by the CA in --peer-trusted-ca-file: members that trust only "
             "that CA will reject this one",
             file=file,
             issuer=_load_certificates("peer-cert-file", file)[0].issuer.rfc4514_string(),
             ca_file=side.tls.trusted_ca_file,
-            ca=", ".join(ca.subject.rfc4514_string() for ca in authorities),
+            ca=", ".join(ca.subject.rfc4514_string() for ca in ca_certificates),
             fix=f"add that CA to the CA file, or append the intermediate certificates to {file}",
         )
     else:

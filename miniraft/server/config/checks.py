@@ -116,20 +116,20 @@ def already_bootstrapped(config: ServerConfig) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError as error:
-        raise _folder_error(config, config.wal_directory, error.errno) from None
+        raise _directory_error(config, config.wal_directory, error.errno) from None
 
 
-def _folder_error(config: ServerConfig, folder: str, number: int | None) -> ConfigError:
+def _directory_error(config: ServerConfig, directory: str, number: int | None) -> ConfigError:
     fix = remedy(number, config.data_directory, config.wal_dir) or "correct --data-dir or --wal-dir"
-    return ConfigError(f"open {folder}: {os.strerror(number or 0).lower()}", fix)
+    return ConfigError(f"open {directory}: {os.strerror(number or 0).lower()}", fix)
 
 
 def _check_writable(config: ServerConfig) -> None:
     """A member would start without these permissions, and fail at its next log file or snapshot."""
-    for folder in (config.wal_directory, f"{config.data_directory}/member/snap"):
-        if os.path.isdir(folder) and not os.access(folder, os.R_OK | os.W_OK | os.X_OK):  # noqa: PTH112 (never raises)
-            is_read_only = os.statvfs(folder).f_flag & os.ST_RDONLY
-            raise _folder_error(config, folder, errno.EROFS if is_read_only else errno.EACCES)
+    for directory in (config.wal_directory, f"{config.data_directory}/member/snap"):
+        if os.path.isdir(directory) and not os.access(directory, os.R_OK | os.W_OK | os.X_OK):  # noqa: PTH112 (never raises)
+            is_read_only = os.statvfs(directory).f_flag & os.ST_RDONLY
+            raise _directory_error(config, directory, errno.EROFS if is_read_only else errno.EACCES)
 
 
 def _check_encoding(config: ServerConfig) -> None:

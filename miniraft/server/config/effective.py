@@ -69,9 +69,9 @@ def _replacements(config: ServerConfig) -> Iterator[tuple[str, Any, str]]:
             FLAGS["watch-progress-notify-interval"].default,
             "it is negative",
         )
-    sound = tuple(suite for suite in config.cipher_suites if suite not in _BROKEN_SUITES)
-    if sound and sound != config.cipher_suites:
-        yield "cipher-suites", sound, "RC4 and 3DES are not offered"
+    secure = tuple(suite for suite in config.cipher_suites if suite not in _BROKEN_SUITES)
+    if secure and secure != config.cipher_suites:
+        yield "cipher-suites", secure, "RC4 and 3DES are not offered"
     if not config.auto_compaction_mode and config.auto_compaction_retention != "0":
         yield "auto-compaction-retention", "0", "--auto-compaction-mode is empty: write periodic or revision"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.server.config.checks import ConfigError
-from miniraft.server.config.values import BOOLEAN, TEXT, Kind
+from miniraft.server.config.values import BOOLEAN, TEXT, ValueType
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -58,7 +58,7 @@ class Retired(NamedTuple):
 
     reason: str  # why it has no effect
     default: str = ""
-    kind: Kind = TEXT  # on the command line
+    kind: ValueType = TEXT  # on the command line
 
 
 _NO_V2 = "there is no v2 API"

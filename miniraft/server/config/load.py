@@ -30,7 +30,7 @@ from miniraft.server.config.values import BOOLEAN, DEFAULT_FEATURES, IGNORED_GAT
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from miniraft.server.config.values import Kind
+    from miniraft.server.config.values import ValueType
     from miniraft.server.config.yaml_file import Setting
 
 _PREFIX = "ETCD_"
@@ -38,7 +38,7 @@ _VARIABLES = {
     _PREFIX + name.replace("-", "_").upper(): name
     for name in (*FLAGS, *ALIASES, *GATE_ALIASES, *RETIRED, "config-file")
 }
-_KINDS: dict[str, Kind] = (
+_KINDS: dict[str, ValueType] = (
     {name: flag.kind for name, flag in FLAGS.items()}
     | {name: FLAGS[current].kind for name, current in ALIASES.items()}
     | {name: retired.kind for name, retired in RETIRED.items()}
@@ -90,7 +90,7 @@ def load(arguments: Sequence[str], environment: Mapping[str, str]) -> Loaded:
     return Loaded(config, warnings)
 
 
-def _combined(given: Settings, environment: Mapping[str, str], warnings: Warnings) -> Settings:
+def _combined(given: FlagValues, environment: Mapping[str, str], warnings: Warnings) -> FlagValues:
     file = given.config_file or environment.get("ETCD_CONFIG_FILE", "")
     if file:
         return read_config_file(file, warnings)
@@ -101,7 +101,7 @@ def _combined(given: Settings, environment: Mapping[str, str], warnings: Warning
     return settings
 
 
-def _config(settings: Settings, warnings: Warnings) -> ServerConfig:
+def _config(settings: FlagValues, warnings: Warnings) -> ServerConfig:
     fields: dict[str, Any] = {}
     for name, value in settings.values.items():
         flag = FLAGS[name]
@@ -118,7 +118,7 @@ def _config(settings: Settings, warnings: Warnings) -> ServerConfig:
 
 
 @dataclass(slots=True)
-class Settings:
+class FlagValues:
     """The settings from one source: command line, environment or file."""
 
     values: dict[str, Any] = field(default_factory=dict)  # flag name -> parsed value
@@ -145,12 +145,12 @@ class Settings:
             self.values[flag.name] = flag.default if flag.zero_is_default and not value else value
 
 
-def read_command_line(arguments: Sequence[str]) -> Settings:
+def read_command_line(arguments: Sequence[str]) -> FlagValues:
     """Parses the command line, without the program's name.
 
     Raises UsageError where Go's flag package would fail, ConfigError for a stray argument.
     """
-    settings = Settings()
+    settings = FlagValues()
     words = list(arguments)
     while words:
         word = words.pop(0)
@@ -176,7 +176,7 @@ def read_command_line(arguments: Sequence[str]) -> Settings:
     return settings
 
 
-def _read_text(name: str, kind: Kind, text: str) -> Any:
+def _read_text(name: str, kind: ValueType, text: str) -> Any:
     if name in DEAD_FLAGS:
         return None
     try:
@@ -189,7 +189,7 @@ def _read_text(name: str, kind: Kind, text: str) -> Any:
         ) from None
 
 
-def _refuse_stray(words: Sequence[str], settings: Settings) -> None:
+def _refuse_stray(words: Sequence[str], settings: FlagValues) -> None:
     """Raises ConfigError for arguments after the flags, except with --version."""
     if not words or settings.version:
         return
@@ -209,13 +209,13 @@ def _suggestion(name: str) -> str:
     return f"did you mean --{close}?" if close else "'miniraft help flags' lists the flags"
 
 
-def read_environment(environment: Mapping[str, str], given: Settings, warnings: Warnings) -> Settings:
+def read_environment(environment: Mapping[str, str], given: FlagValues, warnings: Warnings) -> FlagValues:
     """Reads the environment variables; `given` are the settings from the command line.
 
     Raises ConfigError if a variable and the command line set the same flag, because it is unclear which one
     is intended, or if a value is invalid. Unknown ETCD_* variables cause a warning.
     """
-    settings = Settings()
+    settings = FlagValues()
     for variable in sorted(environment):
         text = environment[variable]
         if not variable.startswith(_PREFIX) or not text or variable == "ETCD_UNSUPPORTED_ARCH":
@@ -229,7 +229,7 @@ def read_environment(environment: Mapping[str, str], given: Settings, warnings: 
     return settings
 
 
-def _set_from_variable(variable: str, text: str, given: Settings, settings: Settings) -> None:
+def _set_from_variable(variable: str, text: str, given: FlagValues, settings: FlagValues) -> None:
     name = _VARIABLES[variable]
     if (
         ALIASES.get(name, name) in given.values
@@ -250,11 +250,11 @@ def _set_from_variable(variable: str, text: str, given: Settings, settings: Sett
         ) from None
 
 
-def read_config_file(path: str, warnings: Warnings) -> Settings:
+def read_config_file(path: str, warnings: Warnings) -> FlagValues:
     """Reads a configuration file. Raises ConfigError if it is unreadable or invalid."""
     from miniraft.server.config.yaml_file import read_settings
 
-    settings = Settings(config_file=path)
+    settings = FlagValues(config_file=path)
     for setting in read_settings(path, _GROUPS, warnings):
         name = _PATHS.get(setting.keys)
         if name is None:
@@ -288,7 +288,7 @@ def _warn_of_unknown_key(setting: Setting, file: str, warnings: Warnings) -> Non
     warnings.add(message, path=file, line=setting.line, key=name, hint=hint)
 
 
-def _read_value(file: str, setting: Setting, kind: Kind) -> Any:
+def _read_value(file: str, setting: Setting, kind: ValueType) -> Any:
     try:
         return kind.from_yaml(setting.value if {int, bool} & {*kind.yaml_types} else setting.as_written)
     except ValueError as error:

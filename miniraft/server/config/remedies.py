@@ -22,12 +22,12 @@ _REMEDIES = {
 }
 
 
-def remedy(number: int | None, *folders: str) -> str:
+def remedy(number: int | None, *directories: str) -> str:
     """Returns what to do about an errno in the member's folders; empty if nothing general can be said."""
     if number not in (errno.EACCES, errno.EPERM):
         return _REMEDIES.get(number or 0, "")
-    quoted, user = shlex.join(filter(None, folders)), os.geteuid()
-    create = "" if all(map(os.path.exists, filter(None, folders))) else f"mkdir -p {quoted}; "
+    quoted, user = shlex.join(filter(None, directories)), os.geteuid()
+    create = "" if all(map(os.path.exists, filter(None, directories))) else f"mkdir -p {quoted}; "
     mode = f"; chmod -R u+rwX {quoted}" if number == errno.EACCES else ""
     in_container = ""
     if os.environ.get("MINIRAFT_HEALTH_SOCKET"):  # only the image sets it
@@ -38,10 +38,10 @@ def remedy(number: int | None, *folders: str) -> str:
     )
 
 
-def with_remedy(error: BaseException, *folders: str) -> str:
+def with_remedy(error: BaseException, *directories: str) -> str:
     """Returns an error's message, followed by the remedy if an error of the file system caused it."""
     cause: BaseException | None = error
     while cause is not None and not (isinstance(cause, OSError) and cause.errno):
         cause = cause.__cause__
-    fix = remedy(cause.errno, *folders) if isinstance(cause, OSError) else ""
+    fix = remedy(cause.errno, *directories) if isinstance(cause, OSError) else ""
     return Advice(str(error), Fix(" ("), fix, Fix(")")) if fix else str(error)

@@ -39,7 +39,7 @@ from miniraft.server.tls.context import TlsLimits
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from miniraft.server.config.values import Kind
+    from miniraft.server.config.values import ValueType
 
 DEFAULT_PEER_URLS = ("http://localhost:2380",)
 DEFAULT_CLIENT_URLS = ("http://localhost:2379",)
@@ -54,7 +54,7 @@ Value = TypeVar("Value")
 
 
 def flag(
-    kind: Kind,
+    kind: ValueType,
     default: Value,
     meaning: str,
     *,
@@ -447,7 +447,7 @@ class Flag(NamedTuple):
     field: str
     yaml_path: tuple[str, ...]  # its nested keys in the file, outermost first; empty if it has none
     default: Any
-    kind: Kind
+    kind: ValueType
     meaning: str
     section: str  # of the help
     ignored: str  # the reason why it has no effect
@@ -497,11 +497,11 @@ _YAML_PATHS: dict[str, tuple[str, ...]] = {
 
 def _table() -> Iterator[Flag]:
     section = ""
-    for one in fields(ServerConfig):
-        section = one.metadata["section"] or section
-        name = re.sub("_(seconds|ms|years)$", "", one.name).replace("_", "-")
-        metadata = {**one.metadata, "section": section}
-        yield Flag(name, one.name, _YAML_PATHS.get(name, (name,)), one.default, **metadata)
+    for declared in fields(ServerConfig):
+        section = declared.metadata["section"] or section
+        name = re.sub("_(seconds|ms|years)$", "", declared.name).replace("_", "-")
+        metadata = {**declared.metadata, "section": section}
+        yield Flag(name, declared.name, _YAML_PATHS.get(name, (name,)), declared.default, **metadata)
 
 
 FLAGS = {flag.name: flag for flag in _table()}

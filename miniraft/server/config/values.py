@@ -64,7 +64,7 @@ _YAML_NAMES = {
 Value = TypeVar("Value")
 
 
-class Kind(NamedTuple):
+class ValueType(NamedTuple):
     """One kind of value."""
 
     name: str  # for the help
@@ -135,7 +135,9 @@ def level(text: str) -> str:
 
 def outputs(text: str) -> tuple[str, ...]:
     """Parses a list of log outputs, in which a file may be written as a URL."""
-    return tuple(unquote(urlsplit(one).path) if one.startswith("file://") else one for one in strings(text))
+    return tuple(
+        unquote(urlsplit(item).path) if item.startswith("file://") else item for item in strings(text)
+    )
 
 
 def strings(text: str) -> tuple[str, ...]:
@@ -191,23 +193,23 @@ def _bounded(parts: Iterable[str]) -> tuple[str, ...]:
 
 
 _LISTED = (str, list)
-BOOLEAN = Kind("bool", boolean, (bool,), "true or false")
-TEXT = Kind("string", str)
-NUMBER = Kind("int", signed, (int,), "an integer")
-COUNT = Kind("uint", unsigned, (int,), "an integer")
-COUNT32 = Kind("uint", unsigned32, (int,), "an integer")
-DURATION = Kind("duration", duration, (int, str), "nanoseconds or a duration such as 5s")
-STRINGS = Kind("list", strings, _LISTED)
-NAMES = Kind("list", strings, _LISTED)  # in a YAML list, a name may contain a comma
-OUTPUTS = Kind("list", outputs, _LISTED)
-URLS = Kind("urls", urls, _LISTED)
-ORIGINS = Kind("urls", origins, _LISTED)
-RETENTION = Kind("string", str)
-LEVEL = Kind("string", level)
-GATES = Kind("Name=bool,...", features, _LISTED)
+BOOLEAN = ValueType("bool", boolean, (bool,), "true or false")
+TEXT = ValueType("string", str)
+NUMBER = ValueType("int", signed, (int,), "an integer")
+COUNT = ValueType("uint", unsigned, (int,), "an integer")
+COUNT32 = ValueType("uint", unsigned32, (int,), "an integer")
+DURATION = ValueType("duration", duration, (int, str), "nanoseconds or a duration such as 5s")
+STRINGS = ValueType("list", strings, _LISTED)
+NAMES = ValueType("list", strings, _LISTED)  # in a YAML list, a name may contain a comma
+OUTPUTS = ValueType("list", outputs, _LISTED)
+URLS = ValueType("urls", urls, _LISTED)
+ORIGINS = ValueType("urls", origins, _LISTED)
+RETENTION = ValueType("string", str)
+LEVEL = ValueType("string", level)
+GATES = ValueType("Name=bool,...", features, _LISTED)
 
 
-def choice(*choices: str) -> Kind:
+def choice(*choices: str) -> ValueType:
     """Returns a kind whose value is one of the given words."""
 
     def read(text: str) -> str:
@@ -215,4 +217,4 @@ def choice(*choices: str) -> Kind:
             raise ValueError(f"invalid value; write one of {', '.join(choices)}")
         return text
 
-    return Kind("|".join(choices), read)
+    return ValueType("|".join(choices), read)

@@ -13,7 +13,7 @@ import time
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from miniraft.datadir.room import NoRoomError
+from miniraft.datadir.space import OutOfSpaceError
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import SnapshotFile
 from miniraft.server.bridge import Background
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.member.member import Member
-    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.monitoring.counters import StorageMetrics
 
 Result = TypeVar("Result")
 
@@ -38,12 +38,12 @@ class Maintenance:
     """Implements the methods of `Host` that concern the store. Work continues if the caller stops waiting."""
 
     def __init__(
-        self, member: Member, committer: StoreCommitter, folder: DataDirectory, figures: StorageFigures
+        self, member: Member, committer: StoreCommitter, directory: DataDirectory, metrics: StorageMetrics
     ) -> None:
         self._member = member
         self._committer = committer
-        self._folder = folder
-        self._figures = figures
+        self._directory = directory
+        self._metrics = metrics
         self._background = Background()
         self._is_closing = False
 
@@ -68,20 +68,20 @@ class Maintenance:
         """Frees unused space. Raises OSError; the store is unchanged then."""
         await self._wait_for_compaction()
         began = time.monotonic()
-        with suppress(NoRoomError):  # a smaller file may be what the commit needs
+        with suppress(OutOfSpaceError):  # a smaller file may be what the commit needs
             await self._committer.flush()  # so that recent deletions free space too
         async with self._committer.exclusive():
             store = self._committer.store
             before_bytes, in_use_bytes = store.size_bytes(), store.size_in_use_bytes()
             log.event("info", "defragmenting", size_bytes=before_bytes, in_use_bytes=in_use_bytes)
-            self._figures.is_defragmenting = True
+            self._metrics.is_defragmenting = True
             try:
-                await self._committer.in_thread(lambda: self._folder.write_defragmented(store))
+                await self._committer.in_thread(lambda: self._directory.write_defragmented(store))
                 old = store.use_defragmented()
             finally:
-                self._figures.is_defragmenting = False
+                self._metrics.is_defragmenting = False
         await asyncio.to_thread(old.close_when_unused)
-        self._figures.defragment_seconds.observe(time.monotonic() - began)
+        self._metrics.defragment_seconds.observe(time.monotonic() - began)
         log.event(
             "info",
             "finished defragmenting",
@@ -106,16 +106,16 @@ class Maintenance:
         async with self._committer.hash_slots:
             await self._committer.flush()
             hashed = await self._committer.hash()
-        self._figures.hash_seconds.observe(time.monotonic() - began)
+        self._metrics.hash_seconds.observe(time.monotonic() - began)
         return hashed
 
     async def _snapshot(self) -> AsyncGenerator[tuple[bytes, int]]:
         began = time.monotonic()
         log.event("info", "sending a database snapshot to a client")
-        async with aclosing(snapshot_blobs(self._committer, self._folder.next_outgoing_file())) as pieces:
+        async with aclosing(snapshot_blobs(self._committer, self._directory.next_outgoing_file())) as pieces:
             async for piece in pieces:
                 yield piece
-        self._figures.copy_seconds.observe(time.monotonic() - began)
+        self._metrics.copy_seconds.observe(time.monotonic() - began)
         log.event("info", "sent a database snapshot to a client")
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.room import NoRoomError, require_disk
+from miniraft.datadir.space import OutOfSpaceError, require_disk
 from miniraft.server.reporting import log
 from miniraft.storage.log.segment import SEGMENT_BYTES
 
@@ -45,7 +45,7 @@ class ShortageWatch:
 
     def log_written(self) -> None:
         """Checks near the end of a segment, because large writes can use up the rest between two ticks."""
-        if self._wal.segment_room_bytes < KEPT_LOG_BYTES:
+        if self._wal.segment_free_bytes < KEPT_LOG_BYTES:
             self.check()
 
     def check(self) -> None:
@@ -72,12 +72,12 @@ class ShortageWatch:
             fix="free disk space; the member then recovers by itself. 'etcdctl snapshot save' still works",
         )
 
-    def _of_log(self) -> NoRoomError | None:
+    def _of_log(self) -> OutOfSpaceError | None:
         try:
             if not self._is_preallocated:
                 require_disk(self._wal_directory, KEPT_LOG_BYTES, "the log")
-            elif self._wal.segment_room_bytes < KEPT_LOG_BYTES:
+            elif self._wal.segment_free_bytes < KEPT_LOG_BYTES:
                 require_disk(self._wal_directory, SEGMENT_BYTES, "the log's next file")
-        except NoRoomError as error:
+        except OutOfSpaceError as error:
             return error
         return None

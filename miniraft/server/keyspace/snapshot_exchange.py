@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from miniraft.datadir.log_writer import LogWriter
     from miniraft.member.effects import Persist
     from miniraft.member.member import Member
-    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.monitoring.counters import StorageMetrics
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.server.peers.transport import PeerTransport
 
@@ -40,10 +40,10 @@ class SnapshotExchange:
     def __init__(
         self,
         member: Member,
-        folder: DataDirectory,
+        directory: DataDirectory,
         committer: StoreCommitter,
         log_writer: LogWriter,
-        figures: StorageFigures,
+        metrics: StorageMetrics,
         *,
         drain: Callable[[], None],
         fail: Callable[[str], None],
@@ -51,10 +51,10 @@ class SnapshotExchange:
         """`drain` carries out the member's effects; `fail` stops it for a reason."""
         self._member = member
         self._log_writer = log_writer
-        self._figures = figures
+        self._metrics = metrics
         self._drain = drain
         self._fail = fail
-        self._folder = folder
+        self._directory = directory
         self._committer = committer
         self._tasks: set[asyncio.Task[None]] = set()
         self._requesters: set[int] = set()  # members that asked for the keyspace and are being sent it
@@ -75,7 +75,7 @@ class SnapshotExchange:
 
     async def _copy_and_send(self, message: InstallSnapshot) -> asyncio.Task[bool] | None:
         """Starts to send a copy of the store; returns the running transfer, or None if there is no copy."""
-        path = self._folder.next_outgoing_file()
+        path = self._directory.next_outgoing_file()
         is_plain = not self.transport.statistics_of(message.receiver).reads_packed_values
         try:
             copied = await self._committer.copy_to(path, check=True, is_plain=is_plain)
@@ -136,7 +136,7 @@ class SnapshotExchange:
         if path is None:
             self._fail(f"the data of the snapshot at entry {metadata.index} is missing")
             return
-        self._installing = self._figures.is_installing_snapshot = True
+        self._installing = self._metrics.is_installing_snapshot = True
         log.event("info", "installing a snapshot from the leader", index=metadata.index, term=metadata.term)
         self._start(self._install(path, metadata))
 
@@ -147,14 +147,14 @@ class SnapshotExchange:
         return self._installing
 
     async def _install(self, path: Path, metadata: SnapshotMetadata) -> None:
-        member, folder = self._member, self._folder
+        member, directory = self._member, self._directory
         try:
-            received = await asyncio.to_thread(folder.keep_received, path, metadata)
+            received = await asyncio.to_thread(directory.keep_received, path, metadata)
             recorded = asyncio.Event()
             self._log_writer.submit_snapshot(metadata, lambda _removed: recorded.set())
             await recorded.wait()
             await self._committer.pause()  # from the rename on, the old store's name is that of another file
-            await asyncio.to_thread(folder.put_in_place, received)
+            await asyncio.to_thread(directory.put_in_place, received)
             # The old store continues to serve reads while the new one is loaded, which can take long.
             store, keyspace = await asyncio.to_thread(self._open)
         except (OSError, ValueError) as error:
@@ -171,7 +171,7 @@ class SnapshotExchange:
             return
         old_store.close()
         self._committer.resume(store, metadata)
-        self._installing = self._figures.is_installing_snapshot = False
+        self._installing = self._metrics.is_installing_snapshot = False
         log.event(
             "info", "installed the snapshot from the leader", index=metadata.index, revision=keyspace.revision
         )
@@ -184,7 +184,7 @@ class SnapshotExchange:
             self.received(*waiting)
 
     def _open(self) -> tuple[LmdbStore, Keyspace]:
-        store = self._folder.open_keyspace()
+        store = self._directory.open_keyspace()
         try:
             return store, Keyspace(store)
         except BaseException:

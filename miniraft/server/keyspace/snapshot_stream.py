@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.common.program import module_command
 from miniraft.datadir.keyspace.store_committer import MAX_READERS
-from miniraft.datadir.room import NoRoomError, free_disk_bytes
+from miniraft.datadir.space import OutOfSpaceError, free_disk_bytes
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator
@@ -85,7 +85,7 @@ async def snapshot_blobs(
 
 async def _begin(process: _Export, committer: StoreCommitter) -> None:
     """Lets the process read a state with all previous writes; returns once it has opened the store."""
-    with contextlib.suppress(NoRoomError):
+    with contextlib.suppress(OutOfSpaceError):
         await committer.flush()  # while the process starts
     await process.wait_for(_READY)
     async with committer.exclusive():

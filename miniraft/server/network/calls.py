@@ -69,7 +69,7 @@ class _Call(GrpcStream):
 
     async def drain(self) -> None:
         """Waits until no output is buffered, or the call has ended."""
-        while not self.has_room and self.is_writable:
+        while not self.has_capacity and self.is_writable:
             await self._wait()
 
     async def _wait(self) -> None:
@@ -89,7 +89,7 @@ class _Call(GrpcStream):
             self.message_consumed(len(message))
             self._on_message(message)
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         self._wake()
 
 

@@ -47,10 +47,10 @@ def descriptor_limit() -> int:
 def raise_descriptor_limit() -> None:
     """Raises the soft limit to the hard one, as Go programs do. It is often only 1,024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for wanted in (hard, *_LIMITS_TO_TRY):
-        if wanted > descriptor_limit():
+    for limit in (hard, *_LIMITS_TO_TRY):
+        if limit > descriptor_limit():
             try:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+                resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
             except (OSError, ValueError):
                 continue
             return
@@ -103,7 +103,7 @@ class ClientSlots:
         self._spare: dict[Slot, None] = {}  # oldest first
         self._quiet_until_seconds = 0.0
 
-    def make_room(self) -> bool:
+    def admit_connection(self) -> bool:
         """Returns whether a connection may be accepted now. If not, spare ones are asked to give way."""
         shares = Shares.of(self._limit())
         self._promote(shares)

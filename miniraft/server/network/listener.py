@@ -228,7 +228,7 @@ class Listener:
     def _accept_one(self, address: Url, listener: socket.socket) -> bool:
         """Returns whether another connection may be waiting, and can be accepted now."""
         slots = self.options.slots
-        if slots is not None and not slots.make_room():
+        if slots is not None and not slots.admit_connection():
             self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)
             return False
         try:
@@ -367,7 +367,7 @@ class AcceptedConnection(SocketConnection):
         self._listener = listener
         self._early = b""  # not enough bytes yet to determine the version, or the listener holds them
         self.is_draining = False
-        self._checks_with_room = 0  # in a row, while TLS is closing
+        self._checks_while_writable = 0  # in a row, while TLS is closing
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -436,19 +436,19 @@ class AcceptedConnection(SocketConnection):
         The buffer below TLS is hidden. It is empty if the socket keeps having room; having room once may only
         mean that the client has just read.
         """
-        self._checks_with_room = self._checks_with_room + 1 if self._has_room() else 0
-        if self._checks_with_room > _TLS_CLOSE_CHECKS:
+        self._checks_while_writable = self._checks_while_writable + 1 if self._is_writable() else 0
+        if self._checks_while_writable > _TLS_CLOSE_CHECKS:
             self.transport.abort()
         else:
             self.check_timeouts_in(_TLS_CLOSE_SECONDS / _TLS_CLOSE_CHECKS)
 
-    def _has_room(self) -> bool:
+    def _is_writable(self) -> bool:
         accepted = self.transport.get_extra_info("socket")
         if accepted is None or accepted.fileno() < 0 or self.transport.get_write_buffer_size():
             return False
-        room = select.poll()
-        room.register(accepted.fileno(), select.POLLOUT)
-        return bool(room.poll(0))
+        poller = select.poll()
+        poller.register(accepted.fileno(), select.POLLOUT)
+        return bool(poller.poll(0))
 
     def input_took_long(self, seconds: float) -> None:
         if self.http is not None:

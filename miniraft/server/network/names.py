@@ -122,7 +122,9 @@ async def open_socket(addresses: Sequence[Address], port: int) -> socket.socket:
                 attempts.append(asyncio.create_task(_connect(untried.pop(0), port)))
             running = [attempt for attempt in attempts if not attempt.done()]
             if not running:
-                refused = [one for one in attempts if isinstance(one.exception(), ConnectionRefusedError)]
+                refused = [
+                    attempt for attempt in attempts if isinstance(attempt.exception(), ConnectionRefusedError)
+                ]
                 return (refused or attempts)[0].result()
             pause = _NEXT_ADDRESS_SECONDS if untried else None
             done, _ = await asyncio.wait(running, timeout=pause, return_when=asyncio.FIRST_COMPLETED)

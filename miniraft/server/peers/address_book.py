@@ -110,7 +110,7 @@ class AddressBook:
 
     def note(self, member_id: int, contact: Contact, members: Container[int]) -> None:
         """Called when a peer has answered for its listed URL. Forgets all who are not among `members`."""
-        contacts = {known: one for known, one in self.contacts.items() if known in members}
+        contacts = {known: contact for known, contact in self.contacts.items() if known in members}
         contacts.pop(member_id, None)
         if can_move(contact.url) and len(contact.public_key) == _KEY_BYTES:
             contacts[member_id] = contact
@@ -148,7 +148,8 @@ class AddressBook:
         while self._is_changed:
             self._is_changed = False
             peers = [
-                (f"{n:x}", one.url, one.address, one.public_key.hex()) for n, one in self.contacts.items()
+                (f"{n:x}", contact.url, contact.address, contact.public_key.hex())
+                for n, contact in self.contacts.items()
             ]
             keys = {"private_key": self._private_key.hex(), "public_key": self._public_key.hex()}
             try:

@@ -48,7 +48,7 @@ class RefusalKind(StrEnum):
     WRONG_LINEAGE = "wrong-lineage"
     WRONG_DIRECTORY = "wrong-directory"
     OTHER_ENTRIES = "other-entries"
-    OLD_COPY = "old-copy"
+    STALE_DIRECTORY = "old-copy"
     WRONG_RECEIVER = "wrong-receiver"
     UNKNOWN_MEMBER = "unknown-member"
     REMOVED_MEMBER = "removed-member"

@@ -27,7 +27,7 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
     """Returns the message for a member."""
     records = sorted(introduction.records, key=lambda record: record.member_id != receiver_id)
     directory, log = introduction.directory, introduction.log
-    fingerprints = [peer_pb2.EntryFingerprint(**one._asdict()) for one in log.fingerprints]
+    fingerprints = [peer_pb2.EntryFingerprint(**fingerprint._asdict()) for fingerprint in log.fingerprints]
     return peer_pb2.Introduction(
         cluster_id=introduction.cluster_id,
         member_id=introduction.member_id,
@@ -56,7 +56,8 @@ def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introductio
 def _decode(message: peer_pb2.Introduction) -> Introduction:
     log = message.log
     fingerprints = tuple(
-        Fingerprint(one.entry_index, one.term, one.checksum) for one in log.fingerprints[:MAX_FINGERPRINTS]
+        Fingerprint(entry.entry_index, entry.term, entry.checksum)
+        for entry in log.fingerprints[:MAX_FINGERPRINTS]
     )
     return Introduction(
         message.cluster_id,
@@ -128,15 +129,15 @@ def members_in(description: peer_pb2.DescribeReply) -> tuple[MemberInfo, ...]:
     """Returns the member list in a description."""
     return tuple(
         MemberInfo(
-            one.id,
-            one.name,
-            tuple(one.peer_urls),
-            tuple(one.client_urls),
-            one.is_learner,
-            one.incarnation,
-            one.held_index,
+            member.id,
+            member.name,
+            tuple(member.peer_urls),
+            tuple(member.client_urls),
+            member.is_learner,
+            member.incarnation,
+            member.held_index,
         )
-        for one in description.members
+        for member in description.members
     )
 
 

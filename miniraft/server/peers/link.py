@@ -61,7 +61,7 @@ from miniraft.server.tls.handshake import describe_tls_error
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from miniraft.api.metrics.figures import PeerStatistics
+    from miniraft.api.metrics.counters import PeerStatistics
     from miniraft.member.identity.introduction import Introduction, Verdict
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.raft.message import Message
@@ -493,7 +493,7 @@ class PeerLink:
                 )
         elif isinstance(failure, Refused):
             # An old copy is refused only once: then it knows. So is a Hello that was slow to arrive.
-            if failure.kind is not RefusalKind.OLD_COPY or earlier is RefusalKind.OLD_COPY:
+            if failure.kind is not RefusalKind.STALE_DIRECTORY or earlier is RefusalKind.STALE_DIRECTORY:
                 level = "debug" if failure.kind in TRANSIENT else "error"
                 self._log(
                     level,

@@ -44,7 +44,7 @@ class _Request:
     def body_received(self, data: bytes, *, ended: bool) -> None:
         """See Receiver."""
 
-    def room_available(self) -> None:
+    def capacity_available(self) -> None:
         """See Receiver."""
 
     def client_gone(self) -> None:

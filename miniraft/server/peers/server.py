@@ -210,7 +210,7 @@ class PeerServer(Application):
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
         level, now = "debug", time.monotonic()
         # An old copy says so itself, and a Hello that was slow to arrive only looks like one.
-        if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.OLD_COPY:
+        if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.STALE_DIRECTORY:
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return
             level, self._logged_at = "warn", now
@@ -288,7 +288,7 @@ class PeerServer(Application):
             with self._replacing_earlier(INSTALL_SNAPSHOT, sender, call):
                 path = await receive_snapshot_file(
                     call,
-                    transport.snapshot_folder,
+                    transport.snapshot_directory,
                     sender,
                     opening.total_bytes,
                     statistics.snapshot_sync_seconds,

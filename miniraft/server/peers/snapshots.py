@@ -86,7 +86,7 @@ def _chunks(file: FileIO) -> Iterator[bytes]:
 
 # Receiving ------------------------------------------------------------------------------------
 async def receive_snapshot_file(
-    call: ServedCall, folder: Path, sender_id: int, total_bytes: int, sync_seconds: Histogram
+    call: ServedCall, directory: Path, sender_id: int, total_bytes: int, sync_seconds: Histogram
 ) -> Path:
     """Writes the chunks of a call to a temporary file; returns its path once it is complete and synced.
 
@@ -95,7 +95,7 @@ async def receive_snapshot_file(
     """
     loop = asyncio.get_running_loop()
     thread = ThreadPoolExecutor(1, "snapshot-write")
-    path = next_incoming_file(folder, sender_id)
+    path = next_incoming_file(directory, sender_id)
     file = _SnapshotWriter(path, total_bytes, sync_seconds)
     is_whole = False
     try:

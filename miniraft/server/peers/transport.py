@@ -6,7 +6,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.api.metrics.figures import PeerStatistics
+from miniraft.api.metrics.counters import PeerStatistics
 from miniraft.errors import Code, EtcdError
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.introduction import Difference
@@ -97,11 +97,11 @@ class PeerTransport:
         events: PeerEvents,
         tls: TlsOptions,
         server: PeerServer,
-        snapshot_folder: Path,
+        snapshot_directory: Path,
     ) -> None:
         self.local = local
         self.events = events
-        self.snapshot_folder = snapshot_folder
+        self.snapshot_directory = snapshot_directory
         self.statistics: dict[int, PeerStatistics] = {}  # of every peer seen so far
         self.missed_snapshot_bytes = 0  # the size of the last snapshot, if it could not be received
         self._tls = tls

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
-    from miniraft.member.monitoring.figures import ApplyFigures
+    from miniraft.member.monitoring.counters import ApplyMetrics
 
 _SLOW_SYNC_SECONDS = 1.0  # as in etcd
 _SECONDS_BETWEEN_WARNINGS = 1.0  # of one kind
@@ -18,7 +18,7 @@ _NO_WORK = (0.0, "")
 class Delays:
     """Logs warnings, at most one of each kind per second."""
 
-    def __init__(self, applies: ApplyFigures) -> None:
+    def __init__(self, applies: ApplyMetrics) -> None:
         """`applies` defines when applying an entry is slow, and calls this object when it is."""
         self._applies = applies
         applies.on_slow = self._apply_took

@@ -181,11 +181,11 @@ class JsonLines(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """See logging.Formatter."""
         level, message, fields, _ = _event_of(record)
-        folder, _, file = record.pathname.rpartition(os.sep)
+        directory, _, file = record.pathname.rpartition(os.sep)
         line: dict[str, Any] = {"level": level, "ts": f"{_time(record):%Y-%m-%dT%H:%M:%S.%fZ}"}
         if "logger" in fields:
             line["logger"] = fields["logger"]
-        line["caller"] = f"{folder.rpartition(os.sep)[2]}/{file}:{record.lineno}"
+        line["caller"] = f"{directory.rpartition(os.sep)[2]}/{file}:{record.lineno}"
         line["msg"] = message
         if self._member_name and "cause" in fields:
             line["local-member"] = self._member_name

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.effects import Note
     from miniraft.member.membership.member_list import MemberInfo
-    from miniraft.member.monitoring.figures import StorageFigures
+    from miniraft.member.monitoring.counters import StorageMetrics
     from miniraft.member.service import Service
     from miniraft.raft.observation import Observation
 
@@ -38,10 +38,10 @@ _HYSTERESIS = 5  # percent below a step before it is reported again
 class Reporter:
     """Logs and counts what one member has done."""
 
-    def __init__(self, service: Service, tick_ms: int, figures: StorageFigures) -> None:
+    def __init__(self, service: Service, tick_ms: int, metrics: StorageMetrics) -> None:
         self.narrator = Narrator(service.member.member_id, tick_ms, service.name_of)
         self._service = service
-        self._figures = figures
+        self._metrics = metrics
         self._cut_off: frozenset[int] = frozenset()
         self._election_level = "info"
         self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
@@ -67,9 +67,9 @@ class Reporter:
         """Logs and counts a change of the cluster."""
         service = self._service
         if isinstance(note, CompactionFinished):
-            self._figures.compacted_at_unix_seconds = int(service.host.unix_seconds())
+            self._metrics.compacted_at_unix_seconds = int(service.host.unix_seconds())
         elif isinstance(note, MembersChanged) and note.kind == ConfigChangeKind.PROMOTE:
-            service.member.figures.learner_promotions += service.leads
+            service.member.metrics.learner_promotions += service.leads
         # The members hold the same data, so this one's size explains another's alarm too.
         is_uncompressed_full = self._uncompressed_watch.is_nearly_full(
             service.member.store.uncompressed_bytes()

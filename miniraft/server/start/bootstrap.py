@@ -21,7 +21,7 @@ from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server.reporting import log
 from miniraft.server.start.by_flags import describe_running
-from miniraft.server.start.placement import Found
+from miniraft.server.start.placement import Bootstrap
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
@@ -51,20 +51,20 @@ class BootstrapResult:
 
 
 async def bootstrap(
-    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, placement: Placement
+    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement
 ) -> BootstrapResult:
     """Opens or creates the log and the store, and determines the member's identity.
 
     Raises BootstrapError, WalError, OSError; their messages say what to do. Raises DisownedError.
     """
-    if folder.has_log():
-        return await _restart(config, folder, tls, placement)
+    if directory.has_log():
+        return await _restart(config, directory, tls, placement)
     if config.force_new_cluster:
         raise BootstrapError(
             Advice(
                 Cause("force-refused"),
                 Setting("--force-new-cluster"),
-                f" creates a cluster from the data of one member, but there is no log in {folder.wal}",
+                f" creates a cluster from the data of one member, but there is no log in {directory.wal}",
                 Fix(),
                 Steps(
                     Task.RECOVER_MAJORITY,
@@ -73,26 +73,26 @@ async def bootstrap(
             )
         )
     with contextlib.ExitStack() as opened:
-        store = await asyncio.to_thread(folder.open_keyspace)
+        store = await asyncio.to_thread(directory.open_keyspace)
         opened.callback(store.close)
-        _check_store_has_log(folder, store)
-        opened.callback(folder.discard)
+        _check_store_has_log(directory, store)
+        opened.callback(directory.discard)
         place = await placement.place_empty(store)
-        if isinstance(place, Found):
-            started = await _found(folder, store, place)
+        if isinstance(place, Bootstrap):
+            started = await _bootstrap(directory, store, place)
         else:
-            started = await _join(folder, store, place)
+            started = await _join(directory, store, place)
         opened.pop_all()
     return started
 
 
 # Restart ------------------------------------------------------------------------------------
 async def _restart(
-    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, placement: Placement
+    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement
 ) -> BootstrapResult:
-    wal, recovered = await asyncio.to_thread(folder.open_log)
+    wal, recovered = await asyncio.to_thread(directory.open_log)
     cluster_id, member_id = recovered.metadata
-    message, brief = "restarting from the data directory", f"restarting from the data in {folder.root}"
+    message, brief = "restarting from the data directory", f"restarting from the data in {directory.root}"
     if placement.ignores_flags_at_restart:
         message += ": --initial-cluster, --initial-cluster-state and --initial-cluster-token are ignored"
         brief += "; the --initial-cluster flags are ignored"
@@ -100,7 +100,7 @@ async def _restart(
         "info",
         message,
         brief=brief,
-        data_dir=str(folder.root),
+        data_dir=str(directory.root),
         cluster_id=format_id(cluster_id),
         member_id=format_id(member_id),
         commit_index=recovered.hard_state.commit,
@@ -108,24 +108,24 @@ async def _restart(
     )
     with contextlib.ExitStack() as opened:  # closed again if the start fails
         opened.callback(wal.close)
-        store = await asyncio.to_thread(folder.open_keyspace, recovered)
+        store = await asyncio.to_thread(directory.open_keyspace, recovered)
         opened.callback(store.close)
         await asyncio.to_thread(
-            folder.defragment_at_start, store, config.bootstrap_defrag_threshold_megabytes
+            directory.defragment_at_start, store, config.bootstrap_defrag_threshold_megabytes
         )
-        identity = _identity_at_restart(config, folder)
+        identity = _identity_at_restart(config, directory)
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, identity, is_restart=True)
         if config.force_new_cluster:
-            await _force(config, folder, started, tls)
+            await _force(config, directory, started, tls)
         else:
             started.assumed_members = await placement.place_restarted(recovered, store, identity)
         opened.pop_all()
     return started
 
 
-def _identity_at_restart(config: ServerConfig, folder: DataDirectory) -> DirectoryIdentity:
+def _identity_at_restart(config: ServerConfig, directory: DataDirectory) -> DirectoryIdentity:
     try:
-        return folder.read_identity()
+        return directory.read_identity()
     except DataDirectoryError:
         if not config.force_new_cluster:
             raise
@@ -133,12 +133,12 @@ def _identity_at_restart(config: ServerConfig, folder: DataDirectory) -> Directo
 
 
 # First start --------------------------------------------------------------------------------
-async def _found(folder: DataDirectory, store: LmdbStore, place: Found) -> BootstrapResult:
+async def _bootstrap(directory: DataDirectory, store: LmdbStore, place: Bootstrap) -> BootstrapResult:
     first, identity = place
     seed_store(store, first)
     await asyncio.to_thread(store.commit_now)
     metadata = WalMetadata(first.cluster_id, first.member_id)
-    wal = await asyncio.to_thread(folder.create_log, metadata, first.snapshot, identity)
+    wal = await asyncio.to_thread(directory.create_log, metadata, first.snapshot, identity)
     names = ", ".join(sorted(member.name or format_id(member.id) for member in first.members))
     log.event(
         "info",
@@ -154,11 +154,11 @@ async def _found(folder: DataDirectory, store: LmdbStore, place: Found) -> Boots
     return BootstrapResult(first.cluster_id, first.member_id, wal, recovered, store, identity)
 
 
-async def _join(folder: DataDirectory, store: LmdbStore, place: Join) -> BootstrapResult:
+async def _join(directory: DataDirectory, store: LmdbStore, place: Join) -> BootstrapResult:
     own, cluster_id, lineage, members = place
     identity = new_identity(SystemRandom(), lineage)
     metadata = WalMetadata(cluster_id, own.id)
-    wal = await asyncio.to_thread(folder.create_log, metadata, NOTHING, identity)
+    wal = await asyncio.to_thread(directory.create_log, metadata, NOTHING, identity)
     log.event(
         "info",
         "joining an existing cluster",
@@ -171,10 +171,10 @@ async def _join(folder: DataDirectory, store: LmdbStore, place: Join) -> Bootstr
 
 
 # The disk -----------------------------------------------------------------------------------
-def store_identity(folder: DataDirectory, identity: DirectoryIdentity) -> bool:
+def store_identity(directory: DataDirectory, identity: DirectoryIdentity) -> bool:
     """See `Recognition.store_identity`."""
     try:
-        folder.set_identity(identity)
+        directory.set_identity(identity)
     except OSError as error:
         log.event(
             "warn",
@@ -186,15 +186,15 @@ def store_identity(folder: DataDirectory, identity: DirectoryIdentity) -> bool:
     return True
 
 
-def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
+def _check_store_has_log(directory: DataDirectory, store: LmdbStore) -> None:
     """Raises BootstrapError for a keyspace without its log, which must not be used for a first start."""
     index = load_position(store).index
     if index > FIRST_INDEX:
         raise BootstrapError(
             Advice(
                 Cause("wal-missing"),
-                f"{folder.store_file} holds a keyspace up to log entry {index}, but there is no log in "
-                f"{folder.wal}",
+                f"{directory.store_file} holds a keyspace up to log entry {index}, but there is no log in "
+                f"{directory.wal}",
                 Fix(),
                 Setting("--wal-dir", "point {} at it, or "),
                 "if the log is lost, ",
@@ -204,7 +204,7 @@ def _check_store_has_log(folder: DataDirectory, store: LmdbStore) -> None:
 
 
 async def _force(
-    config: ServerConfig, folder: DataDirectory, started: BootstrapResult, tls: TlsOptions
+    config: ServerConfig, directory: DataDirectory, started: BootstrapResult, tls: TlsOptions
 ) -> None:
     """Makes this member the only one of its cluster, with a new lineage; updates `started`.
 
@@ -219,7 +219,7 @@ async def _force(
     if plan.is_needed or identity.is_catching_up or not identity.is_established or not identity.id:
         # Before the log: half of the plan must not meet the other members as if nothing had happened.
         started.identity = forced_identity(plan.own.directory_id or started.identity.id, SystemRandom())
-        await asyncio.to_thread(folder.set_identity, started.identity)
+        await asyncio.to_thread(directory.set_identity, started.identity)
     remedy = "remove the flag before adding members: the next start with it would remove them again"
     if not plan.is_needed:
         log.event(

@@ -36,7 +36,7 @@ from miniraft.server.network.names import await_match, describe_unresolved, find
 from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
-from miniraft.server.start.placement import Found, Join, Placement
+from miniraft.server.start.placement import Bootstrap, Join, Placement
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -67,7 +67,7 @@ class ByFlags(Placement):
         self._config, self._tls = config, tls
         return config
 
-    async def place_empty(self, _store: Store) -> Found | Join:
+    async def place_empty(self, _store: Store) -> Bootstrap | Join:
         config = await _with_discovered_members(self._config)
         if config.initial_cluster_state == "existing":
             return await _join_cluster(config, self._tls)
@@ -82,7 +82,7 @@ class ByFlags(Placement):
         return await fetch_members(self._config, self._tls, recovered.metadata.cluster_id)
 
 
-async def _form_cluster(config: ServerConfig, tls: TlsOptions) -> Found | Join:
+async def _form_cluster(config: ServerConfig, tls: TlsOptions) -> Bootstrap | Join:
     first = new_cluster(config.initial_members, config.name, config.initial_cluster_token)
     if config.discovery_srv:  # SRV records have no member names, and all members must start with equal data
         first = first._replace(members=tuple(member._replace(name="") for member in first.members))
@@ -91,14 +91,14 @@ async def _form_cluster(config: ServerConfig, tls: TlsOptions) -> Found | Join:
         return await _join_cluster(config, tls)
     identity = new_identity(SystemRandom())
     check_objections(first, config.name, identity, peers)
-    return Found(first, identity)
+    return Bootstrap(first, identity)
 
 
 async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
     urls = config.initial_members.get(config.name, config.initial_advertise_peer_urls)
 
     async def lists_this_member(answer: peer_pb2.DescribeReply) -> bool:
-        return (await find_match(urls, [one.peer_urls for one in answer.members])).position is not None
+        return (await find_match(urls, [member.peer_urls for member in answer.members])).position is not None
 
     description = await _find_cluster(config, tls, lists_this_member)
     members, peer = introductions.members_in(description), introductions.in_description(description)

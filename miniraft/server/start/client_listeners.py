@@ -20,7 +20,7 @@ from miniraft.server.reporting import log
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from miniraft.api.metrics.figures import Metrics
+    from miniraft.api.metrics.counters import Metrics
     from miniraft.member.service import Service
     from miniraft.server.config.settings import ServerConfig
 

@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.member.healing.decisions import Wanted
+from miniraft.member.healing.decisions import DesiredMembers
 from miniraft.server.start.compose_volume import choose_directory
 from miniraft.server.start.self_heal import SelfHeal
 
@@ -49,12 +49,12 @@ class ComposeHeal(SelfHeal):
             os.ftruncate(self._lock, size_bytes)
         await choose_directory(Path(config.data_directory), self._shared, may_decide=not is_optional)
 
-    async def _read_wanted(self) -> Wanted:
+    async def _read_desired(self) -> DesiredMembers:
         members = dict(self._config.initial_members)
         for name in OPTIONAL_MEMBERS:
             with suppress(FileNotFoundError):
                 members[name] = tuple((self._shared / name).read_text().split())
-        return Wanted(
+        return DesiredMembers(
             {name: urls for name, urls in members.items() if urls},
             optional=OPTIONAL_MEMBERS,
             retired=[name for name, urls in members.items() if not urls],

@@ -11,8 +11,8 @@ import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.disk import sync_folder
-from miniraft.datadir.layout import default_log_folder
+from miniraft.datadir.disk import sync_directory
+from miniraft.datadir.layout import default_log_directory
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> Non
     if may_decide and _last_write_ns(newest):
         with suppress(FileExistsError):
             choice.symlink_to(newest.name)
-        sync_folder(shared)
+        sync_directory(shared)
     if _last_write_ns(five):
         await _wait_for(choice)
     is_five = choice.is_symlink() and choice.readlink().name == five.name
@@ -61,9 +61,9 @@ async def _wait_for(choice: Path) -> None:
 def _rename(directory: Path, target: Path) -> None:
     if directory.exists():
         directory.rename(target)
-        sync_folder(target.parent)
+        sync_directory(target.parent)
 
 
 def _last_write_ns(directory: Path) -> int:
     """Returns when the directory's Raft log was last written; 0 if it has none."""
-    return max((file.stat().st_mtime_ns for file in default_log_folder(directory).glob("*")), default=0)
+    return max((file.stat().st_mtime_ns for file in default_log_directory(directory).glob("*")), default=0)

@@ -97,7 +97,7 @@ class EarlyWarnings:
             # A file may be half written; the warnings are of serial numbers.
             with suppress(OSError, ValueError, x509.InvalidVersion), catch_warnings(action="ignore"):
                 found = x509.load_pem_x509_certificates(read_named_file(file))
-                ends = [one.not_valid_after_utc.timestamp() for one in found]
+                ends = [certificate.not_valid_after_utc.timestamp() for certificate in found]
                 # An old authority may stay in its file beside the new one.
                 self._expiries[file] = ends[0] if file in own else max(ends)
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 
-class Found(NamedTuple):
+class Bootstrap(NamedTuple):
     """The member is one of the first members of a new cluster."""
 
     first: FirstState
@@ -56,7 +56,7 @@ class Placement(ABC):
 
     ignores_flags_at_restart = True  # the --initial-cluster flags
     waits_for_place = False  # without a time limit; it then notes callers, and /livez succeeds meanwhile
-    wanted_members = ""  # what it tells a leader that asks: see `DescribeReply`
+    desired_members = ""  # what it tells a leader that asks: see `DescribeReply`
     words = Words()  # for advice to whoever has set this member up
 
     @property
@@ -75,7 +75,7 @@ class Placement(ABC):
         """Called once the ports are open. Returns the configuration for this run."""
 
     @abstractmethod
-    async def place_empty(self, store: Store) -> Found | Join:
+    async def place_empty(self, store: Store) -> Bootstrap | Join:
         """Decides for a directory without a log. Raises BootstrapError, DisownedError."""
 
     @abstractmethod

@@ -52,19 +52,19 @@ _ANSWER_TIMEOUT_MS = 3_600_000  # a stalled transfer fails long before
 
 
 async def replace_keyspace(
-    config: ServerConfig, folder: DataDirectory, tls: TlsOptions, server: PeerServer, damage: StoreDamaged
+    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, server: PeerServer, damage: StoreDamaged
 ) -> None:
     """Returns once the damaged keyspace has been replaced by a copy of another member's.
 
     Waits for the other members without a time limit, and logs that it does. Raises `damage` if there are
     none, BootstrapError if this member was removed or does not know the others' URLs, WalError, OSError.
     """
-    if config.force_new_cluster or not folder.has_log():
+    if config.force_new_cluster or not directory.has_log():
         raise damage
-    wal, recovered = await asyncio.to_thread(folder.open_log)
+    wal, recovered = await asyncio.to_thread(directory.open_log)
     try:
         cluster_id, member_id = recovered.metadata
-        members = await asyncio.to_thread(_members_in, folder)
+        members = await asyncio.to_thread(_members_in, directory)
         if not members:
             if not other_urls(config):
                 others_listed = Setting("--initial-cluster", ". If there are other members, list them in {}")
@@ -84,10 +84,10 @@ async def replace_keyspace(
         recognition = Recognition(
             (cluster_id, member_id),
             config.name,
-            folder.read_identity(),
+            directory.read_identity(),
             known,
             lambda: (recovered.last_index, False),
-            store_identity=partial(store_identity, folder),  # it may be an old copy, too
+            store_identity=partial(store_identity, directory),  # it may be an old copy, too
         )
         local = LocalMember(
             cluster_id,
@@ -95,26 +95,26 @@ async def replace_keyspace(
             config.name,
             tuple(config.initial_advertise_peer_urls),
             recognition=recognition,
-            address_book=AddressBook(peers_file(folder.root)),
+            address_book=AddressBook(peers_file(directory.root)),
         )
         request = _CopyRequest(recovered.snapshot.index)
-        transport = PeerTransport(local, request, tls, server, folder.snapshots)
+        transport = PeerTransport(local, request, tls, server, directory.snapshots)
         try:
             transport.set_members(members)
             copy, path = await request.run(transport, others)
         finally:
             await transport.close()
             server.stop()  # the peers reconnect, and then reach the started member
-        await asyncio.to_thread(folder.install, path, copy, wal)
+        await asyncio.to_thread(directory.install, path, copy, wal)
     finally:
         wal.close()
     log.event("info", "the damaged keyspace has been replaced", index=copy.index)
 
 
-def _members_in(folder: DataDirectory) -> Sequence[MemberInfo]:
+def _members_in(directory: DataDirectory) -> Sequence[MemberInfo]:
     """Returns the member list of the damaged keyspace, or an empty one if it cannot be read."""
     try:
-        with closing(folder.open_damaged_keyspace()) as store:
+        with closing(directory.open_damaged_keyspace()) as store:
             return Cluster(store).members()
     except (OSError, ValueError):
         return ()

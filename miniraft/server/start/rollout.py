@@ -87,7 +87,9 @@ class RolloutGuard:
             if self._name in pods and time.monotonic() > began + pods[self._name].grace_seconds:
                 return
             voters = {
-                one.name: one.peer_urls for one in service.member.cluster.members() if not one.is_learner
+                member.name: member.peer_urls
+                for member in service.member.cluster.members()
+                if not member.is_learner
             }
             following = await self._following(service, voters)
             now = time.monotonic()

@@ -15,7 +15,15 @@ from typing import TYPE_CHECKING, Any
 from miniraft.common.advice import Task, Words
 from miniraft.common.tasks import Future
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
-from miniraft.member.healing.decisions import FORCE_FILE, Holding, Sighting, Start, Wanted, ordinal_of, pods
+from miniraft.member.healing.decisions import (
+    FORCE_FILE,
+    DesiredMembers,
+    Holding,
+    Sighting,
+    Start,
+    ordinal_of,
+    pods,
+)
 from miniraft.member.healing.healer import Healer, Surroundings
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.ids import format_id, new_identity
@@ -28,7 +36,7 @@ from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
 from miniraft.server.start.kubernetes import Kubernetes, KubernetesError
-from miniraft.server.start.placement import DisownedError, Found, Join, Placement
+from miniraft.server.start.placement import Bootstrap, DisownedError, Join, Placement
 from miniraft.server.start.readiness import wait_for_promotion
 from miniraft.server.start.rollout import REVISION_VARIABLE, RolloutGuard
 from miniraft.server.start.statefulset import MAX_REPLICAS, read_kept_claims, read_pod, read_size
@@ -50,8 +58,8 @@ _LOOK_SECONDS = 3.0  # with the lookup of the name, which goes on and is kept if
 _REPEAT_SECONDS = 300.0  # between two equal warnings
 _PATIENCE_SECONDS = 10.0  # until an address that does not answer is a warning
 _TROUBLE_SECONDS = 5.0  # between two questions about a pod that does not answer
-_ROOM_TO_START_BYTES = 1 << 20  # for an empty data directory
-_ROOM_CHECK_SECONDS = 0.1
+_DISK_TO_START_BYTES = 1 << 20  # for an empty data directory
+_DISK_CHECK_SECONDS = 0.1
 
 
 def _remove(file: Path) -> bool:
@@ -71,7 +79,7 @@ class SelfHeal(Placement, Surroundings):
     _tls: TlsOptions  # set by `begin_run`
 
     def __init__(self, config: ServerConfig) -> None:
-        self._healer = Healer(config.name, self, may_found=config.initial_cluster_state == "new")
+        self._healer = Healer(config.name, self, may_bootstrap=config.initial_cluster_state == "new")
         self._config = config
         self._former = FormerData(
             Path(config.data_directory), Path(config.wal_dir) if config.wal_dir else None
@@ -111,23 +119,23 @@ class SelfHeal(Placement, Surroundings):
         count = max(3, 1 + (ordinal_of(self._config.name, self._config.statefulset) or 0))
         return ",".join(f"{name}={url}" for name, urls in self._pods(count).members.items() for url in urls)
 
-    async def place_empty(self, store: Store) -> Found | Join:
+    async def place_empty(self, store: Store) -> Bootstrap | Join:
         if load_position(store).index:
             raise DisownedError(has_data=False)  # an interrupted founding, whose ids are not drawn again
         place = await run(self._healer.find_place(None, has_former_data=bool(self._former.copies())))
         if place.member is not None:
             cluster = place.cluster
             if cluster.has_leader:
-                await self._make_room(self._former.bytes_to_heal())
+                await self._free_disk_space(self._former.bytes_to_heal())
             return Join(place.member, cluster.cluster_id, cluster.lineage, cluster.members)
-        return self._found()
+        return self._bootstrap()
 
-    def _found(self) -> Found:
+    def _bootstrap(self) -> Bootstrap:
         config, random = self._config, SystemRandom()
         alone = {config.name: config.initial_members[config.name]}
         # New ids, so that no volume of an earlier cluster at these addresses passes for a member's.
         token = f"{config.initial_cluster_token} {random.getrandbits(64)}"
-        return Found(new_cluster(alone, config.name, token), new_identity(random))
+        return Bootstrap(new_cluster(alone, config.name, token), new_identity(random))
 
     async def place_restarted(
         self, recovered: RecoveredLog, store: Store, identity: DirectoryIdentity
@@ -146,18 +154,22 @@ class SelfHeal(Placement, Surroundings):
         raise DisownedError(has_data=held.applied_index > 0)
 
     async def set_aside(self, *, has_data: bool) -> None:
-        await self._make_room(_ROOM_TO_START_BYTES)
+        await self._free_disk_space(_DISK_TO_START_BYTES)
         if kept := await asyncio.to_thread(self._former.set_aside, keep=has_data):
             log.event("info", "self-heal: the former data is set aside", folder=str(kept))
-        await self._make_room(_ROOM_TO_START_BYTES)
+        await self._free_disk_space(_DISK_TO_START_BYTES)
 
     def other_urls(self, members: Sequence[MemberInfo]) -> dict[int, tuple[str, ...]]:
         """See `Placement`. Pods have other addresses after a takeover, or under another headless Service."""
-        wanted = self._pods(MAX_REPLICAS if self._config.statefulset else 0)
-        return {one.id: wanted.members[one.name] for one in members if wanted.is_listed_elsewhere(one)}
+        desired = self._pods(MAX_REPLICAS if self._config.statefulset else 0)
+        return {
+            member.id: desired.members[member.name]
+            for member in members
+            if desired.is_listed_elsewhere(member)
+        }
 
     async def watch_over(self, node: Node) -> None:
-        keeping_room = asyncio.ensure_future(self._keep_room(node))
+        keeping_disk_free = asyncio.ensure_future(self._keep_disk_free(node))
         self._tell_guard(node.service)
         try:
             reason = await run(self._healer.run(node.service))
@@ -166,7 +178,7 @@ class SelfHeal(Placement, Surroundings):
         else:
             node.fail(reason, StopCause.DISOWNED)
         finally:
-            keeping_room.cancel()
+            keeping_disk_free.cancel()
             self._tell_guard(None)
 
     def _tell_guard(self, service: Service | None) -> None:
@@ -191,17 +203,17 @@ class SelfHeal(Placement, Surroundings):
         await run(self._healer.leave())
 
     # Room to heal -----------------------------------------------------------------------------
-    async def _keep_room(self, node: Node) -> None:
+    async def _keep_disk_free(self, node: Node) -> None:
         """Watches the disk while data arrives: the cluster may have more than the former data suggests."""
         member = node.member
         while (member.is_learner or not member.is_caught_up) and self._former.copies():
             if member.raft.leader:
-                await self._make_room(SPARE_BYTES + node.transport.missed_snapshot_bytes)
-            await asyncio.sleep(_ROOM_CHECK_SECONDS)
+                await self._free_disk_space(SPARE_BYTES + node.transport.missed_snapshot_bytes)
+            await asyncio.sleep(_DISK_CHECK_SECONDS)
 
-    async def _make_room(self, needed_bytes: int) -> None:
+    async def _free_disk_space(self, needed_bytes: int) -> None:
         """Only while the cluster is known to have a leader, and so to need no former data."""
-        for copy in await asyncio.to_thread(self._former.make_room, needed_bytes):
+        for copy in await asyncio.to_thread(self._former.free_disk_space, needed_bytes):
             log.event(
                 "warn",
                 "self-heal: former data is deleted, to free disk space",
@@ -221,8 +233,8 @@ class SelfHeal(Placement, Surroundings):
     def log(self, level: str, message: str, **fields: Any) -> None:
         log.event(level, message, **fields)
 
-    def read_wanted(self) -> Future[Wanted | None]:
-        return self._work.run(self._read_wanted())
+    def read_desired(self) -> Future[DesiredMembers | None]:
+        return self._work.run(self._read_desired())
 
     def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:
         return self._work.run(self._look_at(name, urls))
@@ -243,10 +255,10 @@ class SelfHeal(Placement, Surroundings):
                 )
             return None
 
-    async def _read_wanted(self) -> Wanted | None:
+    async def _read_desired(self) -> DesiredMembers | None:
         config = self._config
         if not config.statefulset:
-            return Wanted(config.initial_members)
+            return DesiredMembers(config.initial_members)
         try:
             size = await asyncio.to_thread(read_size, self._api, config.statefulset)
         except KubernetesError as error:
@@ -256,7 +268,7 @@ class SelfHeal(Placement, Surroundings):
             return None
         return self._pods(*size)
 
-    def _pods(self, replicas: int, running: int = 0) -> Wanted:
+    def _pods(self, replicas: int, running: int = 0) -> DesiredMembers:
         config = self._config
         return pods(config.statefulset, (config.name, config.initial_advertise_peer_urls), replicas, running)
 

@@ -17,9 +17,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from miniraft.certs import CertificateError
-from miniraft.certs.folder import Folder
+from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.issue import MEMBER_USAGES, make_leaf, new_key
-from miniraft.datadir.disk import make_folder
+from miniraft.datadir.disk import make_directory
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
@@ -68,22 +68,22 @@ def with_self_signed(config: ServerConfig, data_directory: Path) -> ServerConfig
     return config
 
 
-def _for_peers(config: ServerConfig, folder: Path) -> ServerConfig:
+def _for_peers(config: ServerConfig, directory: Path) -> ServerConfig:
     if not config.makes_peer_certificate:
         log.event("warn", "ignoring peer auto TLS since certs given", cause="doubtful-setting")
         return replace(config, peer_auto_tls=False)
     _warn_of_settings("--peer-auto-tls", config, _PEER_SETTINGS)
-    cert_file, key_file = _pair(folder, config.listen_peer_urls, config.self_signed_cert_validity_years)
+    cert_file, key_file = _pair(directory, config.listen_peer_urls, config.self_signed_cert_validity_years)
     return replace(config, peer_cert_file=cert_file, peer_key_file=key_file, **_PEER_SETTINGS)
 
 
-def _for_clients(config: ServerConfig, folder: Path) -> ServerConfig:
+def _for_clients(config: ServerConfig, directory: Path) -> ServerConfig:
     if not config.makes_client_certificate:
         log.event("warn", "ignoring client auto TLS since certs given", cause="doubtful-setting")
         return replace(config, auto_tls=False)
     _warn_of_settings("--auto-tls", config, _CLIENT_SETTINGS)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls)
-    cert_file, key_file = _pair(folder, urls, config.self_signed_cert_validity_years)
+    cert_file, key_file = _pair(directory, urls, config.self_signed_cert_validity_years)
     return replace(config, cert_file=cert_file, key_file=key_file, **_CLIENT_SETTINGS)
 
 
@@ -100,18 +100,18 @@ def _warn_of_settings(flag: str, config: ServerConfig, settings: dict[str, Any])
         )
 
 
-def _pair(folder: Path, urls: Iterable[str], validity_years: int) -> tuple[str, str]:
+def _pair(directory: Path, urls: Iterable[str], validity_years: int) -> tuple[str, str]:
     """Returns the certificate and key file, creating them if either is missing."""
-    folder = folder.absolute()
-    cert_file, key_file = folder / _CERTIFICATE, folder / _KEY
+    directory = directory.absolute()
+    cert_file, key_file = directory / _CERTIFICATE, directory / _KEY
     try:
         if cert_file.exists() and key_file.exists():
             _check_pair(cert_file, key_file)
         else:
-            make_folder(folder)
-            _make_pair(folder, urls, validity_years)
+            make_directory(directory)
+            _make_pair(directory, urls, validity_years)
     except (OSError, CertificateError) as error:
-        raise SelfSignedError(f"cannot create a certificate in {folder}: {error}") from error
+        raise SelfSignedError(f"cannot create a certificate in {directory}: {error}") from error
     return str(cert_file), str(key_file)
 
 
@@ -136,7 +136,7 @@ def _check_pair(cert_file: Path, key_file: Path) -> None:
         )
 
 
-def _make_pair(folder: Path, urls: Iterable[str], validity_years: int) -> None:
+def _make_pair(directory: Path, urls: Iterable[str], validity_years: int) -> None:
     hosts = [*dict.fromkeys(host for url in urls if (host := urlsplit(url).hostname))]
     key = new_key()
     certificate = make_leaf("etcd", hosts, MEMBER_USAGES, key, None, validity_years * 365)
@@ -146,8 +146,8 @@ def _make_pair(folder: Path, urls: Iterable[str], validity_years: int) -> None:
         cause="self-signed",
         certificate_validity_bound_not_after=certificate.not_valid_after_utc.isoformat(),
     )
-    files = Folder(folder)
+    files = CertificateDirectory(directory)
     files.write_key(_KEY, key, replace=True)
     files.write_certificate(_CERTIFICATE, certificate, replace=True)
-    log.event("info", "created cert file", path=str(folder / _CERTIFICATE))
-    log.event("info", "created key file", path=str(folder / _KEY))
+    log.event("info", "created cert file", path=str(directory / _CERTIFICATE))
+    log.event("info", "created key file", path=str(directory / _KEY))

@@ -84,7 +84,7 @@ def read_pod(api: Kubernetes, name: str) -> Pod | None:
     with _reading("pod"):
         found = json.loads(body)
         metadata, status = found["metadata"], found.get("status", {})
-        conditions = {one["type"]: one for one in status.get("conditions", ())}
+        conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
         ready, created_at = conditions.get("Ready", {}), metadata["creationTimestamp"]
         return Pod(
             metadata["uid"],
@@ -119,7 +119,7 @@ def read_kept_claims(api: Kubernetes, name: str) -> list[str]:
     kept = []
     with _reading("StatefulSet or claim"), suppress(NotAllowedError):
         templates = [
-            one["metadata"]["name"] for one in json.loads(body)["spec"].get("volumeClaimTemplates", ())
+            claim["metadata"]["name"] for claim in json.loads(body)["spec"].get("volumeClaimTemplates", ())
         ]
         for ordinal in range(size_in(body).replicas, MAX_REPLICAS):
             for claim in (f"{template}-{name}-{ordinal}" for template in templates):

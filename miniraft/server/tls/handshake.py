@@ -128,7 +128,7 @@ class ServerConnection(Connection):
 
     def _check_resumed(self) -> None:
         """OpenSSL does not verify a resumed session again. Raises HandshakeRefused."""
-        presented = [one.get_info() for one in self._sslobj.get_unverified_chain() or ()]
+        presented = [certificate.get_info() for certificate in self._sslobj.get_unverified_chain() or ()]
         if presented and self.session is not None:
             began, now = self.session.time, time.time()
             for certificate in (*presented, *self.first_context.get_ca_certs()):
@@ -205,6 +205,6 @@ def presented_chain(connection: ssl.SSLObject) -> list[x509.Certificate]:
     inner: Any = getattr(connection, "_sslobj", None)
     chain = inner.get_unverified_chain()  # public from Python 3.13 on
     if chain:
-        return [x509.load_pem_x509_certificate(one.public_bytes().encode()) for one in chain]
+        return [x509.load_pem_x509_certificate(certificate.public_bytes().encode()) for certificate in chain]
     own = connection.getpeercert(binary_form=True)  # from a resumed session
     return [x509.load_der_x509_certificate(own)] if own else []

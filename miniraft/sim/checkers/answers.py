@@ -253,7 +253,7 @@ def _entry_key(request: Any, data: bytes) -> tuple[int, object]:
 def _is_read(request: Any) -> bool:
     """Whether a request for keys or alarms needs no entry in the log."""
     if isinstance(request, rpc.TxnRequest):
-        return all(one.HasField("request_range") for one in (*request.success, *request.failure))
+        return all(operation.HasField("request_range") for operation in (*request.success, *request.failure))
     if isinstance(request, rpc.AlarmRequest):
         return request.action == rpc.AlarmRequest.GET
     return isinstance(request, rpc.RangeRequest)
@@ -262,7 +262,7 @@ def _is_read(request: Any) -> bool:
 def _may_be_stale(request: Any) -> bool:
     """Whether a read may be answered from any state."""
     if isinstance(request, rpc.TxnRequest):
-        return all(one.request_range.serializable for one in (*request.success, *request.failure))
+        return all(operation.request_range.serializable for operation in (*request.success, *request.failure))
     return isinstance(request, rpc.RangeRequest) and request.serializable
 
 

@@ -85,7 +85,7 @@ class LeaseTimeChecker:
     def ended(self, lease_id: int, *, has_expired: bool) -> None:
         """Checks a revocation that was applied."""
         del self._ttls_us[lease_id]
-        is_waiting = any(one.lease_id == lease_id and one.is_guaranteed for one in self._renewals)
+        is_waiting = any(renewal.lease_id == lease_id and renewal.is_guaranteed for renewal in self._renewals)
         is_kept = is_waiting or self._world.scheduler.now_us < self._kept_until_us.get(lease_id, 0)
         if has_expired and is_kept:
             raise Violation(f"lease {lease_id} expires while its renewal waits")

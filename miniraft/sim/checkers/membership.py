@@ -130,7 +130,7 @@ class MembershipModel:
 
     def index_of(self, members: Mapping[int, ListedMember]) -> int:
         """Returns the first entry after which these were the members."""
-        return self._indexes[[one.members for one in self._memberships].index(members)]
+        return self._indexes[[membership.members for membership in self._memberships].index(members)]
 
     def between(self, first: int, last: int) -> Sequence[Membership]:
         """Returns the memberships in effect while the applied index went from `first` to `last`."""

@@ -203,8 +203,8 @@ class Model:
             return alarms
         response = rpc.TxnResponse(header=_header(state.revision))
         response.succeeded = all(self._holds(compare, state.revision) for compare in request.compare)
-        for one in request.success if response.succeeded else request.failure:
-            found = self._range(one.request_range, state.revision, state.compacted)
+        for operation in request.success if response.succeeded else request.failure:
+            found = self._range(operation.request_range, state.revision, state.compacted)
             response.responses.add(response_range=found)
         return response
 
@@ -294,8 +294,10 @@ class Model:
     def _choose(self, txn: rpc.TxnRequest) -> tuple[bool, list[Any]]:
         succeeded = all(self._holds(compare, self.revision) for compare in txn.compare)
         operations = txn.success if succeeded else txn.failure
-        requests = [getattr(one, str(one.WhichOneof("request"))) for one in operations]
-        return succeeded, [self._choose(one) if isinstance(one, rpc.TxnRequest) else one for one in requests]
+        requests = [getattr(operation, str(operation.WhichOneof("request"))) for operation in operations]
+        return succeeded, [
+            self._choose(request) if isinstance(request, rpc.TxnRequest) else request for request in requests
+        ]
 
     def _check(self, branch: tuple[bool, list[Any]]) -> None:
         for request in branch[1]:
@@ -393,7 +395,9 @@ def _leases_in(request: Any) -> Iterator[int]:
 def _has_put(txn: rpc.TxnRequest) -> bool:
     """Whether a transaction may need space."""
     operations = (*txn.success, *txn.failure)
-    return any(one.HasField("request_put") or _has_put(one.request_txn) for one in operations)
+    return any(
+        operation.HasField("request_put") or _has_put(operation.request_txn) for operation in operations
+    )
 
 
 # Handlers for all requests except those of the Auth service

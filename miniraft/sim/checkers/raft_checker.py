@@ -213,9 +213,9 @@ class RaftChecker(Observer):
     def _behind(self, committed: int) -> set[int]:
         """Returns the old copies that have no entry up to `committed` from after their rollback."""
         return {
-            one.member_id
-            for one in self._forgotten
-            if min(self._records[one.member_id].durable.last, committed) <= one.commit_index
+            record.member_id
+            for record in self._forgotten
+            if min(self._records[record.member_id].durable.last, committed) <= record.commit_index
         }
 
     # The state --------------------------------------------------------------------------------
@@ -292,8 +292,10 @@ class RaftChecker(Observer):
             entry = record.written.entries.get(index)
             if entry is None:
                 raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
-            earlier = {one.member_id for one in self._forgotten if one.durable.holds(entry)}
-            holders = earlier | {one for one, other in self._records.items() if other.durable.holds(entry)}
+            earlier = {record.member_id for record in self._forgotten if record.durable.holds(entry)}
+            holders = earlier | {
+                member_id for member_id, other in self._records.items() if other.durable.holds(entry)
+            }
             if not any(is_majority(holders, membership.voters) for membership in memberships):
                 voters = " or ".join(str(self._names(membership.voters)) for membership in memberships)
                 raise Violation(
@@ -351,7 +353,9 @@ class RaftChecker(Observer):
     def _check_election(self, server: SimServer, term: int, applied: int) -> None:
         membership = self._membership.at(applied)
         granted = {voter for voter in self._records if self._may_have_voted(voter, term, server.member_id)}
-        earlier = {one.member_id for one in self._forgotten if _has_voted(one, term, server.member_id)}
+        earlier = {
+            record.member_id for record in self._forgotten if _has_voted(record, term, server.member_id)
+        }
         granted |= {server.member_id, *earlier}
         if not is_majority(granted, membership.voters):
             raise Violation(
@@ -363,9 +367,9 @@ class RaftChecker(Observer):
             raise Violation(
                 f"old copies: {server.name} leads term {term} by the vote of {self._names(behind)}"
             )
-        for one in self._forgotten:
-            if one.member_id == server.member_id:
-                one.commit_index = 0  # elected by all, or whole already
+        for forgotten in self._forgotten:
+            if forgotten.member_id == server.member_id:
+                forgotten.commit_index = 0  # elected by all, or whole already
         later = [newer.config for newer in self._membership.between(applied, self._max_commit)]
         missed = sum(config != newer for config, newer in pairwise(later))
         if missed > 1:

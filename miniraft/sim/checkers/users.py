@@ -149,7 +149,7 @@ class Users(NamedTuple):
         else:
             self.check_read(caller, request)
 
-    def _check_keys(self, caller: Caller, key: bytes, range_end: bytes, wanted: tuple[int, ...]) -> None:
+    def _check_keys(self, caller: Caller, key: bytes, range_end: bytes, sufficient: tuple[int, ...]) -> None:
         if not self.enabled:
             return
         _refuse(UserNameEmpty, when=not caller.auth_revision)
@@ -157,7 +157,10 @@ class Users(NamedTuple):
         if not self.is_root(caller):
             permissions = [self.permissions_of.get(role, {}) for role in self.roles_of.get(caller.name, ())]
             granted = [
-                _bounds(*keys) for ranges in permissions for keys, kind in ranges.items() if kind in wanted
+                _bounds(*keys)
+                for ranges in permissions
+                for keys, kind in ranges.items()
+                if kind in sufficient
             ]
             start, end = _bounds(key, range_end)
             for first, last in sorted(granted):

@@ -219,8 +219,8 @@ class WatchClients:
         if response.created:
             await self._created(client, response)
         elif response.watch_id == _WHOLE_STREAM:
-            for one in client.active.values():
-                self._checker.check_progress(one, revision)
+            for active in client.active.values():
+                self._checker.check_progress(active, revision)
         elif watch is None:
             raise Violation(
                 f"{server.name} responds for watch id {response.watch_id}, which is unknown or cancelled"

@@ -6,7 +6,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from miniraft.member.maintenance.defragmentation import Defragmenter
-from miniraft.member.monitoring.figures import StorageFigures
+from miniraft.member.monitoring.counters import StorageMetrics
 from miniraft.sim.world import Violation
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ class SimDefragmenter(Defragmenter):
     """The real taking of turns. A run is too short for a file to age, so it is due again at random times."""
 
     def __init__(self, service: Service, server: SimServer, world: World) -> None:
-        super().__init__(service, StorageFigures())
+        super().__init__(service, StorageMetrics())
         self.is_working = False
         self._host, self._server, self._world = service.host, server, world
         self._random = Random(f"{server.name} {world.scheduler.now_us}")

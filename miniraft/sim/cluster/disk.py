@@ -1,7 +1,7 @@
 """A disk that guarantees only what fsync does: unsynced data may be lost in a crash.
 
 After a power loss, each sector of a file's unsynced tail is intact, zeroed or truncated. Creations, renames
-and removals since the last `sync_folder` are undone from a random point on. Killing a process loses
+and removals since the last `sync_directory` are undone from a random point on. Killing a process loses
 nothing, because the data is still in the page cache.
 
 The disk can also fill up, fail a sync, and flip a stored bit.
@@ -73,11 +73,11 @@ class SimDisk(Disk):
         self.is_full = False
         self.fails_to_sync = False
         # The folder as of its last sync, and after each change since: any of them may outlast a power loss.
-        self._folders: list[dict[str, _Content]] = [{}]
+        self._directories: list[dict[str, _Content]] = [{}]
 
     @property
     def _files(self) -> dict[str, _Content]:
-        return self._folders[-1]
+        return self._directories[-1]
 
     def list(self) -> Sequence[str]:
         return sorted(self._files)
@@ -91,7 +91,7 @@ class SimDisk(Disk):
         if name in self._files:
             raise FileExistsError(errno.EEXIST, "exists on the simulated disk", name)
         self.check_space()
-        self._folders.append({**self._files, name: _Content()})
+        self._directories.append({**self._files, name: _Content()})
         return self.open_append(name)
 
     def open_append(self, name: str) -> SimFile:
@@ -100,15 +100,15 @@ class SimDisk(Disk):
     def rename(self, old: str, new: str) -> None:
         files = dict(self._files)
         files[new] = files.pop(old)
-        self._folders.append(files)
+        self._directories.append(files)
 
     def remove(self, name: str) -> None:
         files = dict(self._files)
         del files[name]
-        self._folders.append(files)
+        self._directories.append(files)
 
-    def sync_folder(self) -> None:
-        del self._folders[:-1]
+    def sync_directory(self) -> None:
+        del self._directories[:-1]
 
     def copy(self) -> SimDisk:
         """Returns a disk with copies of the files, all synced."""
@@ -125,7 +125,7 @@ class SimDisk(Disk):
     # Faults -----------------------------------------------------------------------------------
     def lose_power(self) -> None:
         """Loses some or all of the unsynced changes."""
-        self._folders = [self.random.choice(self._folders)]
+        self._directories = [self.random.choice(self._directories)]
         for _, content in sorted(self._files.items()):
             self.lose_unsynced(content)
 

@@ -20,7 +20,7 @@ from miniraft.storage.store import StoreDamaged
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Sequence
 
-    from miniraft.member.healing.decisions import Place, Wanted
+    from miniraft.member.healing.decisions import DesiredMembers, Place
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.sim.faults.statefulset import StatefulSet
 
@@ -189,7 +189,9 @@ class Pod(Surroundings):
     def lists(self, other: Pod) -> bool:
         """Whether a member runs in this pod, and has the other pod's address in its member list."""
         member = None if self.server is None else self.server.member
-        return member is not None and any(other.url in one.peer_urls for one in member.cluster.members())
+        return member is not None and any(
+            other.url in listed.peer_urls for listed in member.cluster.members()
+        )
 
     def _note_call(self, caller: Pod) -> None:
         if self.healer is not None and not self.healer.is_running:
@@ -263,8 +265,8 @@ class Pod(Surroundings):
     def log(self, level: str, message: str, **fields: Any) -> None:  # noqa: ARG002 (all levels are traced)
         self._trace(f"{message} {fields or ''}".strip())
 
-    def read_wanted(self) -> Future[Wanted | None]:
-        return self._ask(partial(self._owner.wanted_by, self))
+    def read_desired(self) -> Future[DesiredMembers | None]:
+        return self._ask(partial(self._owner.desired_by, self))
 
     def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:  # noqa: ARG002 (follow from it)
         is_named = self.healer is not None and self.healer.is_running

@@ -86,7 +86,9 @@ class AimedFaults(Observer):
     def _ambush(self, server: SimServer, effects: Effects) -> None:
         if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
             self._awaits_append, fault = False, self._depose
-        elif self._awaits_forwarding and any(isinstance(one, ForwardProposals) for one in effects.messages):
+        elif self._awaits_forwarding and any(
+            isinstance(message, ForwardProposals) for message in effects.messages
+        ):
             self._awaits_forwarding, fault = False, self._deafen
         else:
             return

@@ -31,7 +31,7 @@ def voters_in_force(world: World, model: MembershipModel, since: int | None = No
     servers = [server for voter in newest if not (server := world.all_servers[voter]).is_lost]
     if since is None:
         since = min(map(applied_index, servers), default=0)
-    found = {frozenset(one.voters) for one in model.between(max(since, 1), model.newest_index)}
+    found = {frozenset(membership.voters) for membership in model.between(max(since, 1), model.newest_index)}
     for server in servers:
         for change in unapplied_changes(server):
             if change.kind == ConfigChange.REMOVE:
@@ -46,7 +46,9 @@ def copies_block(world: World, model: MembershipModel) -> bool:
 
     The others are no majority then, and "all voters" do not decide: one is gone, or they are about to change.
     """
-    present = [server for one in model.newest.members if not (server := world.all_servers[one]).is_lost]
+    present = [
+        server for member_id in model.newest.members if not (server := world.all_servers[member_id]).is_lost
+    ]
     whole = {server.member_id for server in present if not server.is_behind}
     choices = voters_in_force(world, model)
     if len(whole) == len(present) or all(is_majority(whole, voters) for voters in choices):
@@ -75,4 +77,4 @@ def unapplied_changes(server: SimServer) -> list[ConfigChange]:
         wal.close()
         applied = applied_index(server)
         entries = [entry for entry in recovered.entries if entry.index > applied]
-    return [ConfigChange.FromString(one.data) for one in entries if one.kind == EntryKind.CONFIG_CHANGE]
+    return [ConfigChange.FromString(entry.data) for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE]

@@ -331,7 +331,9 @@ class Faults:
         server = self._random.choice(self._servers)
         intact = {other.member_id for other in self._servers if other is not server and not other.lacks_data}
         choices = voters_in_force(self._world, self._operators.model)
-        if server.persistence.identity.is_established and all(is_majority(intact, one) for one in choices):
+        if server.persistence.identity.is_established and all(
+            is_majority(intact, voters) for voters in choices
+        ):
             where = server.persistence.store.damage_value(self._random)
             self._trace(f"the disk of {server.name} damages {where}")
 

@@ -36,7 +36,7 @@ from miniraft.sim.world import Violation
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from miniraft.member.healing.decisions import Wanted
+    from miniraft.member.healing.decisions import DesiredMembers
     from miniraft.member.start.bootstrap import FirstState
     from miniraft.raft.entry import Entry
     from miniraft.sim.checkers.membership import MembershipModel
@@ -73,10 +73,12 @@ class StatefulSet(Servers):
         self._has_grown = self._has_outdated_flags = False
         self._may_go: set[int] = set()  # the members whose volume was lost, or whose pod was not wanted
         self._surplus: set[Pod] = set()  # the pods that have been beyond the size
-        founder = self.pods[names[0]]
-        self.first = new_cluster({founder.name: (founder.url,)}, founder.name, "simulated")
-        self._founder = self._make_for(founder, self.first.member_id, self.first)
-        world.servers.append(self._founder)
+        bootstrap_member = self.pods[names[0]]
+        self.first = new_cluster(
+            {bootstrap_member.name: (bootstrap_member.url,)}, bootstrap_member.name, "simulated"
+        )
+        self._bootstrap_member = self._make_for(bootstrap_member, self.first.member_id, self.first)
+        world.servers.append(self._bootstrap_member)
 
     def start(self, membership: MembershipModel, faults: Faults) -> None:
         """Creates the pods, and starts their faults."""
@@ -100,7 +102,7 @@ class StatefulSet(Servers):
 
     # Kubernetes -------------------------------------------------------------------------------
     @property
-    def _wanted_pods(self) -> list[Pod]:
+    def _desired_pods(self) -> list[Pod]:
         return [*self.pods.values()][: self.size]
 
     def scale(self, size: int) -> None:
@@ -113,7 +115,7 @@ class StatefulSet(Servers):
 
     def _control(self) -> None:
         for pod in self.pods.values():
-            if pod not in self._wanted_pods:
+            if pod not in self._desired_pods:
                 pod.delete()
             elif self._faults.is_healed or self._random.random() < 0.4:
                 pod.exists = True
@@ -123,17 +125,17 @@ class StatefulSet(Servers):
             self._has_grown = self._has_outdated_flags = True
         self.world.scheduler.after(self._random.randrange(_STEP_US), self._control)
 
-    def wanted_by(self, pod: Pod) -> Wanted | None:
+    def desired_by(self, pod: Pod) -> DesiredMembers | None:
         """Returns what this pod's flags or the API server say."""
         if self.world.scheduler.now_us < self._api_is_back_us and not self._faults.is_healed:
             return None
-        pod.company = [other for other in self.pods.values() if other.exists or other in self._wanted_pods]
+        pod.company = [other for other in self.pods.values() if other.exists or other in self._desired_pods]
         if self._has_outdated_flags:  # as if the cluster had grown from one member, by `member add`
-            pod.company = self._wanted_pods[: self._wanted_pods.index(pod) + 1]
-            return decisions.Wanted({other.name: (other.url,) for other in pod.company})
+            pod.company = self._desired_pods[: self._desired_pods.index(pod) + 1]
+            return decisions.DesiredMembers({other.name: (other.url,) for other in pod.company})
         running = sum(other.exists for other in self.pods.values())
-        wanted = decisions.pods(_NAME, (pod.name, (pod.url,)), self.size, running)
-        return wanted if self.world.options.statefulset else decisions.Wanted(wanted.members)
+        desired = decisions.pods(_NAME, (pod.name, (pod.url,)), self.size, running)
+        return desired if self.world.options.statefulset else decisions.DesiredMembers(desired.members)
 
     # Faults -----------------------------------------------------------------------------------
     def _fail_api(self) -> None:
@@ -146,11 +148,11 @@ class StatefulSet(Servers):
         self._random.choice((pod.delete, pod.end_process))()
 
     def _lose_volume(self) -> None:
-        pod = self._random.choice(self._wanted_pods or [*self.pods.values()])
+        pod = self._random.choice(self._desired_pods or [*self.pods.values()])
         if pod.server is None:
             return
-        lacking = [one for one in self.world.servers if one.lacks_data]
-        intact = self._intact() - {one.member_id for one in (pod.server, *lacking)}
+        lacking = [server for server in self.world.servers if server.lacks_data]
+        intact = self._intact() - {server.member_id for server in (pod.server, *lacking)}
         if self._has_majority(intact) or (intact and self._random.random() < _RECKLESS_SHARE):
             self.lost_volumes += 1
             self._may_go.add(pod.server.member_id)
@@ -161,15 +163,15 @@ class StatefulSet(Servers):
                     other.end_process()
                     other.not_before_us = 0 if other is pod else back_us
 
-    def _intact(self, *, only_wanted: bool = False) -> set[int]:
-        pods = self._wanted_pods if only_wanted else self.pods.values()
+    def _intact(self, *, only_desired: bool = False) -> set[int]:
+        pods = self._desired_pods if only_desired else self.pods.values()
         servers = [pod.server for pod in pods if pod.server is not None]
         return {server.member_id for server in servers if not self._is_replaced(server)}
 
     def _is_replaced(self, server: SimServer) -> bool:
         """Whether a new directory has taken the id of a lost one, by an outdated member list."""
         lists = (other.member.cluster for other in self.world.servers if other.member is not None)
-        known = (listed.directory_id for one in lists if (listed := one.member(server.member_id)))
+        known = (listed.directory_id for members in lists if (listed := members.member(server.member_id)))
         return any(directory_id not in (0, server.persistence.identity.id) for directory_id in known)
 
     def _has_majority(self, member_ids: Container[int]) -> bool:
@@ -188,10 +190,10 @@ class StatefulSet(Servers):
             raise Violation(
                 f"second cluster: {pod.name} founds one, although {with_data} have it as a member"
             )
-        if pod is not self._founder.pod:
+        if pod is not self._bootstrap_member.pod:
             raise Violation(f"second cluster: {pod.name} founds one, although it is not the first pod")
-        self.is_stuck |= self._founder.is_lost
-        return None if self._founder.is_lost else self._founder
+        self.is_stuck |= self._bootstrap_member.is_lost
+        return None if self._bootstrap_member.is_lost else self._bootstrap_member
 
     def note_new_directory(self, server: SimServer) -> None:
         """To the checkers, a new directory under an old member id is the oldest of copies."""
@@ -227,7 +229,7 @@ class StatefulSet(Servers):
         """Follows the remedy for pods that left too early, then scales once more. Raises Violation."""
         if self._has_outdated_flags and self._is_between_removal_and_addition():
             self._has_outdated_flags = False  # only the leader that removed it knew that it is wanted
-        if not self.size or not self._has_majority(self._intact(only_wanted=True)):
+        if not self.size or not self._has_majority(self._intact(only_desired=True)):
             self.scale(len(self.pods) if self.world.options.statefulset else self.size)
         self._converge()
         if self.world.options.statefulset and not self.is_stuck:
@@ -236,7 +238,7 @@ class StatefulSet(Servers):
 
     def _is_between_removal_and_addition(self) -> bool:
         """Whether a pod is not in the member list, or an entry in some log may still remove it."""
-        servers = [pod.server for pod in self._wanted_pods if pod.server is not None]
+        servers = [pod.server for pod in self._desired_pods if pod.server is not None]
         changes = (change for server in servers for change in unapplied_changes(server))
         is_removing = any(change.kind == ConfigChange.REMOVE for change in changes)
         return is_removing or len(self._membership.newest.members) < self.size
@@ -256,9 +258,9 @@ class StatefulSet(Servers):
             scheduler.run_until(scheduler.now_us + _STEP_US)
 
     def _problems(self) -> list[str]:
-        wanted, newest = self._wanted_pods, self._membership.newest
-        found = [f"{pod.name} still runs" for pod in self.pods.values() if pod.exists and pod not in wanted]
-        for pod in wanted:
+        desired, newest = self._desired_pods, self._membership.newest
+        found = [f"{pod.name} still runs" for pod in self.pods.values() if pod.exists and pod not in desired]
+        for pod in desired:
             server = pod.server
             if server is None or not server.is_serving or server.member_id not in newest.voters:
                 found.append(f"{pod.name} is no voter that serves")

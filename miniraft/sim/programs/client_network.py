@@ -93,7 +93,7 @@ class ClientNetwork(Observer, Transport):
             stream = DirectStreamCall(
                 api,
                 path,
-                lambda one: answered(one, None),
+                lambda response: answered(response, None),
                 lambda error: answered(b"", error),
                 headers,
             )

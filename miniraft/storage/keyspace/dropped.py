@@ -30,7 +30,9 @@ class DroppedPlaces:
         """Adds places in any order."""
         self._unsorted += places
         if len(self._unsorted) >= _RUN_PLACES:
-            self._runs.append(b"".join([one.ljust(_RECORD_BYTES, b"\0") for one in sorted(self._unsorted)]))
+            self._runs.append(
+                b"".join([record.ljust(_RECORD_BYTES, b"\0") for record in sorted(self._unsorted)])
+            )
             self._unsorted = []
 
     def take(self, limit: int) -> list[bytes]:

@@ -45,10 +45,10 @@ class KeyLifetimes:
 
     def extend(self, changes: dict[bytes, bytes]) -> None:
         """Records up to _SEGMENT_CHANGES changes in order: {entry: key}."""
-        room = _SEGMENT_CHANGES - len(self._last)
-        if len(changes) > room:
-            self._last.update(islice(changes.items(), room))
-            self._last = dict(islice(changes.items(), room, None))
+        capacity = _SEGMENT_CHANGES - len(self._last)
+        if len(changes) > capacity:
+            self._last.update(islice(changes.items(), capacity))
+            self._last = dict(islice(changes.items(), capacity, None))
             self._segments.append(self._last)
         else:
             self._last |= changes

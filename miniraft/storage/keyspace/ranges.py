@@ -196,10 +196,10 @@ class RangeReader:
             left -= len(found[0])
         return False
 
-    def take(self, cursor: KeyCursor, wanted: int) -> Steps[Found]:
+    def take(self, cursor: KeyCursor, count: int) -> Steps[Found]:
         """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
         while True:
-            keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else wanted)
+            keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else count)
             if self.needs_numbers:
                 for _ in self.complete(keys, entries):
                     yield PAUSE

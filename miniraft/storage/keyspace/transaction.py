@@ -218,8 +218,8 @@ class Transaction:
                 if not self._is_awaited:
                     pairs.counters.ranges += 1
                 else:
-                    current, wanted = self.seen_revision, request.revision
-                    revision = wanted if wanted > 0 else current
+                    current, requested = self.seen_revision, request.revision
+                    revision = requested if requested > 0 else current
                     found = pairs.short_range(request, revision, current)
                     if found is None:
                         steps = pairs.range(request, revision, current)
@@ -229,7 +229,7 @@ class Transaction:
                         pairs.counters.ranges += 1
                         got += found.kvs
                         self._count_returned(read_bytes := sum(map(len, found.kvs)))
-                        if request.range_end or wanted or request.keys_only:
+                        if request.range_end or requested or request.keys_only:
                             keys, read_bytes = pairs.work_of(request, found.count, read_bytes)
                     responses.append(found)
             elif kind == "request_delete_range":

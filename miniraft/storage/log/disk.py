@@ -19,7 +19,7 @@ class FileContents(Protocol):
 
     def __getitem__(self, part: slice, /) -> bytes: ...
 
-    def find(self, wanted: bytes, start: int, /) -> int:
+    def find(self, needle: bytes, start: int, /) -> int:
         """Returns the first offset of `wanted` from `start` on, or -1."""
 
 
@@ -75,7 +75,7 @@ class Disk(Protocol):
         return self.read(name)
 
     def create(self, name: str, preallocate_bytes: int = 0) -> AppendFile:
-        """Creates an empty file. Its directory entry is durable once `sync_folder` returns.
+        """Creates an empty file. Its directory entry is durable once `sync_directory` returns.
 
         `preallocate_bytes` reserves space, so that a full disk is detected here and not in the middle of a
         write. Appending still starts at offset 0, and `read` may return the reserved space as zeros. Raises
@@ -94,5 +94,5 @@ class Disk(Protocol):
     def remove(self, name: str) -> None:
         """Removes a file."""
 
-    def sync_folder(self) -> None:
+    def sync_directory(self) -> None:
         """Makes creations, renames and removals durable."""

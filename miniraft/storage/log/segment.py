@@ -68,7 +68,7 @@ def create_segment(
         file.append(record)
         file.sync()
         disk.rename(unfinished, name)
-        disk.sync_folder()
+        disk.sync_directory()
     except OSError:
         file.close()
         raise

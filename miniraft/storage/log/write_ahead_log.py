@@ -114,7 +114,7 @@ class WriteAheadLog:
         return self._file
 
     @property
-    def segment_room_bytes(self) -> int:
+    def segment_free_bytes(self) -> int:
         """How much can be appended before another segment is needed."""
         return self._segment_bytes - self._offset
 
@@ -200,7 +200,7 @@ class WriteAheadLog:
         try:
             for name in removed:
                 self._disk.remove(name)
-                self._disk.sync_folder()  # after each one, so that a crash leaves no gap in the sequence
+                self._disk.sync_directory()  # after each one, so that a crash leaves no gap in the sequence
                 del self._segments[0]
         except OSError as error:
             self._failure = error
@@ -313,7 +313,7 @@ def open_log(
         file.truncate(contents.end_offset)  # preallocated space may follow that `read` did not return
         file.rewrite(contents.end_offset - len(contents.unproven), contents.unproven)
         file.sync()
-        disk.sync_folder()
+        disk.sync_directory()
     except OSError:
         file.close()
         raise

@@ -203,7 +203,7 @@ class WatchHub:
 
     def _join_slow(self, watcher: Watcher) -> None:
         watcher.state = WatcherState.SLOW
-        watcher.stream.wait_for_room(watcher)
+        watcher.stream.wait_for_capacity(watcher)
 
     # New changes ------------------------------------------------------------------------------
     def _on_changes(self, revision: int, changes: Sequence[Change] | None) -> None:
@@ -485,7 +485,9 @@ class _Reading:
         return start
 
     def _take(self, revision: int, change: Change) -> None:
-        watchers = [one for one in self._watchers.wanting(change) if revision >= one.next_revision]
+        watchers = [
+            watcher for watcher in self._watchers.wanting(change) if revision >= watcher.next_revision
+        ]
         self._events += 1 + len(watchers) // _WATCHERS_PER_EVENT
         self._bytes += len(change.pair)
         if watchers:

@@ -241,7 +241,7 @@ class WatchStream:
             self.event_count -= count
             self._event_bytes -= message.size_bytes
             self._hub.event_count += count
-        if self._slow and self._has_much_room:
+        if self._slow and self._is_half_empty:
             self.resume()
         return message
 
@@ -282,7 +282,7 @@ class WatchStream:
         return self._notice_count >= MAX_MESSAGES
 
     @property
-    def _has_much_room(self) -> bool:
+    def _is_half_empty(self) -> bool:
         """Whether slow watchers may continue. Half of the queue must be free, so that this happens rarely."""
         return self._event_bytes <= MAX_BYTES // 2 and len(self._queue) <= self._max_messages // 2
 
@@ -308,7 +308,7 @@ class WatchStream:
         watcher.has_had_events = True
         self._push(message)
 
-    def wait_for_room(self, watcher: Watcher) -> None:
+    def wait_for_capacity(self, watcher: Watcher) -> None:
         """Makes the watcher continue its replay once the queue has room again."""
         self._slow[watcher] = None
 

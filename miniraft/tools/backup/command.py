@@ -13,7 +13,7 @@ from miniraft import errors
 from miniraft.cli.cluster import in_parallel
 from miniraft.cli.command import command
 from miniraft.cli.failure import CommandError, ExitCode, SilentExit
-from miniraft.cli.flags import Flag, Kind
+from miniraft.cli.flags import Flag, FlagType
 from miniraft.cli.output import unsupported
 from miniraft.cli.snapshots import downloaded
 from miniraft.cli.splits import Standpoint, sides_of
@@ -57,9 +57,12 @@ class Saved(NamedTuple):
 
 @command(
     "backup <folder or s3://bucket/folder>",
-    Flag("every", Kind(parse_period, str), None, "do not exit, but repeat at this interval, such as 1h"),
+    Flag("every", FlagType(parse_period, str), None, "do not exit, but repeat at this interval, such as 1h"),
     Flag(
-        "keep", Kind(parse_keep, str), None, "delete all but the newest (24), or those of the last days (30d)"
+        "keep",
+        FlagType(parse_keep, str),
+        None,
+        "delete all but the newest (24), or those of the last days (30d)",
     ),
 )
 def backup(call: Invocation) -> None:
@@ -185,8 +188,8 @@ def _sources(call: Invocation) -> list[Source]:
         return Source(status.leader == header.member_id, endpoint, header.cluster_id, header.revision)
 
     found = dict(zip(endpoints, in_parallel(examine, endpoints), strict=True))
-    sources = sorted(one for one in found.values() if isinstance(one, Source))
-    failures = {endpoint: one for endpoint, one in found.items() if isinstance(one, CommandError)}
+    sources = sorted(source for source in found.values() if isinstance(source, Source))
+    failures = {endpoint: error for endpoint, error in found.items() if isinstance(error, CommandError)}
     if not sources:
         raise _no_source(failures)
     if len({source.cluster_id for source in sources}) > 1:
@@ -195,8 +198,10 @@ def _sources(call: Invocation) -> list[Source]:
             "the endpoints belong to different clusters",
             notes=(*notes, Advice("Give those of one in ", Setting("--endpoints"), ".")),
         )
-    if len(sides := sides_of(standpoints[one] for one in endpoints if one in standpoints)) > 1:
-        notes = [f"side {n}: {', '.join(one.url for one in side)}" for n, side in enumerate(sides, 1)]
+    if len(sides := sides_of(standpoints[endpoint] for endpoint in endpoints if endpoint in standpoints)) > 1:
+        notes = [
+            f"side {n}: {', '.join(standpoint.url for standpoint in side)}" for n, side in enumerate(sides, 1)
+        ]
         raise CommandError(
             f"no backup was made: the cluster has split, and {len(sides)} leaders take different writes",
             notes=(*notes, "'miniraft doctor' says how to save each side, and how to end the split."),

@@ -83,9 +83,15 @@ class Pruning(NamedTuple):
 
 def prune(found: Iterable[Backup], new: Backup, keep: Keep) -> Pruning:
     """Decides about the cluster's other backups. The new one stays, whatever the clock says."""
-    own = sorted((one for one in found if one.cluster_id == new.cluster_id and one != new), reverse=True)
-    older = [one for one in own if one.revision <= new.revision][keep.newest - 1 :]
+    own = sorted(
+        (backup for backup in found if backup.cluster_id == new.cluster_id and backup != new), reverse=True
+    )
+    older = [backup for backup in own if backup.revision <= new.revision][keep.newest - 1 :]
     return Pruning(
-        [one for one in older if not keep.seconds or (new.time - one.time).total_seconds() >= keep.seconds],
-        [one for one in own if one.revision > new.revision],
+        [
+            backup
+            for backup in older
+            if not keep.seconds or (new.time - backup.time).total_seconds() >= keep.seconds
+        ],
+        [backup for backup in own if backup.revision > new.revision],
     )

@@ -62,7 +62,7 @@ def open_target(text: str, console: Console) -> Target:
         return Bucket(rest, console)
     if is_url or text in ("", "-"):
         raise bad_arguments(f"cannot keep backups in {text!r}", "Give a folder, or s3://BUCKET/FOLDER.")
-    return Folder(Path(text))
+    return DirectoryTarget(Path(text))
 
 
 def new_partial_file(target: Target) -> Path:
@@ -74,7 +74,7 @@ def new_partial_file(target: Target) -> Path:
     return target.scratch / _PARTIAL.format(os.urandom(8).hex())
 
 
-class Folder(Target):
+class DirectoryTarget(Target):
     """A folder, which is created if its parent exists."""
 
     def __init__(self, path: Path) -> None:
@@ -127,8 +127,8 @@ class Bucket(Target):
             raise CommandError("s3:// needs the library boto3", notes=(f"Install it: {install}",)) from None
         self.scratch = Path(tempfile.gettempdir())
         self._console = console
-        self._bucket, _, folder = location.partition("/")
-        self._prefix = f"{folder.strip('/')}/" if folder.strip("/") else ""
+        self._bucket, _, directory = location.partition("/")
+        self._prefix = f"{directory.strip('/')}/" if directory.strip("/") else ""
         with self._explaining("connect to"):
             self._s3 = _client(boto3.Session())
         self.names()  # a wrong bucket or key shows before a member does any work
@@ -142,7 +142,7 @@ class Bucket(Target):
                 Bucket=self._bucket, Prefix=f"{self._prefix}etcd-"
             )
             return [
-                one["Key"].removeprefix(self._prefix) for page in pages for one in page.get("Contents", ())
+                item["Key"].removeprefix(self._prefix) for page in pages for item in page.get("Contents", ())
             ]
 
     def store(self, file: Path, name: str) -> None:

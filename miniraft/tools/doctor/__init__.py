@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.tools.doctor.checks import judge
-from miniraft.tools.doctor.gathering import Settings, Tls, gather
+from miniraft.tools.doctor.gathering import DoctorSettings, Tls, gather
 from miniraft.tools.doctor.report import Command, Finding, Report, Unchecked
 
 if TYPE_CHECKING:
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
     from miniraft.client import Client
 
-__all__ = ["Command", "Finding", "Report", "Settings", "Tls", "Unchecked", "examine"]
+__all__ = ["Command", "DoctorSettings", "Finding", "Report", "Tls", "Unchecked", "examine"]
 
 
 def examine(
     client: Client,
     endpoints: Sequence[str],
-    settings: Settings | None = None,
+    settings: DoctorSettings | None = None,
     write: Callable[[Command], str] = str,
 ) -> Report:
     """Returns what is wrong with the cluster at these URLs. Only reads; blocks for some seconds.
@@ -27,4 +27,4 @@ def examine(
     `write` makes the line that a user copies from a command; by default it has no flags for TLS or users.
     Raises EtcdError if the members refuse the user. A cluster that does not answer is a finding.
     """
-    return judge(gather(client, endpoints, settings or Settings()), write)
+    return judge(gather(client, endpoints, settings or DoctorSettings()), write)

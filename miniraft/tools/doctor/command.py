@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from miniraft.cli.console import Console
     from miniraft.cli.invocation import Invocation
-    from miniraft.tools.doctor import Command, Report, Settings
+    from miniraft.tools.doctor import Command, DoctorSettings, Report
 
 _MAX_SAMPLE_SECONDS = 3600
 _WIDTH = 100
@@ -48,7 +48,7 @@ def doctor(call: Invocation) -> None:
     is_json = wants_json(call)
     report = _read_logs(call) if "from-log" in call.given else _examine(call, is_json=is_json)
     if is_json:
-        fields = asdict(report) | {"unchecked": [one._asdict() for one in report.unchecked]}
+        fields = asdict(report) | {"unchecked": [item._asdict() for item in report.unchecked]}
         call.console.line(to_json({"needs_action": report.needs_action} | fields))
     else:
         for line in _lines(report, note_on_variables(call.console, call.options)):
@@ -92,9 +92,9 @@ def _examine(call: Invocation, *, is_json: bool) -> Report:
             raise CommandError(error.message, notes=(advice,)) from None
 
 
-def _settings(call: Invocation) -> Settings:
+def _settings(call: Invocation) -> DoctorSettings:
     from miniraft.client.transport.endpoints import address
-    from miniraft.tools.doctor import Settings, Tls
+    from miniraft.tools.doctor import DoctorSettings, Tls
 
     options = call.options
     if not 0 <= call.flags["sample"] <= _MAX_SAMPLE_SECONDS:
@@ -106,7 +106,7 @@ def _settings(call: Invocation) -> Settings:
     cacert, cert, key = (
         options[name] and Path(options[name]).absolute() for name in ("cacert", "cert", "key")
     )
-    return Settings(
+    return DoctorSettings(
         Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name),
         metrics_urls,
         sample_seconds=call.flags["sample"],
@@ -118,18 +118,18 @@ def _settings(call: Invocation) -> Settings:
     )
 
 
-def line_of(console: Console, options: Options, mend: Command, *, is_whole: bool = False) -> str:
+def line_of(console: Console, options: Options, fix: Command, *, is_whole: bool = False) -> str:
     """Returns a command with the user's flags for TLS and login, and its own endpoints."""
-    if not mend.endpoints:
-        return str(mend)
+    if not fix.endpoints:
+        return str(fix)
     values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}
-    values |= {"endpoints": list(mend.endpoints), "discovery-srv": "", "discovery-srv-name": ""}
+    values |= {"endpoints": list(fix.endpoints), "discovery-srv": "", "discovery-srv-name": ""}
     line = command_line(
-        console, Options(values, options.given, options.from_variables), mend.words, is_whole=is_whole
+        console, Options(values, options.given, options.from_variables), fix.words, is_whole=is_whole
     )
     # The variable may have been set for this command only; the next one would then go to the default port.
     if "endpoints" in options.only_variables and "ETCDCTL_ENDPOINTS=" not in line:
-        return f"ETCDCTL_ENDPOINTS={shell_word(','.join(mend.endpoints))} {line}"
+        return f"ETCDCTL_ENDPOINTS={shell_word(','.join(fix.endpoints))} {line}"
     return line
 
 
@@ -145,8 +145,8 @@ def _lines(report: Report, notes: list[str]) -> Iterator[str]:
         yield from (f"    {line}" for line in finding.commands)
     if report.unchecked:
         yield "\nNot checked:"
-        for one in report.unchecked:
-            yield from wrap(f"{one}.", initial_indent="  - ", subsequent_indent="    ")
+        for item in report.unchecked:
+            yield from wrap(f"{item}.", initial_indent="  - ", subsequent_indent="    ")
     problems = sum(finding.needs_action for finding in report.findings)
     verdict = "Nothing needs action."
     if problems:

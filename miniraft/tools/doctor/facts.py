@@ -145,7 +145,7 @@ class Facts:
     @property
     def is_miniraft(self) -> bool:
         """Whether all members that answer are miniraft. Otherwise the advice is that for etcd."""
-        return bool(self.answering) and all(one.is_miniraft for one in self.answering)
+        return bool(self.answering) and all(member.is_miniraft for member in self.answering)
 
     @property
     def voters(self) -> list[pb.Member]:
@@ -155,13 +155,13 @@ class Facts:
     @property
     def leader_id(self) -> int:
         """The leader of the latest term in which a member follows one, or 0."""
-        led = [one.status for one in self.answering if one.status.leader]
+        led = [member.status for member in self.answering if member.status.leader]
         return max(led, key=lambda status: status.raftTerm).leader if led else 0
 
     @property
     def first_commit_index(self) -> int:
         """How much was committed when the examination began."""
-        return max((one.first.status.raftIndex for one in self.answering), default=0)
+        return max((member.first.status.raftIndex for member in self.answering), default=0)
 
     def is_behind(self, member: Answering) -> bool:
         """Whether a member has no leader, or still lacks what was committed at the beginning."""
@@ -169,7 +169,7 @@ class Facts:
 
     def find(self, member_id: int) -> Answering | None:
         """Returns a member if it answers."""
-        return next((one for one in self.answering if one.id == member_id), None)
+        return next((member for member in self.answering if member.id == member_id), None)
 
     def name_of(self, member_id: int) -> str:
         """Returns a member's name, or else its id."""
@@ -179,9 +179,9 @@ class Facts:
     def is_connected(self, member_id: int) -> bool:
         """Whether a member that works with the leader reports a connection to this one."""
         return any(
-            one.metrics.value("etcd_network_active_peers", Remote=f"{member_id:x}")
-            for one in self.answering
-            if one.status.leader
+            member.metrics.value("etcd_network_active_peers", Remote=f"{member_id:x}")
+            for member in self.answering
+            if member.status.leader
         )
 
     def has_started(self, member: pb.Member) -> bool:
@@ -195,9 +195,13 @@ class Facts:
 
     def working_urls(self, without: int = 0) -> tuple[str, ...]:
         """Returns the URLs of the voters that take requests, the leader last."""
-        working = [one for one in self.answering if one.status.leader and not one.status.isLearner]
+        working = [
+            member for member in self.answering if member.status.leader and not member.status.isLearner
+        ]
         return tuple(
-            one.url for one in sorted(working, key=lambda one: one.id == self.leader_id) if one.id != without
+            member.url
+            for member in sorted(working, key=lambda voter: voter.id == self.leader_id)
+            if member.id != without
         )
 
     def command(self, *words: str, without: int = 0) -> tuple[Command, ...]:
@@ -207,5 +211,5 @@ class Facts:
 
     def quoted(self, *words: str, without: int = 0) -> str:
         """Returns a command within a sentence: it must wait for an earlier step, or lacks a value."""
-        urls = self.working_urls(without) or tuple(one.url for one in self.answering)
+        urls = self.working_urls(without) or tuple(member.url for member in self.answering)
         return f"`{self.write(Command(words, urls))}`"

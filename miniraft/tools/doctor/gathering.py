@@ -59,7 +59,7 @@ class Tls(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Settings:
+class DoctorSettings:
     """How to examine."""
 
     tls: Tls = Tls()  # noqa: RUF009 (a tuple)
@@ -72,13 +72,13 @@ class Settings:
     lost: str = ""  # names or IDs of the members whose data is lost for good, with commas between them
 
 
-def gather(client: Client, endpoints: Sequence[str], settings: Settings) -> Facts:
+def gather(client: Client, endpoints: Sequence[str], settings: DoctorSettings) -> Facts:
     """Returns the facts. Raises EtcdError if no endpoint answers and one refuses the user."""
     return _Gatherer(client, settings).gather(list(dict.fromkeys(endpoints)))
 
 
 class _Gatherer:
-    def __init__(self, client: Client, settings: Settings) -> None:
+    def __init__(self, client: Client, settings: DoctorSettings) -> None:
         self._client = client.within(settings.timeout_seconds, wait_for_ready=False)
         self._settings = settings
         self._facts = Facts(sample_seconds=settings.sample_seconds, lost=settings.lost)
@@ -127,7 +127,11 @@ class _Gatherer:
     def _ask_endpoints(self, endpoints: list[str]) -> dict[str, pb.StatusResponse | EtcdError]:
         """Returns the answers, without those of other clusters than the one with the most endpoints."""
         answers = dict(zip(endpoints, self._each(self._status, endpoints), strict=True))
-        ids = {url: one.header.cluster_id for url, one in answers.items() if not isinstance(one, EtcdError)}
+        ids = {
+            url: answer.header.cluster_id
+            for url, answer in answers.items()
+            if not isinstance(answer, EtcdError)
+        }
         for cluster_id, _ in Counter(ids.values()).most_common():
             self._facts.clusters[cluster_id] = [url for url in ids if ids[url] == cluster_id]
         for answer in () if ids else answers.values():
@@ -139,9 +143,9 @@ class _Gatherer:
     def _list_members(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
         """Asks a voter for its own list, which needs no leader. Best is one that has one, and is ahead."""
         voters = {
-            url: (bool(one.leader), one.raftAppliedIndex)
-            for url, one in answers.items()
-            if not isinstance(one, EtcdError) and not one.isLearner
+            url: (bool(answer.leader), answer.raftAppliedIndex)
+            for url, answer in answers.items()
+            if not isinstance(answer, EtcdError) and not answer.isLearner
         }
         why = "a learner does not list them; add a voting member to --endpoints"
         for url in sorted(voters, key=voters.__getitem__, reverse=True):
@@ -156,7 +160,7 @@ class _Gatherer:
             self._facts.unchecked.append(Unchecked("The other members", why))
 
     def _ask_other_members(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        found = {one.header.member_id for one in answers.values() if not isinstance(one, EtcdError)}
+        found = {answer.header.member_id for answer in answers.values() if not isinstance(answer, EtcdError)}
         missing = [member for member in self._facts.members if member.ID not in found]
         urls = [url for member in missing for url in _urls(member.clientURLs) if url not in answers]
         answers.update(zip(urls, self._each(self._status, urls), strict=True))
@@ -176,14 +180,16 @@ class _Gatherer:
         ]
         listed = {url for url, _ in failed}
         failed += [(url, 0) for url in answers if isinstance(answers[url], EtcdError) and url not in listed]
-        facts.failures = self._each(lambda one: self._failure(*one, answers[one[0]]), failed)
+        facts.failures = self._each(lambda endpoint: self._failure(*endpoint, answers[endpoint[0]]), failed)
         urls = self._settings.metrics_urls
         for url, metrics in zip(urls, self._each(self._scrape, urls), strict=True):
             self._metrics_urls[metrics.label("etcd_server_id", "server_id")] = url
         found = list(statuses.values())
-        for (url, status), look in zip(found, self._each(lambda one: self._look(*one), found), strict=True):
+        for (url, status), look in zip(
+            found, self._each(lambda endpoint: self._look(*endpoint), found), strict=True
+        ):
             facts.answering.append(Answering(url, facts.name_of(status.header.member_id), look, look))
-        facts.answering.sort(key=lambda one: one.name)
+        facts.answering.sort(key=lambda member: member.name)
 
     def _failure(self, url: str, member_id: int, answer: pb.StatusResponse | EtcdError) -> Failure:
         from miniraft.client.transport.diagnosis import Cause
@@ -271,12 +277,14 @@ class _Gatherer:
             if polls:
                 settings.sleep(_POLL_SECONDS)
             answered = zip(waiting, self._each(self._refresh, waiting), strict=True)
-            waiting = [one for one, has_answered in answered if has_answered and facts.is_behind(one)]
+            waiting = [
+                member for member, has_answered in answered if has_answered and facts.is_behind(member)
+            ]
             if not waiting:
                 break
-        looks = self._each(lambda one: self._look(one.url, one.status), facts.answering)
-        for one, look in zip(facts.answering, looks, strict=True):
-            one.last = look
+        looks = self._each(lambda member: self._look(member.url, member.status), facts.answering)
+        for looked_at, look in zip(facts.answering, looks, strict=True):
+            looked_at.last = look
 
     def _refresh(self, member: Answering) -> bool:
         status = self._status(member.url)
@@ -295,8 +303,8 @@ class _Gatherer:
         try:
             leases = client.call(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest()).leases
             step = len(leases) // _SAMPLED_LEASES + 1
-            requests = [pb.LeaseTimeToLiveRequest(ID=one.ID) for one in leases[::step]]
-            ttls_seconds = [client.call(rpcs.LEASE_TIME_TO_LIVE, one).TTL for one in requests]
+            requests = [pb.LeaseTimeToLiveRequest(ID=lease.ID) for lease in leases[::step]]
+            ttls_seconds = [client.call(rpcs.LEASE_TIME_TO_LIVE, request).TTL for request in requests]
         except EtcdError as error:
             self._facts.unchecked.append(Unchecked("Whether leases end on time", str(error)))
         else:
@@ -307,9 +315,9 @@ class _Gatherer:
         for url in self._settings.metrics_urls:
             if url in self._metrics_problems:
                 unchecked.append(Unchecked(f"The metrics at {url}", self._metrics_problems[url]))
-        if without := [one for one in self._facts.answering if not one.metrics]:
+        if without := [member for member in self._facts.answering if not member.metrics]:
             url = without[0].url
-            what = f"Disks, peers, elections, compaction and load of {', '.join(one.name for one in without)}"
+            what = f"Disks, peers, elections, compaction and load of {', '.join(member.name for member in without)}"
             why = self._metrics_problems.get(url, "they are not this member's")
             advice = (
                 "; if they are on another port, give --metrics-urls" if self._settings.has_network else ""
@@ -321,10 +329,10 @@ class _Gatherer:
         """Asks at every URL, because two that have the same member id may be different members."""
         facts = self._facts
         statuses = {
-            url: one
-            for url, one in answers.items()
-            if not isinstance(one, EtcdError) and one.header.cluster_id == next(iter(facts.clusters))
-        } | {one.url: one.status for one in facts.answering}
+            url: answer
+            for url, answer in answers.items()
+            if not isinstance(answer, EtcdError) and answer.header.cluster_id == next(iter(facts.clusters))
+        } | {member.url: member.status for member in facts.answering}
 
         def standpoint(url: str) -> Standpoint | None:
             with suppress(EtcdError):  # a learner does not list the members
@@ -333,15 +341,19 @@ class _Gatherer:
                     return Standpoint(url, statuses[url], listed.members)
             return None
 
-        if len({one.leader for one in statuses.values()}) > 1 or len(statuses) > len(facts.answering):
+        if len({status.leader for status in statuses.values()}) > 1 or len(statuses) > len(facts.answering):
             facts.sides = sides_of(filter(None, self._each(standpoint, list(statuses))))
 
     def _compare_hashes(self) -> None:
         facts = self._facts
-        members = [one for one in facts.answering if not one.status.isLearner and not facts.is_behind(one)]
+        members = [
+            member
+            for member in facts.answering
+            if not member.status.isLearner and not facts.is_behind(member)
+        ]
         if not members[1:]:
             return
-        size_bytes = max(one.status.dbSizeInUse for one in members)
+        size_bytes = max(member.status.dbSizeInUse for member in members)
         why = ""
         if self._settings.hashes is False:
             why = "turned off"
@@ -357,19 +369,19 @@ class _Gatherer:
 
     def _hash(self, members: list[Answering]) -> None:
         """Asks one member after the other, so that a majority is never busy with it."""
-        revision = min(one.status.header.revision for one in members)
-        for one in members:
+        revision = min(member.status.header.revision for member in members)
+        for hashed in members:
             try:
-                one.hash = self._hash_of(one, revision)
+                hashed.hash = self._hash_of(hashed, revision)
             except CompactedError:
-                one.hash = self._hash_of(one, 0)
+                hashed.hash = self._hash_of(hashed, 0)
         # At a compaction's revision, a member gives the hash from before it, unless it has restarted since.
-        compacted = max((one.hash.compact_revision for one in members if one.hash), default=0)
+        compacted = max((member.hash.compact_revision for member in members if member.hash), default=0)
         if compacted != revision:
             return
-        for one in members:
-            if one.hash and one.hash.compact_revision < compacted:
-                one.hash = self._hash_of(one, 0)
+        for hashed in members:
+            if hashed.hash and hashed.hash.compact_revision < compacted:
+                hashed.hash = self._hash_of(hashed, 0)
 
     def _hash_of(self, member: Answering, revision: int) -> Hash | None:
         timeout_seconds = max(self._settings.timeout_seconds, _HASH_TIMEOUT_SECONDS)
@@ -400,23 +412,31 @@ class _Gatherer:
 
     def _read_certificates(self) -> None:
         facts, tls = self._facts, self._settings.tls
-        places = [("server", one.url, one.name) for one in facts.answering]
+        places = [("server", member.url, member.name) for member in facts.answering]
         places += [
-            ("server", one.url, facts.name_of(one.member_id) if one.member_id else "")
-            for one in facts.failures
+            ("server", failure.url, facts.name_of(failure.member_id) if failure.member_id else "")
+            for failure in facts.failures
         ]
         for member in facts.members:
             places += [("peer", url, member.name) for url in _urls(member.peerURLs) if member.name]
-        found = self._each(lambda one: self._certificate(*one), [one for one in places if uses_tls(one[1])])
-        facts.certificates = [one for one in found if isinstance(one, Seen)]
-        silent = {facts.name_of(one.member_id) for one in facts.failures} | {""}  # these have a finding
-        facts.unchecked += [one[1] for one in found if not isinstance(one, Seen) and one[0] not in silent]
+        found = self._each(
+            lambda target: self._certificate(*target), [place for place in places if uses_tls(place[1])]
+        )
+        facts.certificates = [result for result in found if isinstance(result, Seen)]
+        silent = {facts.name_of(failure.member_id) for failure in facts.failures} | {
+            ""
+        }  # these have a finding
+        facts.unchecked += [
+            result[1] for result in found if not isinstance(result, Seen) and result[0] not in silent
+        ]
         for role, file in (("client", tls.cert), ("authority", tls.cacert)):
             if file:
                 from miniraft.client.inspection import certificates_of_file
 
                 try:
-                    facts.certificates += [Seen(role, str(file), one) for one in certificates_of_file(file)]
+                    facts.certificates += [
+                        Seen(role, str(file), certificate) for certificate in certificates_of_file(file)
+                    ]
                 except OSError as error:
                     facts.unchecked.append(Unchecked(f"The certificates in {file}", _reason(error)))
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _BAR_CHARACTERS = 20
 _MAX_DEPTH = 100
 _SHOWN_KEYS = 5
-_WORTH_MENDING_BYTES = 1_000_000
+_WORTH_RECLAIMING_BYTES = 1_000_000
 
 
 @command(
@@ -77,8 +77,9 @@ def _fields(usage: Usage, limit: int) -> dict[str, Any]:
         "other_groups": asdict(sum_of([group for _, group in groups[limit:]])),
         "largest": [key_fields(key) | {"bytes": size_bytes} for size_bytes, key in usage.largest()],
         "most_rewritten": [
-            key_fields(one.key) | {"history_revisions": one.revisions, "history_bytes": one.size_bytes}
-            for one in usage.most_rewritten()
+            key_fields(rewritten.key)
+            | {"history_revisions": rewritten.revisions, "history_bytes": rewritten.size_bytes}
+            for rewritten in usage.most_rewritten()
         ],
         "file_bytes": usage.file_parts(),
     }
@@ -166,7 +167,7 @@ def _next_steps(call: Invocation, usage: Usage) -> Iterator[str]:
     if usage.file is None:
         return
     parts, alarms = usage.file_parts(), usage.file.alarms
-    worth_bytes = max(usage.file.size_bytes / 4, _WORTH_MENDING_BYTES)
+    worth_bytes = max(usage.file.size_bytes / 4, _WORTH_RECLAIMING_BYTES)
     for name, group in usage.by_size()[:1]:
         is_folder = name.endswith(b"/") and name != usage.base and b"\0" not in name
         if is_folder and group.total_bytes > worth_bytes:

@@ -80,7 +80,7 @@ def restore_snapshot(
                 return _build(request, contents, first, directory, importing)
         except NotEmptyError as error:
             raise SnapshotError(
-                f'{error.flag} "{error.folder}" not empty or could not be read',
+                f'{error.flag} "{error.directory}" not empty or could not be read',
                 f"A restore never overwrites data: choose another --{error.flag}, or move that folder away",
             ) from error
 

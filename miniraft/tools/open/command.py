@@ -96,10 +96,10 @@ def command(
         *filter(None, host_whitelist.split(",")),
     ]
     release = None if etcd_version is None else release_of(etcd_version)
-    from miniraft.etcd_files.packed import scratch_folder
+    from miniraft.etcd_files.packed import scratch_directory
     from miniraft.tools.open.opening import OpenRequest
 
-    scratch_dir = scratch_dir or scratch_folder()
+    scratch_dir = scratch_dir or scratch_directory()
     request = OpenRequest(path, log, to_rev, not skip_check, release, checks_hash=not skip_hash_check)
     try:
         _open(request, urls, hosts, scratch_dir)

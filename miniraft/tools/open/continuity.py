@@ -36,11 +36,11 @@ class Backup(NamedTuple):
 class Continuity:
     """The position of a replay."""
 
-    def __init__(self, backup: Backup | None, folder: str, *, is_etcds: bool) -> None:
+    def __init__(self, backup: Backup | None, directory: str, *, is_etcds: bool) -> None:
         self.first = self.applied = backup.applied_index if backup else 0
         self.seen = 0  # the index of the last committed entry that was read
         self.has_backup = backup is not None
-        self.folder = folder
+        self.directory = directory
         self._backup, self._is_etcds = backup, is_etcds
         self._is_restored = False
 
@@ -70,8 +70,8 @@ class Continuity:
             restore = "a restore" if self._is_etcds else "a restore or an in-place migration"
             start = restore if self._is_restored else f"entry {last_missing + 1}"
             raise NoBeginningError(
-                f"the log in {self.folder} does not go back to the beginning, only to {start}",
-                f"Name a newer backup: miniraft open BACKUP --log {shlex.quote(self.folder)}",
+                f"the log in {self.directory} does not go back to the beginning, only to {start}",
+                f"Name a newer backup: miniraft open BACKUP --log {shlex.quote(self.directory)}",
             )
         if last_missing <= self.applied:
             return True
@@ -79,7 +79,7 @@ class Continuity:
             raise self.different(f"it begins after entry {last_missing}")
         why = "the member got a snapshot instead" if is_snapshot else "they were purged, or a file is missing"
         raise FilesError(
-            f"the log in {self.folder} has a gap: it lacks entries {self.applied + 1} to "
+            f"the log in {self.directory} has a gap: it lacks entries {self.applied + 1} to "
             f"{last_missing} ({why})",
             is_damage=True,
         )
@@ -93,14 +93,14 @@ class Continuity:
             "is an older copy: use a backup and a log of the same history"
         )
         backup = self._backup.name if self._backup else "the beginning"
-        return MisfitError(f"the log in {self.folder} does not continue {backup}: {finding}", cause)
+        return MisfitError(f"the log in {self.directory} does not continue {backup}: {finding}", cause)
 
     def check_owner(self, owner: WalMetadata, members: Collection[int]) -> None:
         """Raises FilesError unless the log was written by one of the backup's members."""
         if self._backup and members and owner.member_id and owner.member_id not in members:
-            known = ", ".join(f"{one:x}" for one in sorted(members))
+            known = ", ".join(f"{member_id:x}" for member_id in sorted(members))
             raise FilesError(
-                f"the log in {self.folder} is of another cluster, or of a member that joined after the "
+                f"the log in {self.directory} is of another cluster, or of a member that joined after the "
                 f"backup: it was written by member {owner.member_id:x} of cluster {owner.cluster_id:x}, "
                 f"but the backup has the members {known}",
                 "Use the log of one of those",

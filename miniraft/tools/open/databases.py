@@ -17,10 +17,10 @@ from google.protobuf.message import DecodeError
 
 from miniraft.common.progress import Progress, show_step
 from miniraft.datadir import layout
-from miniraft.datadir.room import require_disk
+from miniraft.datadir.space import require_disk
 from miniraft.etcd_files import FilesError
 from miniraft.etcd_files.bolt.pages import BoltError
-from miniraft.etcd_files.directory import member_folder, received_keyspaces
+from miniraft.etcd_files.directory import member_directory, received_keyspaces
 from miniraft.etcd_files.snapshot.contents import (
     BoltContents,
     SnapshotError,
@@ -62,7 +62,9 @@ class Database(NamedTuple):
         """Returns the names of the members by id, including removed ones, which have none."""
         with self.reading():
             removed = {int(key, 16): "" for keys, _ in self.contents.runs(b"members_removed") for key in keys}
-            listed = (decode_member(one) for _, values in self.contents.runs(b"members") for one in values)
+            listed = (
+                decode_member(value) for _, values in self.contents.runs(b"members") for value in values
+            )
             return removed | {member.id: member.name for member in listed}
 
     def runs(self, progress: OnProgress) -> Iterator[tuple[Bucket, Run]]:
@@ -88,7 +90,7 @@ def open_database(path: Path, scratch: Path, *, checks_hash: bool = True) -> Ite
         with _open_file(path, scratch, checks_hash=checks_hash) as database:
             yield database
         return
-    member = member_folder(path)
+    member = member_directory(path)
     if member is None or not layout.keyspace_file_in(member).is_file():
         raise FilesError(
             f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "

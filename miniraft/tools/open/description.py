@@ -31,7 +31,7 @@ def of_log(log: Log, members: Mapping[int, str], replayed_count: int, left_count
         name = members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
         yield "Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"
     left_out = f"{left_count} left out, which may not be committed" if left_count else "0 left out"
-    yield "Log", f"{log.folder}: {replayed_count} entries replayed, {left_out}"
+    yield "Log", f"{log.directory}: {replayed_count} entries replayed, {left_out}"
 
 
 def of_end(log: Log, replayed: Replayed, revision: int, compacted: int) -> Iterator[Line]:

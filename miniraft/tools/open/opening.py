@@ -10,9 +10,9 @@ from google.protobuf.message import DecodeError
 
 from miniraft.common.progress import Progress, show_step
 from miniraft.datadir.layout import keyspace_file_in
-from miniraft.datadir.room import require_disk
+from miniraft.datadir.space import require_disk
 from miniraft.etcd_files import FilesError, UnusableError
-from miniraft.etcd_files.directory import log_folder, member_folder
+from miniraft.etcd_files.directory import log_directory, member_directory
 from miniraft.etcd_files.log.entries import ApplySettings, translate
 from miniraft.etcd_files.packed import the_input
 from miniraft.etcd_files.snapshot.contents import MAX_REVISION, SnapshotError, value_of
@@ -108,8 +108,8 @@ def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inp
         given = path if request.log in (None, request.path) else _log_in(request.log, scratch)
     except SnapshotError as error:
         raise FilesError(error.message, error.remedy) from error
-    folder = log_folder(given) if given is not None and given.is_dir() else None
-    if request.log is not None and folder is None:
+    directory = log_directory(given) if given is not None and given.is_dir() else None
+    if request.log is not None and directory is None:
         raise FilesError(f"{request.log} has no .wal files: name a data directory, or its --wal-dir")
     backup, source = None, ""
     if path is not None:
@@ -118,9 +118,9 @@ def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inp
         source = f"{kind} {request.path}"
 
     # The member's database is copied before its log is read, so that it is not ahead of it.
-    member, witness = None if folder is None else member_folder(folder), None
+    member, witness = None if directory is None else member_directory(directory), None
     replayed = verdict.Replayed(
-        is_own_log=member is not None and path is not None and member == member_folder(path),
+        is_own_log=member is not None and path is not None and member == member_directory(path),
         unchecked="the member's database is not beside the log" if request.checks else "--skip-check",
     )
     if member and keyspace_file_in(member).exists() and request.checks and not replayed.is_own_log:
@@ -129,7 +129,7 @@ def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inp
             replayed.witness = str(witness.path)
         except FilesError as error:
             replayed.unchecked = error.cause
-    log = None if folder is None else opened.enter_context(open_log(folder))
+    log = None if directory is None else opened.enter_context(open_log(directory))
     return _Inputs(backup, source, log, witness, replayed)
 
 
@@ -179,7 +179,7 @@ def _fill_partially(store: LmdbStore, log: Log, wrote: Callable[[], None]) -> No
         for entry in commits.pending:
             add(entry, is_committed=False)
     except _MALFORMED as error:
-        raise FilesError(f"the log in {log.folder} cannot be read: {error}", is_damage=True) from error
+        raise FilesError(f"the log in {log.directory} cannot be read: {error}", is_damage=True) from error
 
 
 class _Replayer:
@@ -196,7 +196,7 @@ class _Replayer:
     ) -> None:
         backup = inputs.backup
         start = backup and Backup(str(request.path), backup.applied_index, backup.term)
-        self.position = Continuity(start, str(log.folder), is_etcds=log.is_etcds)
+        self.position = Continuity(start, str(log.directory), is_etcds=log.is_etcds)
         self._replay, self._log, self._inputs, self._replayed = replay, log, inputs, inputs.replayed
         self._members, self._last_put, self._to_revision = members, last_put, request.to_revision
         self._revision_of_witness = 0  # the replay's, at the witness's index
@@ -271,7 +271,7 @@ class _Replayer:
         elif entry.data and self._rules is not None:
             self._rules.apply(entry, member_id)
         elif entry.data:
-            self._replayed.is_taken_over |= not request_id_of(entry.data)
+            self._replayed.is_migrated |= not request_id_of(entry.data)
             self._replay.apply(entry)
         position.applied = max(position.applied, entry.index)
         if witness is not None and entry.index == witness.applied_index:

@@ -15,7 +15,7 @@ from random import SystemRandom
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from miniraft.api.application import ApiOptions, ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
 from miniraft.common.tasks import Future
 from miniraft.common.version import CLUSTER_VERSION
@@ -24,7 +24,7 @@ from miniraft.errors import Code, EtcdError
 from miniraft.member.config import Limits, MemberConfig
 from miniraft.member.host import Host, PeerUnreachableError
 from miniraft.member.leases.deadlines import LeaseTimes
-from miniraft.member.monitoring.figures import MemberFigures
+from miniraft.member.monitoring.counters import MemberMetrics
 from miniraft.member.service import Service
 from miniraft.member.start.bootstrap import FIRST_INDEX, new_cluster, seed_store
 from miniraft.member.start.restore import restore_member
@@ -98,8 +98,8 @@ def frozen_member(
         WalMetadata(first.cluster_id, first.member_id),
         HardState(start.term, NO_MEMBER, start.index),
     )
-    recovered, figures = RecoveredLog(owner, state, start, []), MemberFigures(time.perf_counter)
-    member = restore_member(config, recovered, store, random, 1, _now_ms(), figures)
+    recovered, metrics = RecoveredLog(owner, state, start, []), MemberMetrics(time.perf_counter)
+    member = restore_member(config, recovered, store, random, 1, _now_ms(), metrics)
     while (effects := member.drain()).persist or effects.is_unfinished:
         if effects.persist is not None:
             member.persisted(effects.persist.sequence)
@@ -132,12 +132,14 @@ async def serve(
     )
     maintenance = Maintenance(member, committer, directory, metrics.storage)
     replayer = WatchReplayer(loop, member.watches)
-    refusals = {one.method: _refuse_call for one in OPERATIONS if one.method not in _SERVED}
-    if any(one.name == PARTIAL_NAME for one in member.cluster.members()):
+    refusals = {operation.method: _refuse_call for operation in OPERATIONS if operation.method not in _SERVED}
+    if any(listed.name == PARTIAL_NAME for listed in member.cluster.members()):
         refusals["Snapshot"] = _refuse_snapshot
     operations = [
-        replace(one, serve=refusals[one.method], quick=None) if one.method in refusals else one
-        for one in OPERATIONS
+        replace(operation, serve=refusals[operation.method], quick=None)
+        if operation.method in refusals
+        else operation
+        for operation in OPERATIONS
     ]
     # Without a login, no web page may read the answers: neither from its own origin, nor by DNS rebinding.
     options = ApiOptions(cors=frozenset(), host_whitelist=frozenset(hosts))

@@ -27,15 +27,15 @@ class Replayed:
     differing: int = 0  # where it differs
     stop: FilesError | None = None  # why it ended early
     is_short: bool = False  # the log ends before the backup
-    is_taken_over: bool = False  # requests in a log of miniraft were translated from etcd's
+    is_migrated: bool = False  # requests in a log of miniraft were translated from etcd's
     doubts: list[str] = field(default_factory=list)
 
 
-def check_end(replayed: Replayed, position: Continuity, revisions: range, wanted: int | None) -> None:
+def check_end(replayed: Replayed, position: Continuity, revisions: range, requested: int | None) -> None:
     """Raises FilesError unless the replay has reached its end, or `wanted`. It has made `revisions`."""
     stop = replayed.stop
-    has_wanted = wanted is not None and wanted < revisions.stop and position.applied > position.first
-    if stop and not has_wanted:
+    has_requested = requested is not None and requested < revisions.stop and position.applied > position.first
+    if stop and not has_requested:
         before = f"; --to-rev {revisions[-1]} opens what comes before" if revisions else ""
         other = "Open member/snap/db alone" if replayed.is_own_log else f"{_OTHER_LOG}, or a newer backup"
         raise FilesError(stop.cause, (stop.remedy or other) + before, is_damage=stop.is_damage)
@@ -56,9 +56,9 @@ def judge(replayed: Replayed, position: Continuity, last_put: LastPut) -> list[L
             f"{replayed.differing}: {cause}. {_OTHER_LOG}, or --skip-check to serve the replay all the same",
             is_damage=True,
         )
-    if replayed.is_taken_over and not position.has_backup and not is_confirmed:
+    if replayed.is_migrated and not position.has_backup and not is_confirmed:
         raise FilesError(
-            f"the log in {position.folder} was taken over from etcd, and does not show whether it began with "
+            f"the log in {position.directory} was taken over from etcd, and does not show whether it began with "
             f"a restore: name a backup, or the whole data directory after --log"
         )
     if is_confirmed:

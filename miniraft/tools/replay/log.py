@@ -89,8 +89,8 @@ class Commits:
 class Log:
     """The segments of a log, held open, because a running member may purge them meanwhile."""
 
-    def __init__(self, folder: Path, files: dict[Segment, FileIO]) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, files: dict[Segment, FileIO]) -> None:
+        self.directory = directory
         self.is_etcds = not any(file.read(len(MAGIC_BYTES)) == MAGIC_BYTES for file in files.values())
         self.owner = WalMetadata(0, NO_MEMBER)  # these two are found by `records`
         self.torn_end = ""
@@ -118,10 +118,10 @@ class Log:
         except UnusableError as error:
             raise FilesError(str(error), is_damage=True) from error
         except LogRefused as error:
-            raise FilesError(f"{self.folder}: {error.finding}", is_damage=True) from error
+            raise FilesError(f"{self.directory}: {error.finding}", is_damage=True) from error
         if end < len(segments):
             raise FilesError(
-                f"the log in {self.folder} has a gap: the file after {segments[end - 1].name} is missing",
+                f"the log in {self.directory} has a gap: the file after {segments[end - 1].name} is missing",
                 is_damage=True,
             )
         progress(1, 1)
@@ -129,7 +129,7 @@ class Log:
     def _of_etcd(self, segments: list[Segment]) -> Iterator[tuple[int, int, Record]]:
         reader = RecordReader()
         for number, segment in enumerate(segments):
-            name, is_last = str(self.folder / segment.name), segment == self._segments[-1]
+            name, is_last = str(self.directory / segment.name), segment == self._segments[-1]
             for offset, record in reader.read(name, self._read(segment.name), is_last=is_last):
                 self.owner = reader.owner or self.owner
                 if record is not None:
@@ -147,11 +147,11 @@ class Log:
                 try:
                     records = decode_own_record(kind, payload)
                 except ValueError as error:
-                    raise UnusableError(f"{self.folder / segment.name} cannot be read: {error}") from None
+                    raise UnusableError(f"{self.directory / segment.name} cannot be read: {error}") from None
                 for record in records:
                     yield number, reader.offset, record
         if reader.torn_tail:
-            self.torn_end = f"{self.folder / segments[-1].name} at offset {reader.offset}"
+            self.torn_end = f"{self.directory / segments[-1].name} at offset {reader.offset}"
 
     def _read(self, name: str) -> bytes:
         """Returns a segment. If a member is appending to it: as far as it was written at one moment."""
@@ -186,11 +186,14 @@ def counting_at_once(snapshot: SnapshotMetadata) -> Iterable[Record]:
 
 
 @contextmanager
-def open_log(folder: Path) -> Iterator[Log]:
+def open_log(directory: Path) -> Iterator[Log]:
     """Opens the segments in a folder. Raises OSError."""
     with ExitStack() as opened:
-        segments = segments_of(folder)
+        segments = segments_of(directory)
         yield Log(
-            folder,
-            {one: opened.enter_context((folder / one.name).open("rb", buffering=0)) for one in segments},
+            directory,
+            {
+                segment: opened.enter_context((directory / segment.name).open("rb", buffering=0))
+                for segment in segments
+            },
         )

@@ -16,9 +16,9 @@ from miniraft.storage.store import Bucket
 from miniraft.tools.replay import WORDS
 from miniraft.tools.rescue import RescueError
 from miniraft.tools.rescue.bar import Bar
-from miniraft.tools.rescue.evidence import Doubt, Kind, revision_at
+from miniraft.tools.rescue.evidence import Doubt, DoubtKind, revision_at
 from miniraft.tools.rescue.judging.diagnosis import diagnose
-from miniraft.tools.rescue.judging.foreign_pages import widen_holes
+from miniraft.tools.rescue.judging.foreign_pages import widen_gaps
 from miniraft.tools.rescue.judging.histories import sort_out
 from miniraft.tools.rescue.judging.merging import Merge
 from miniraft.tools.rescue.judging.plans import (
@@ -51,7 +51,13 @@ _COMPACTION_STEP = 10_000
 _JOINING_SHARE, _REPLAY_SHARE, _COMPARING_SHARE = 0.3, 0.3, 0.3  # of the work that remains
 # How bad a result is; a complete one has 0.
 _LISTED_KEYS, _NEEDS_RELEASE = 1, 2
-_SEVERITY = {Kind.LEASES: 3, Kind.USERS: 3, Kind.LOST_KEYS: 3, Kind.LOST_CHANGES: 4, Kind.ANYTHING: 5}
+_SEVERITY = {
+    DoubtKind.LEASES: 3,
+    DoubtKind.USERS: 3,
+    DoubtKind.LOST_KEYS: 3,
+    DoubtKind.LOST_CHANGES: 4,
+    DoubtKind.ANYTHING: 5,
+}
 
 
 @dataclass
@@ -94,9 +100,12 @@ class Outcome:
 
 def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: Bar | None = None) -> Outcome:
     """Blocks. Raises RescueError, OSError."""
-    evidence, bar = replace(given, members=[one for one in given.members if not one.is_blank]), bar or Bar()
-    for database in (one for member in evidence.members for one in member.databases):
-        widen_holes(database, evidence.log)
+    evidence, bar = (
+        replace(given, members=[member for member in given.members if not member.is_blank]),
+        bar or Bar(),
+    )
+    for database in (database for member in evidence.members for database in member.databases):
+        widen_gaps(database, evidence.log)
     found, best = sort_out(evidence), None
     last_revision = max((state.revision for state in found.states), default=0)
     tried_files: set[str] = set()
@@ -112,7 +121,9 @@ def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: 
         if best.is_complete:
             break
     faults = found.left_out
-    roster = roster_of(evidence, found.states or [state for one in given.members for state in one.states])
+    roster = roster_of(
+        evidence, found.states or [state for member in given.members for state in member.states]
+    )
     if best is not None:
         best.doubts += _doubts_about_the_end(evidence, last_known_index(evidence, found.states), best)
         best.doubts += _doubts_about_the_past(evidence, roster, best)
@@ -122,14 +133,16 @@ def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: 
         best = None
     values = best.damaged_values if best else {}
     unused = {
-        one.file: " and ".join(f"it {damage}" for damage in one.damage)
-        for one in evidence.backups
-        if not one.states
+        backup.file: " and ".join(f"it {damage}" for damage in backup.damage)
+        for backup in evidence.backups
+        if not backup.states
     }
     unused |= {
-        state.file: faults[state] for one in evidence.backups for state in one.states if state in faults
+        state.file: faults[state] for backup in evidence.backups for state in backup.states if state in faults
     }
-    return Outcome(given, {one: diagnose(one, faults, values) for one in given.members}, unused, best, roster)
+    return Outcome(
+        given, {member: diagnose(member, faults, values) for member in given.members}, unused, best, roster
+    )
 
 
 def _severity(saved: Saved) -> int:
@@ -162,15 +175,15 @@ def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Ite
         if member.log and member.log.has_lost_end:
             files += [state.file for state in member.states if state.is_last_commit and state in left_out]
         for file in filter(None, files):
-            yield Doubt(Kind.ANYTHING, f"Writes that only {file} has may be missing.")
+            yield Doubt(DoubtKind.ANYTHING, f"Writes that only {file} has may be missing.")
 
 
 def _later_writes(cause: str, saved: Saved) -> list[Doubt]:
     sentence = f"{cause}: what was written after revision {saved.sure_revision:,} may be missing."
     return [
-        Doubt(Kind.LOST_CHANGES, sentence, saved.sure_revision + 1),
-        Doubt(Kind.LEASES, "So may later changes of leases."),
-        Doubt(Kind.USERS, "So may later changes of users and roles."),
+        Doubt(DoubtKind.LOST_CHANGES, sentence, saved.sure_revision + 1),
+        Doubt(DoubtKind.LEASES, "So may later changes of leases."),
+        Doubt(DoubtKind.USERS, "So may later changes of users and roles."),
     ]
 
 
@@ -257,9 +270,9 @@ def _load(store: LmdbStore, plan: Plan, evidence: Evidence, progress: OnProgress
         stored = Lease(ID=lease, TTL=LOST_LEASE_TTL_SECONDS).SerializeToString()
         store.put(Bucket.LEASE, lease.to_bytes(8, "big", signed=True), stored)
     # A keyspace that finds a compaction unfinished drops what other sources have brought back.
-    if compacted := merge.revision if plan.holes else merge.compacted:
+    if compacted := merge.revision if plan.gaps else merge.compacted:
         store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(compacted))
-    if plan.base.finished and not (plan.fillers or plan.holes):
+    if plan.base.finished and not (plan.fillers or plan.gaps):
         store.put(Bucket.META, FINISHED_COMPACTION_KEY, revision_key(plan.base.finished))
     return merge
 

@@ -93,14 +93,14 @@ def command(
     Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
     """
     from miniraft.cli.keys.selection import to_json
-    from miniraft.etcd_files.packed import scratch_folder
+    from miniraft.etcd_files.packed import scratch_directory
     from miniraft.tools.rescue import advice, report
 
     if before_restore is not None and output:
         raise click.UsageError("--before-restore only checks, and writes no --output")
     new_cluster = _members(initial_cluster)
     release = None if etcd_version is None else release_of(etcd_version)
-    scratch_dir = scratch_dir or scratch_folder()
+    scratch_dir = scratch_dir or scratch_directory()
     try:
         _check_places(paths, output, scratch_dir)
         if before_restore is not None:
@@ -195,7 +195,7 @@ def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scr
         closing(Bar()) as bar,
         _reading(paths, snapshots, Path(scratch), bar) as evidence,
     ):
-        snapshot = next((state for one in evidence.backups for state in one.states[:1]), None)
+        snapshot = next((state for backup in evidence.backups for state in backup.states[:1]), None)
         if snapshots and not (snapshot and snapshot.has_checksums):
             raise RescueError(f"{snapshots[0]} is damaged, or is no snapshot: copy it again")
         for member in evidence.members:

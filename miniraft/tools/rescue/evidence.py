@@ -80,7 +80,7 @@ class Record(NamedTuple):
 
 @dataclass(eq=False)
 class State:
-    """A database as one commit left it. Invariant: outside `holes` it has every record that it had."""
+    """A database as one commit left it. Invariant: outside `gaps` it has every record that it had."""
 
     file: str
     which: str  # "last commit", "previous commit", ...
@@ -89,7 +89,7 @@ class State:
     compacted: int  # up to this revision, records may have been dropped
     finished: int  # up to this one, all that a compaction drops is gone
     revision: int  # as far as it can be read
-    holes: list[Span]
+    gaps: list[Span]
     buckets: dict[Bucket, dict[bytes, bytes]]  # all but `key` and those that are damaged
     records: Callable[[int], Iterator[Record]]  # from this revision on, or a little earlier
     last_puts: list[Record] = field(default_factory=list)  # a few; the newest is last
@@ -101,12 +101,12 @@ class State:
     @property
     def has_lost_end(self) -> bool:
         """Whether it had more revisions than can be read."""
-        return bool(self.holes) and self.holes[-1][1] == END
+        return bool(self.gaps) and self.gaps[-1][1] == END
 
     @property
     def covered(self) -> list[Span]:
         """The places that it can speak for."""
-        return without([(0, first_place(self.revision + 1))], self.holes)
+        return without([(0, first_place(self.revision + 1))], self.gaps)
 
 
 @dataclass(eq=False)
@@ -124,7 +124,7 @@ class Database:
 class MemberLog:
     """What is known of one member's log, once it has been read."""
 
-    folder: str
+    directory: str
     is_etcds: bool
     cluster_id: int = 0
     member_id: int = 0
@@ -170,7 +170,7 @@ class Log:
     kept_values: set[bytes] = field(default_factory=set)  # keys that were put with `ignore_value`
     member_changes: list[Entry] = field(default_factory=list)  # of the list, and of a member's name or URLs
     conflict_index: int = 0  # two members have different entries there
-    is_taken_over: bool = False
+    is_migrated: bool = False
 
     @property
     def last_index(self) -> int:
@@ -225,12 +225,12 @@ class Remains:
     def version(self) -> str:
         """The version of its cluster, such as 3.5; empty if no file has it."""
         stored = (state.buckets.get(Bucket.CLUSTER, {}).get(b"clusterVersion", b"") for state in self.states)
-        return max([self.log.version if self.log else "", *(one[:3].decode("latin-1") for one in stored)])
+        return max([self.log.version if self.log else "", *(key[:3].decode("latin-1") for key in stored)])
 
     @property
     def is_one_file(self) -> bool:
         """Whether the user has named a database, and no log for it."""
-        return self.log is None and any(one.file == self.name for one in self.databases)
+        return self.log is None and any(database.file == self.name for database in self.databases)
 
 
 @dataclass(eq=False)
@@ -247,7 +247,7 @@ class Evidence:
         return max((member.version for member in self.members), default="")
 
 
-class Kind(StrEnum):
+class DoubtKind(StrEnum):
     """What a doubt means for the keys."""
 
     LOST_KEYS = "lost-keys"  # keys that were last written in these revisions may be missing
@@ -260,7 +260,7 @@ class Kind(StrEnum):
 class Doubt(NamedTuple):
     """Something that may be missing or wrong."""
 
-    kind: Kind
+    kind: DoubtKind
     sentence: str
     first_revision: int = 0
     last_revision: int = 0  # 0: there is no bound

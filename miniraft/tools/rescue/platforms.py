@@ -35,4 +35,4 @@ _SIGNS = (
 
 def platform_of(has_prefix: Callable[[bytes], bool]) -> Platform:
     """`has_prefix`: whether any key begins like that."""
-    return next((one for one, prefixes in _SIGNS if all(map(has_prefix, prefixes))), Platform.NONE)
+    return next((platform for platform, prefixes in _SIGNS if all(map(has_prefix, prefixes))), Platform.NONE)

@@ -121,8 +121,8 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
             "empties it. The keys are in the old directory, another member's, or a backup."
         )
     voter_count = len(outcome.roster.voters)
-    voters = (one for one in outcome.findings if outcome.roster.standing(one) is Standing.VOTER)
-    ends = {one.id for one in voters if one.log and not one.log.bad_end}
+    voters = (member for member in outcome.findings if outcome.roster.standing(member) is Standing.VOTER)
+    ends = {voter.id for voter in voters if voter.log and not voter.log.bad_end}
     if voter_count > 1 and outcome.evidence.log.uncommitted_count:
         yield "The last entries were kept, although no file shows that they were committed."
     if 0 < len(ends) <= voter_count - (voter_count // 2 + 1):  # a majority may have had more
@@ -141,7 +141,7 @@ def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict
                 "path": member.name,
                 "member": _name_of(member, outcome),
                 "standing": outcome.roster.standing(member),
-                "findings": [one._asdict() for one in _findings(member, outcome)],
+                "findings": [finding._asdict() for finding in _findings(member, outcome)],
             }
             for member in outcome.findings
         ],

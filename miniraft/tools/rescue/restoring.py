@@ -35,7 +35,7 @@ def restore_steps(
     outcome: Outcome, saved: Saved, output: Path, voters: Sequence[MemberInfo], new_cluster: Members
 ) -> list[Step]:
     """`voters`: those to restore, unless there is a `new_cluster`."""
-    cluster = new_cluster or {one.name or f"{one.id:x}": one.peer_urls for one in voters} or _DEFAULT
+    cluster = new_cluster or {voter.name or f"{voter.id:x}": voter.peer_urls for voter in voters} or _DEFAULT
     snapshot = str(output.absolute())
     check = ["miniraft", "rescue", "member", f"--before-restore={seen_in(outcome.evidence)}"]
     check += [f"--backup={snapshot}"] if saved.is_complete else []
@@ -136,7 +136,9 @@ def _afterwards(
     is_kubeadm = saved.platform is Platform.KUBEADM
     yield Step(f"{start} With kubeadm:", (f"mv {_PARKED} {_MANIFEST}",)) if is_kubeadm else Step(start)
     if not new_cluster:
-        if others := [one.name or f"{one.id:x}" for one in outcome.roster.members if one not in voters]:
+        if others := [
+            member.name or f"{member.id:x}" for member in outcome.roster.members if member not in voters
+        ]:
             yield Step(f"The restored cluster leaves out {', '.join(others)}; add new members later.")
         known = (
             "For other addresses or fewer members" if voters else "The files name no members; to name yours"
@@ -149,11 +151,11 @@ def _afterwards(
 
 def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[Step]:
     """These run etcd themselves, and keep their own record of its members."""
-    folder = (
+    directory = (
         "/var/lib/etcd" if platform is Platform.OPENSHIFT else f"/var/lib/rancher/{platform}/server/db/etcd"
     )
     yield Step(
-        f"Stop every server. On each, with miniraft and a copy of the snapshot, change into {folder}, "
+        f"Stop every server. On each, with miniraft and a copy of the snapshot, change into {directory}, "
         "and run this as root. It changes nothing. Go on only if none objects:",
         (check,),
         "check",

@@ -33,7 +33,7 @@ def to_be_set(variable: str, meaning: str) -> str:
 
 def etcdctl(outcome: Outcome, asked: Iterable[MemberInfo], *words: str, program: str = "") -> str:
     """Returns a command for these members. etcdctl would refuse --endpoints if the variable is exported."""
-    urls = ",".join(url for one in asked for url in one.client_urls[:1])
+    urls = ",".join(url for member in asked for url in member.client_urls[:1])
     endpoints = shlex.quote(urls) if urls else to_be_set("ENDPOINTS", "the client URLs of the members")
     program = program or program_for(outcome, "etcdctl")
     return f"ETCDCTL_ENDPOINTS={endpoints} {program} {shlex.join(words)}".strip()

@@ -207,13 +207,13 @@ class _Missing(NamedTuple):
 def _series(missing: list[_Missing]) -> list[_Missing]:
     """Returns the most keys that one revert brings back as they were, among the latest deletions."""
     recent: list[_Missing] = []
-    for one in sorted(missing, reverse=True):
-        if recent and recent[-1].began - one.deleted > _MAX_PAUSE_REVISIONS:
+    for loss in sorted(missing, reverse=True):
+        if recent and recent[-1].began - loss.deleted > _MAX_PAUSE_REVISIONS:
             break
-        recent.append(one)
-    written, began = sorted(one.written for one in recent), sorted(one.began for one in recent)
+        recent.append(loss)
+    written, began = sorted(loss.written for loss in recent), sorted(loss.began for loss in recent)
     first = max(reversed(began), key=lambda at: bisect_left(written, at) - bisect_left(began, at), default=0)
-    return [one for one in recent if one.written < first <= one.began]
+    return [loss for loss in recent if loss.written < first <= loss.began]
 
 
 def _revisions(first: int, last: int) -> str:
@@ -310,19 +310,19 @@ class _Findings:
 
     def _earlier_deletions(self, call: Invocation, compact_revision: int) -> Iterator[str]:
         """A script deletes keys one by one while others write, so the last deletion may be only its end."""
-        missing = [one for one in self._missing.values() if one.began > compact_revision]
+        missing = [loss for loss in self._missing.values() if loss.began > compact_revision]
         series = _series(missing)
-        first = min((one.began for one in series), default=self._accident.first)
+        first = min((loss.began for loss in series), default=self._accident.first)
         covered = set(series)
         if left := [
-            one.deleted for one in missing if one.began < self._accident.first and one not in covered
+            loss.deleted for loss in missing if loss.began < self._accident.first and loss not in covered
         ]:
             yield (
                 f"Other deletions took {counted(len(left), 'key')}, at {_revisions(min(left), max(left))}."
                 " To undo one of those, give --to-rev the revision before it."
             )
         if first < self._accident.first:
-            last = max(one.deleted for one in series)
+            last = max(loss.deleted for loss in series)
             words = ("revert", "--to-rev", str(first - 1), *source_words(call), "--only-deleted")
             yield (
                 f"A series of deletions amid other writes took {counted(len(series), 'key')}, at"

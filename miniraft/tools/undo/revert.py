@@ -154,7 +154,9 @@ def _show_plan(call: Invocation, selection: Selection, plan: RevertPlan[Sync]) -
 def _show_step(call: Invocation, plan: RevertPlan[Sync], step: Step) -> None:
     now, then = plan.pairs(step)
     show_secrets = call.flags["show-secrets"]
-    summaries = [values.summary(step.key, one.value, show_secrets=show_secrets) for one in (now, then) if one]
+    summaries = [
+        values.summary(step.key, pair.value, show_secrets=show_secrets) for pair in (now, then) if pair
+    ]
     details = " -> ".join(dict.fromkeys(summaries))
     if step.lease:
         details += f"  lease {step.lease:016x}"
@@ -252,7 +254,9 @@ def _apply(
     console = call.console
     revision = client.get_range(selection.keys.start, count_only=True).revision
     words = selection.words("revert", "--to-rev", str(revision))
-    undo, whole = (command_line(console, call.options, words, is_whole=one) for one in (False, True))
+    undo, whole = (
+        command_line(console, call.options, words, is_whole=is_whole) for is_whole in (False, True)
+    )
     report |= {"undo_revision": revision, "undo": whole}
     shell = ", with the same ETCDCTL_* variables" if note_on_variables(console, call.options) else ""
     token = " (add your --auth-jwt-token)" if call.options["auth-jwt-token"] else ""

@@ -87,7 +87,10 @@ class Reader:
         """Returns the first keys in a folder and below, with their sizes and versions."""
         found = self._client.get_range(prefix(folder), limit=TABLE_ROWS)
         with_value = self._shows_values()
-        return {"rows": [shown.row(one, folder, with_value=with_value) for one in found], "keys": found.total}
+        return {
+            "rows": [shown.row(entry, folder, with_value=with_value) for entry in found],
+            "keys": found.total,
+        }
 
     def has_authentication(self) -> bool:
         """Returns whether authentication is on."""
@@ -123,9 +126,9 @@ class Reader:
         try:
             pair = self._client.get(key, revision=revision)
         except CompactedError:  # which keeps the last put of each key
-            wanted, revision = revision, kept_revisions(self._client, selection.keys)[0]
+            requested, revision = revision, kept_revisions(self._client, selection.keys)[0]
             pair = self._client.get(key, revision=revision)
-            if pair is None or pair.mod_revision > wanted:
+            if pair is None or pair.mod_revision > requested:
                 raise
         if pair is None:
             return {"ok": False, "message": f"the key did not exist at revision {revision}"}
@@ -149,7 +152,9 @@ class Reader:
             found += reversed(self._replay(selection.keys, range(first, last + 1), with_puts, progress))
             last, span = first - 1, 10 * span
         with_values = self._shows_values()
-        rows = [self._row(selection, one, with_values=with_values) for one in found[:PAGE_REVISIONS]]
+        rows = [
+            self._row(selection, revision, with_values=with_values) for revision in found[:PAGE_REVISIONS]
+        ]
         return {
             "changes": rows,
             "next": rows[-1]["revision"] if len(found) > PAGE_REVISIONS else None,
@@ -171,27 +176,27 @@ class Reader:
                     break
                 if not (with_puts or change.deleted):
                     continue
-                one = found.setdefault(change.revision, _Revision(change.revision))
-                one.deletions += change.deleted
-                one.puts += not change.deleted
-                if len(one.keys) < _NAMED_KEYS:
+                summary = found.setdefault(change.revision, _Revision(change.revision))
+                summary.deletions += change.deleted
+                summary.puts += not change.deleted
+                if len(summary.keys) < _NAMED_KEYS:
                     data = change.pair.value if self._lists_values and not change.deleted else None
-                    one.keys.append((change.key, change.deleted, data))
+                    summary.keys.append((change.key, change.deleted, data))
         return list(found.values())
 
-    def _row(self, selection: Selection, one: _Revision, *, with_values: bool) -> Fields:
+    def _row(self, selection: Selection, revision: _Revision, *, with_values: bool) -> Fields:
         """An accident may take many revisions, so the command is for the folder, except after one put."""
-        if (one.puts, one.deletions) == (1, 0):
-            selection = Selection(one.keys[0][0], is_prefix=False)
-        flags = [] if one.puts else ["--only-deleted"]
-        return asdict(one) | {
+        if (revision.puts, revision.deletions) == (1, 0):
+            selection = Selection(revision.keys[0][0], is_prefix=False)
+        flags = [] if revision.puts else ["--only-deleted"]
+        return asdict(revision) | {
             "keys": [
                 shown.named(key)
                 | {"isDeleted": is_deleted}
                 | (shown.brief(key, data) if with_values and data is not None else {})
-                for key, is_deleted, data in one.keys
+                for key, is_deleted, data in revision.keys
             ],
-            "revert": self._lines.revert(selection, one.revision - 1, *flags),
+            "revert": self._lines.revert(selection, revision.revision - 1, *flags),
             "isOfFolder": selection.is_prefix,
         }
 
@@ -201,11 +206,11 @@ class Reader:
 
     def findings(self, urls: Sequence[str], options: Options) -> Fields:
         """Returns doctor's report. Hashes are left to the command, because members read all data for them."""
-        from miniraft.tools.doctor import Settings, Tls, examine
+        from miniraft.tools.doctor import DoctorSettings, Tls, examine
 
         cacert, cert, key = (options[name] or None for name in ("cacert", "cert", "key"))
         tls = Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name)
-        report = examine(self._client, urls, Settings(tls, hashes=False), self._lines.remedy)
+        report = examine(self._client, urls, DoctorSettings(tls, hashes=False), self._lines.remedy)
         return asdict(report) | {
             "unchecked": list(map(str, report.unchecked)),
             "doctor": self._lines.doctor(),

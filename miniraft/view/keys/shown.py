@@ -101,7 +101,9 @@ def room(usage: Usage) -> Fields:
         "total": asdict(usage.total()),
         "groups": rows,
         "largest": [named(key) | {"bytes": size_bytes} for size_bytes, key in usage.largest()],
-        "rewritten": [named(one.key) | {"revisions": one.revisions} for one in usage.most_rewritten()],
+        "rewritten": [
+            named(rewritten.key) | {"revisions": rewritten.revisions} for rewritten in usage.most_rewritten()
+        ],
         "file": parts,
     }
 

@@ -58,7 +58,9 @@ class CausalOrder:
             told = next((first for first in firsts if not self._has_held_cause(first)), firsts[0])
             self._held[told.member].popleft()
             before = [
-                one.time_ms for one in self._released if one.member == told.member or _causes(one, told)
+                earlier.time_ms
+                for earlier in self._released
+                if earlier.member == told.member or _causes(earlier, told)
             ]
             told = told._replace(time_ms=max(told.time_ms, max(before, default=0.0) + _NEXT_MS))
             self._released.append(told)

@@ -188,14 +188,14 @@ class Model:
     def standing(self) -> Standing:
         """Returns what a change of members goes by."""
         view, members = self.view(), []
-        for one in self.members:
-            seen = view.member(one.name)
+        for listed in self.members:
+            seen = view.member(listed.name)
             members.append(
                 MemberStanding(
-                    one.id,
-                    one.name,
-                    one.peer_urls,
-                    is_learner=one.is_learner,
+                    listed.id,
+                    listed.name,
+                    listed.peer_urls,
+                    is_learner=listed.is_learner,
                     has_started=seen.has_started,
                     is_alive=seen.is_alive,
                     leader=seen.leader,
@@ -216,7 +216,8 @@ class Model:
         if self.members:
             urls = {member.name: member.client_url for member in view.members}
             members = (
-                one._replace(client_urls=one.client_urls and (urls[one.name],)) for one in self.members
+                member._replace(client_urls=member.client_urls and (urls[member.name],))
+                for member in self.members
             )
             self._record(records.membership_record(members, now_ms), now_ms)
         for member in view.members:
@@ -346,7 +347,10 @@ class Model:
             return
         latest, latest_ms = self._latest or (None, 0.0)
         votes = Counter(_origin(state) for _, state in answering)
-        origin = max(votes, key=lambda one: (votes[one], latest is not None and one == _origin(latest)))
+        origin = max(
+            votes,
+            key=lambda candidate: (votes[candidate], latest is not None and candidate == _origin(latest)),
+        )
         track, state = max(
             (pair for pair in answering if _origin(pair[1]) == origin),
             key=lambda pair: (pair[1].applied_index, pair[1].term),
@@ -382,7 +386,7 @@ class Model:
         names = {member.name for member in members}
         for member in members:
             self._names[member.id] = self._track(member.name).name
-        self._tracks = {name: one for name, one in self._tracks.items() if one.number or name in names}
+        self._tracks = {name: track for name, track in self._tracks.items() if track.number or name in names}
 
     def _follow_writes(self, track: Track, state: State, now_ms: float) -> None:
         if self._writes is None:

@@ -95,7 +95,7 @@ class Side(NamedTuple):
 class ClusterView(NamedTuple):
     """The state of the whole cluster."""
 
-    folder: str  # with the members' data; empty if they are not the viewer's processes
+    directory: str  # with the members' data; empty if they are not the viewer's processes
     members: tuple[MemberView, ...]
     events: tuple[ViewEvent, ...] = ()  # oldest first
     page_url: str = ""  # of the page for the browser, or empty
@@ -180,7 +180,7 @@ def refusal_words(view: ClusterView) -> str:
     """Says which members refuse the viewer, why, and what to do; empty if none does."""
     if not (refusing := view.refusing):
         return ""
-    return f"the viewer is refused by {', '.join(one.name for one in refusing)}: {refusing[0].refusal}"
+    return f"the viewer is refused by {', '.join(member.name for member in refusing)}: {refusing[0].refusal}"
 
 
 def partition_words(view: ClusterView) -> str:

@@ -56,7 +56,7 @@ class LiveSource(Source):
     async def check_admitted(self) -> None:
         """Raises ClusterError if a member refuses the viewer, unless it only lacks a leader for the login."""
         until, targets = time.monotonic() + ADMIT_SECONDS, self.tracker.targets.values()
-        while any(one.is_refused for one in targets) and (refusal := refusal_words(self.view())):
+        while any(target.is_refused for target in targets) and (refusal := refusal_words(self.view())):
             if time.monotonic() > until:
                 raise ClusterError(refusal)
             await asyncio.sleep(ADVANCE_SECONDS)

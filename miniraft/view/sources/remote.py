@@ -63,16 +63,20 @@ class Remote(LiveSource):
         while (waited_seconds := time.monotonic() - began) < LOOK_SECONDS:
             self.advance()
             self.tracker.discover()
-            may_elect = waited_seconds < ELECTION_SECONDS and any(one.is_delayed for one in targets.values())
+            may_elect = waited_seconds < ELECTION_SECONDS and any(
+                target.is_delayed for target in targets.values()
+            )
             if not may_elect and all(target.is_settled for target in targets.values()):
                 break
             await asyncio.sleep(0.02)
         given = [targets[url] for url in self._urls]
-        if any(target.name for target in given) or (may_wait and not all(one.is_refused for one in given)):
+        if any(target.name for target in given) or (
+            may_wait and not all(target.is_refused for target in given)
+        ):
             return
         why = (
-            f"\n  {one.url}: {explained(one.failure, self._remedy) if one.failure else 'no answer'}"
-            for one in given
+            f"\n  {target.url}: {explained(target.failure, self._remedy) if target.failure else 'no answer'}"
+            for target in given
         )
         raise ClusterError(
             f"no member can be viewed; check --endpoints, the certificates and the user{''.join(why)}"

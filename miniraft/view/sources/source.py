@@ -29,7 +29,7 @@ class Offer:
     execute: Callable[[str, str], Awaitable[str]] | None = None  # see `Source.execute`
     cut: Callable[[Links], Awaitable[None]] | None = None  # see `Source.cut`
     commands: dict[str, str] = field(default_factory=dict)  # what to type for each: a shell line with {name}
-    folder: str = ""  # with the members' data, as the user would type it
+    directory: str = ""  # with the members' data, as the user would type it
     facts: dict[str, Any] = field(default_factory=dict)  # for the page's first message, see `Session.hello`
     start_line: Callable[[str], str] | None = None  # the shell line that runs a member
     lines: Callable[[], list[str]] = list  # for the terminal, below the members
@@ -66,7 +66,7 @@ class Source:
 
     def view(self) -> ClusterView:
         """Returns the current state of the cluster."""
-        return self.model.view()._replace(folder=self.offer.folder, page_url=self.page_url)
+        return self.model.view()._replace(directory=self.offer.directory, page_url=self.page_url)
 
     async def execute(self, command: str, name: str) -> str:
         """Has a command for a member carried out, and returns a text with the result. Raises ClusterError."""

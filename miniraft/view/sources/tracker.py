@@ -109,15 +109,15 @@ class Tracker:
                 self._note_refusal(target, target.failure)
         reached = {target.name for target in given}
         is_secure = all(uses_tls(target.url) for target in given)  # then no password is sent in the clear
-        wanted = {}
+        member_ids = {}
         for member in self._model.members:
             for url in () if member.name in reached else _urls_of(member):
                 if not url.startswith("unix") and (uses_tls(url) or not is_secure):
-                    wanted[url] = member.id
+                    member_ids[url] = member.id
         for url, target in list(self.targets.items()):
-            if target.member_id and wanted.get(url) != target.member_id:
+            if target.member_id and member_ids.get(url) != target.member_id:
                 self.unfollow(url)
-        for url, member_id in list(wanted.items())[:MAX_FOLLOWED]:
+        for url, member_id in list(member_ids.items())[:MAX_FOLLOWED]:
             if url not in self.targets:
                 self.follow(url, member_id)
 
@@ -198,7 +198,9 @@ class Tracker:
     def _identify(self, target: Target, state: observer_pb2.State) -> str:
         """Returns the member's name. Raises _Elsewhere."""
         name = self._model.name_in(state, target.url)
-        is_taken = any(one.is_live and one.name == name for one in self.targets.values() if one is not target)
+        is_taken = any(
+            other.is_live and other.name == name for other in self.targets.values() if other is not target
+        )
         if target.is_live and target.name != name:  # another member answers there, as behind a balancer
             self._model.silent(target.name, self._source.now_ms())
         if target.member_id not in (0, state.member_id):
@@ -251,7 +253,7 @@ class Tracker:
         if not name and (target.is_delayed or _lacks_credentials(failure)):
             # After other failures, an advertised URL may lead to something else.
             name = self._model.name_of(target.member_id or self._advertiser(target.url))
-        return "" if any(one.is_live and one.name == name for one in self.targets.values()) else name
+        return "" if any(target.is_live and target.name == name for target in self.targets.values()) else name
 
     def _advertiser(self, url: str) -> int:
         """Returns the id of the only member that advertises a URL, or 0."""

@@ -37,7 +37,8 @@ def status_line(view: ClusterView) -> str:
         f"can-lose={max(view.can_lose, 0)} leader={_word(leader.name) if leader else '-'} "
         f"term={view.term} members="
         + ",".join(
-            f"{_word(one.name)}:{_word(one.state if one.role == '-' else one.role)}" for one in view.members
+            f"{_word(member.name)}:{_word(member.state if member.role == '-' else member.role)}"
+            for member in view.members
         )
     )
 
@@ -85,7 +86,7 @@ class PlainOutput:
             self._status = status
             self.line(status)
         if not self._ready and (
-            agrees(view) or 0 < view.voters == sum(one.is_voter for one in view.refusing)
+            agrees(view) or 0 < view.voters == sum(member.is_voter for member in view.refusing)
         ):
             self._ready = True
             self.line(f"ready leader={_word(view.leader.name) if view.leader else '-'} term={view.term}")

@@ -80,11 +80,11 @@ def render(
     ]
     prompt, *rest = _wrapped(f"> {typed}{'  ' + message if message else ''}", width)
     foot = ["", *(paint(part, _DIM) for line in help_ for part in _wrapped(line, width)), prompt, *rest]
-    room = max(0, height - len(head) - len(foot))
+    free_rows = max(0, height - len(head) - len(foot))
     earlier_writes = set([event for event in view.events if event.kind == "write"][:-_MAX_WRITES])
-    shown = [event for event in view.events if event not in earlier_writes][-room:] if room else []
+    shown = [event for event in view.events if event not in earlier_writes][-free_rows:] if free_rows else []
     events = [_event_line(event, width, paint) for event in shown]
-    events.extend([""] * (room - len(events)))
+    events.extend([""] * (free_rows - len(events)))
     lines = [*head, *events, *foot]
     return lines if len(lines) <= height else [*lines[: max(0, height - 1)], prompt][:height]
 
@@ -94,7 +94,9 @@ def _title(view: ClusterView) -> str:
     count = sum(member.is_listed for member in view.members)
     members = f"1 member{page}" if count == 1 else f"{count} members{page}"
     return (
-        f"miniraft cluster: {members}; data in {view.folder}" if view.folder else f"miniraft view: {members}"
+        f"miniraft cluster: {members}; data in {view.directory}"
+        if view.directory
+        else f"miniraft view: {members}"
     )
 
 
@@ -143,9 +145,12 @@ def _member_line(member: MemberView, line: str, paint: _Paint) -> str:
 
 def _table(view: ClusterView, width: float = inf) -> list[str]:
     """Returns the titles and a row for each member, up to the last column that fits into `width`."""
-    table = [[name for name, _ in _COLUMNS], *([*map(printable, _member_cells(one))] for one in view.members)]
+    table = [
+        [name for name, _ in _COLUMNS],
+        *([*map(printable, _member_cells(member))] for member in view.members),
+    ]
     rows = [""] * len(table)
-    for column, (_, least) in enumerate(_COLUMNS if view.folder else _COLUMNS[:-1]):
+    for column, (_, least) in enumerate(_COLUMNS if view.directory else _COLUMNS[:-1]):
         needed = max(wcwidth.width(cells[column]) for cells in table)
         if wcwidth.width(rows[0]) + needed > width:
             break

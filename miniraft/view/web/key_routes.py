@@ -150,7 +150,9 @@ class KeyRoutes:
         """The applied index changes with a compaction or a new user too, which the revision does not."""
         members = self._source.view().members
         answers = [member.answer for member in members if member.answer]
-        health = [(one.name, bool(one.leader), one.answer and one.answer.errors) for one in members]
+        health = [
+            (member.name, bool(member.leader), member.answer and member.answer.errors) for member in members
+        ]
         return {
             "health": zlib.crc32(repr(health).encode()),
             "applied": max((answer.applied_index for answer in answers), default=0),
@@ -208,9 +210,9 @@ class KeyRoutes:
 
     def _connect(self, given: list[str]) -> Client:
         source, access = self._source, self._source.caller.access
-        led = {one.name for one in source.view().members if one.role in ("leader", "follower")}
+        led = {member.name for member in source.view().members if member.role in ("leader", "follower")}
         urls = [
-            one.url for one in source.tracker.targets.values() if one.is_live and one.name in led
+            target.url for target in source.tracker.targets.values() if target.is_live and target.name in led
         ] or given
         if self._client is None or self._client[0] != urls:
             login: dict[str, Any] = {"user": access.user, "password": access.password, "token": access.token}

@@ -73,12 +73,12 @@ class Session:
         source = self._source
         members = [
             {
-                "number": one.number,
-                "name": one.name,
-                "url": one.client_url,
-                "start": source.offer.start_line(one.name) if source.offer.start_line else "",
+                "number": member.number,
+                "name": member.name,
+                "url": member.client_url,
+                "start": source.offer.start_line(member.name) if source.offer.start_line else "",
             }
-            for one in source.view().members
+            for member in source.view().members
         ]
         return {
             "type": "hello",
@@ -117,10 +117,12 @@ class Session:
         return _done(await self._source.execute(action.command, action.member))
 
     async def _partition(self, body: bytes) -> dict[str, Any]:
-        wanted, view = requests.read_partition(body), self._source.view()
-        if isinstance(wanted, LinkChange):
-            return _done(await cut(self._source, partitions.with_link(view, wanted.link, cut=wanted.cut)))
-        return _done(await cut(self._source, partitions.between_groups(view, wanted)))
+        requested, view = requests.read_partition(body), self._source.view()
+        if isinstance(requested, LinkChange):
+            return _done(
+                await cut(self._source, partitions.with_link(view, requested.link, cut=requested.cut))
+            )
+        return _done(await cut(self._source, partitions.between_groups(view, requested)))
 
     async def _heal(self, _body: bytes) -> dict[str, Any]:
         return _done(await cut(self._source, frozenset()))

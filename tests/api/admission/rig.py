@@ -8,7 +8,7 @@ from google.protobuf.json_format import MessageToJson
 from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.common.tasks import Future
 from miniraft.errors import Code
 from miniraft.http.exchange import Caller, RequestHead

@@ -14,7 +14,7 @@ from google.protobuf.json_format import MessageToJson
 
 from miniraft.api.application import ClientApi
 from miniraft.api.direct import DirectStreamCall
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.common.tasks import Task
 from miniraft.http.exchange import Caller
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection

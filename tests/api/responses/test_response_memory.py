@@ -16,7 +16,7 @@ import pytest
 from google.protobuf.json_format import MessageToJson
 
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.api.responses import memory as memory_module
 from miniraft.api.responses import reservations
 from miniraft.api.responses.memory import STALL_MS, ResponseMemory, ResponseNotRead
@@ -164,9 +164,9 @@ class Json(Client):
 
     def deliver(self):
         """A full socket would keep the request from being read; it fills up afterwards."""
-        self.connection.has_room, had_room = True, self.connection.has_room
+        self.connection.has_capacity, had_capacity = True, self.connection.has_capacity
         self.connection.receive(self.request)
-        self.connection.has_room &= had_room
+        self.connection.has_capacity &= had_capacity
         self.schedule()
 
     def values(self):
@@ -383,22 +383,22 @@ def test_clients_that_stop_reading_are_cut_off_when_others_wait(member, kind, na
     assert (client.status(), member.memory.cut_off_count) == (None, 0)
     member.run(2 * STALL_MS)
     assert client.values() == KEYS
-    for one in stalled:
-        one.read()
+    for reader in stalled:
+        reader.read()
     member.run()
-    cut_off = [one for one in stalled if one.values() < KEYS]
+    cut_off = [reader for reader in stalled if reader.values() < KEYS]
     assert 0 < len(cut_off) == member.memory.cut_off_count < len(stalled)
     watch = member.api.context.endpoints["/etcdserverpb.Watch/Watch"]
     assert (watch.receive_failures, watch.send_failures) == (0, 0 if name == "range" else len(cut_off))
-    for one in cut_off:
+    for reader in cut_off:
         if kind is Grpc:
-            assert (one.status(), one.streams()[1][1]["grpc-message"]) == (
+            assert (reader.status(), reader.streams()[1][1]["grpc-message"]) == (
                 Code.UNAVAILABLE,
                 ResponseNotRead.message,
             )
         else:
-            assert one.connection.is_over
-            assert not one.output.endswith(b"0\r\n\r\n")
+            assert reader.connection.is_over
+            assert not reader.output.endswith(b"0\r\n\r\n")
     member.assert_idle()
 
 
@@ -464,10 +464,10 @@ def test_backups_take_turns_and_one_that_is_not_read_gives_way(member):
     assert not client.messages()
     member.run(2000)
     assert (client.status(), len(client.messages())) == (Code.OK, 3)
-    for one in stalled:
-        one.read()
+    for reader in stalled:
+        reader.read()
     member.run()
-    assert [one.status() for one in stalled] == [Code.UNAVAILABLE] + [Code.OK] * (MAX_BACKUPS - 1)
+    assert [reader.status() for reader in stalled] == [Code.UNAVAILABLE] + [Code.OK] * (MAX_BACKUPS - 1)
 
 
 # While a call waits ---------------------------------------------------------------------------
@@ -485,8 +485,8 @@ def test_a_compaction_neither_waits_for_a_waiting_read_nor_fails_it(member):
     delete(member.keyspace, b"k/00")
     member.keyspace.compact(rpc.CompactionRequest(revision=member.keyspace.revision))
     assert not all(member.keyspace.compact_step(1000) for _ in range(100))
-    for one in (*blockers, client):
-        one.read()
+    for reader in (*blockers, client):
+        reader.read()
     member.run()
     response = rpc.RangeResponse.FromString(*client.messages())
     assert (len(response.kvs), response.header.revision) == (KEYS - 1, member.keyspace.revision)

@@ -120,7 +120,7 @@ def test_a_part_of_a_stream_ends_early_where_the_values_become_large(member, mon
     for number in range(150):
         put(member.keyspace, b"k/-%03d" % number)
     client = ask(member, "KV/RangeStream", rpc.RangeRequest(**ALL, limit=limit))
-    parts = [rpc.RangeStreamResponse.FromString(one).range_response for one in client.messages()]
+    parts = [rpc.RangeStreamResponse.FromString(message).range_response for message in client.messages()]
     keys = [pair.key for part in parts for pair in part.kvs]
     assert keys == sorted(set(keys))
     assert (len(keys), parts[-1].count, parts[-1].more) == (150 + KEYS, 150 + KEYS, False)
@@ -131,18 +131,20 @@ def test_only_the_watch_with_too_much_in_one_revision_is_ended_and_only_there(me
     keyspace = member.keyspace
     before = put(keyspace, b"k/x").revision
     revision = delete(keyspace, *ALL.values()).revision
-    wanted = [
+    creations = [
         {**ALL, "prev_kv": True},
         {**listing(b"k/"), "range_end": b"k/05", "prev_kv": True},
         ALL,
     ]
     clients = [
-        Grpc(member).send("Watch/Watch", rpc.WatchRequest(create_request={**one, "start_revision": before}))
-        for one in wanted
+        Grpc(member).send(
+            "Watch/Watch", rpc.WatchRequest(create_request={**options, "start_revision": before})
+        )
+        for options in creations
     ]
     member.run()
     responses = [[*map(rpc.WatchResponse.FromString, client.messages())] for client in clients]
-    assert [sum(len(one.events) for one in some) for some in responses] == [1, 5, KEYS + 2]
+    assert [sum(len(response.events) for response in some) for some in responses] == [1, 5, KEYS + 2]
     assert [some[-1].canceled for some in responses] == [True, False, False]
     assert f"without --prev-kv, or from revision {revision + 1} on" in responses[0][-1].cancel_reason
 
@@ -153,4 +155,9 @@ def test_a_history_of_large_revisions_comes_in_parts(member):
     for _ in range(3):
         ask(member, "KV/Txn", rpc.TxnRequest(success=puts))
     client = ask(member, "Watch/Watch", rpc.WatchRequest(create_request={**ALL, "start_revision": first}))
-    assert [len(rpc.WatchResponse.FromString(one).events) for one in client.messages()] == [0, 7, 7, 7]
+    assert [len(rpc.WatchResponse.FromString(message).events) for message in client.messages()] == [
+        0,
+        7,
+        7,
+        7,
+    ]

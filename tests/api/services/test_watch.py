@@ -260,7 +260,7 @@ def test_watches_that_replay_the_same_history_each_get_what_they_asked_for(api, 
     for number in range(puts):
         api.put(b"a", b"%01000d" % number)
     kinds = [{}, {"prev_kv": True}, {"fragment": True}] * 2
-    wanted = [b"%01000d" % number for number in range(puts)]
+    expected = [b"%01000d" % number for number in range(puts)]
     with own_channel(api) as channel:
         requests = [
             rpc.WatchRequest(create_request={"key": b"a", "start_revision": 2, **kind}) for kind in kinds
@@ -273,9 +273,9 @@ def test_watches_that_replay_the_same_history_each_get_what_they_asked_for(api, 
             assert "fragment" not in kinds[response.watch_id] or response.ByteSize() < 20_000 + 512 * 1024
         responses.cancel()
     for kind, got in zip(kinds, events, strict=True):
-        assert [event.kv.value for event in got] == wanted
+        assert [event.kv.value for event in got] == expected
         assert [event.prev_kv.value for event in got[1:]] == (
-            wanted[:-1] if "prev_kv" in kind else [b""] * (puts - 1)
+            expected[:-1] if "prev_kv" in kind else [b""] * (puts - 1)
         )
 
 

@@ -283,10 +283,10 @@ def test_a_compacted_watch(api):
 
 def test_no_leader(api):
     with Stream(api, headers=["Grpc-Metadata-hasleader: true"]) as stream, Stream(api) as other:
-        for one in (stream, other):
-            one.send(create(b"a"))
-            one.head()
-            one.message()
+        for client in (stream, other):
+            client.send(create(b"a"))
+            client.head()
+            client.message()
         api.do(api.service.lose_leader)
         error = stream.message()["error"]
         assert (error["message"], error["grpc_code"]) == ("etcdserver: no leader", 14)

@@ -271,7 +271,7 @@ async def test_closing_the_client_loses_everything_at_once(client, operator):
         await asyncio.wait_for(waits[1], 0.1)
 
 
-def test_a_paused_program_finds_its_lock_lost_for_good(monkeypatch):
+def test_a_paused_program_finds_its_lock_lost_permanently(monkeypatch):
     """Before its background work has run, and although the cluster would still renew the lease."""
     with SimulatedEtcd() as etcd:
         runtime = etcd.client._connection.runtime

@@ -11,7 +11,7 @@ from miniraft.client.transport import sockets
 from miniraft.client.transport.async_sockets import AsyncSocketGrpc
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.client.transport.interfaces import ConnectionFailure
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.waiting import run_with_timeout
@@ -22,16 +22,16 @@ MEGABYTE = 1024 * 1024
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
 def use_client(request, tmp_path_factory):
     """Runs `test(client, links)`, where `links()` are the client's connections."""
-    folder = tmp_path_factory.mktemp(request.param)
-    authority = Authority(folder)
-    issued = authority.issue("server")
+    directory = tmp_path_factory.mktemp(request.param)
+    ca = CertificateAuthority(directory)
+    issued = ca.issue("server")
     tls = Tls(issued.cert_file, issued.key_file)
 
     async def run(test):
-        async with AsyncClient(address, cacert=authority.cert_file, timeout=PATIENCE_SECONDS) as client:
+        async with AsyncClient(address, cacert=ca.cert_file, timeout=PATIENCE_SECONDS) as client:
             await test(client, lambda: client._connection.transport._pool().links[f"https://{address}"])
 
-    with running_server(folder, *FAST_ELECTION, program=PROGRAMS[request.param](), tls=tls) as address:
+    with running_server(directory, *FAST_ELECTION, program=PROGRAMS[request.param](), tls=tls) as address:
         yield lambda test: run_with_timeout(run(test))
 
 
@@ -39,7 +39,7 @@ def test_concurrent_calls_share_a_connection(use_client):
     async def test(client, links):
         await asyncio.gather(*(client.put(f"c/{n}", str(n)) for n in range(100)))
         found = await asyncio.gather(*(client.get(f"c/{n}") for n in range(100)))
-        assert [one.text for one in found] == [str(n) for n in range(100)]
+        assert [pair.text for pair in found] == [str(n) for n in range(100)]
         assert len(links()) == 1
 
     use_client(test)

@@ -17,7 +17,7 @@ from miniraft.client import AsyncClient, Client, PermissionDeniedError, Unavaila
 from miniraft.client.transport import async_sockets, diagnosis, sockets
 from miniraft.testing.etcd import Etcd
 from tests.client.clusters import BlockingAsyncClient
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
 
@@ -25,16 +25,16 @@ from tests.support.server_under_test import PROGRAMS, Tls, running_server
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
 def server(request, tmp_path_factory):
     """A member that authenticates users by certificate; yields its address and the CA."""
-    folder = tmp_path_factory.mktemp(f"tls-{request.param}")
-    authority = Authority(folder / "pki")
-    issued = authority.issue("server")
-    tls = Tls(issued.cert_file, issued.key_file, authority.cert_file)
-    with running_server(folder / "member", program=PROGRAMS[request.param](), tls=tls) as address:
-        yield address, authority
+    directory = tmp_path_factory.mktemp(f"tls-{request.param}")
+    ca = CertificateAuthority(directory / "pki")
+    issued = ca.issue("server")
+    tls = Tls(issued.cert_file, issued.key_file, ca.cert_file)
+    with running_server(directory / "member", program=PROGRAMS[request.param](), tls=tls) as address:
+        yield address, ca
 
 
-def files(authority, issued):
-    return {"cacert": authority.cert_file, "cert": issued.cert_file, "key": issued.key_file}
+def files(ca, issued):
+    return {"cacert": ca.cert_file, "cert": issued.cert_file, "key": issued.key_file}
 
 
 def replace(target, issued):
@@ -46,11 +46,11 @@ def replace(target, issued):
 
 
 def test_certificates_change_without_a_restart(server, tmp_path):
-    address, authority = server
-    root, ann = authority.issue("root"), authority.issue("ann")
+    address, ca = server
+    root, ann = ca.issue("root"), ca.issue("ann")
     replace(tmp_path, ann)
-    options = {"cacert": authority.cert_file, "cert": tmp_path / "tls.crt", "key": tmp_path / "tls.key"}
-    with Client(address, **files(authority, root)) as admin, Client(address, **options) as client:
+    options = {"cacert": ca.cert_file, "cert": tmp_path / "tls.crt", "key": tmp_path / "tls.key"}
+    with Client(address, **files(ca, root)) as admin, Client(address, **options) as client:
         admin.auth.add_role("reader")
         admin.auth.permit("reader", prefix(""), "READ")
         for user, role in (("root", "root"), ("ann", "reader")):
@@ -81,10 +81,10 @@ def test_certificates_change_without_a_restart(server, tmp_path):
 
 
 def test_the_asyncio_client_speaks_tls_too(server):
-    address, authority = server
+    address, ca = server
 
     async def main():
-        async with AsyncClient(f"https://{address}", **files(authority, authority.issue("bob"))) as client:
+        async with AsyncClient(f"https://{address}", **files(ca, ca.issue("bob"))) as client:
             await client.put("b", "1")
             assert (await client.get("b")).text == "1"
 
@@ -113,23 +113,26 @@ def watch(client, key):
 
 def test_a_rejected_certificate_is_reported_immediately(server, error_message, tmp_path):
     """Whichever side rejects it, and with advice."""
-    address, authority = server
-    other_ca = Authority(tmp_path / "other", "another ca")
+    address, ca = server
+    other_ca = CertificateAuthority(tmp_path / "other", "another ca")
     eve = other_ca.issue("eve")
     message = error_message(address, **files(other_ca, eve))
     assert f"{address}: the server's certificate is signed by an authority unknown to /" in message
     assert "that signed the server's with cacert=" in message
-    message = error_message(address, **files(authority, eve))
+    message = error_message(address, **files(ca, eve))
     assert f"the server rejects the client certificate {eve.cert_file}" in message
-    message = error_message(address, cacert=authority.cert_file)
+    message = error_message(address, cacert=ca.cert_file)
     assert "asks for a client certificate, and none was given. Give cert= and key=, signed by" in message
 
 
 def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch):
     """etcd leaves the rest of the handshake unread, which resets the connection."""
-    authority, other_ca = Authority(tmp_path / "ca"), Authority(tmp_path / "other", "another ca")
-    issued, eve = authority.issue("server"), other_ca.issue("eve")
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.cert_file)
+    ca, other_ca = (
+        CertificateAuthority(tmp_path / "ca"),
+        CertificateAuthority(tmp_path / "other", "another ca"),
+    )
+    issued, eve = ca.issue("server"), other_ca.issue("eve")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.cert_file)
     context.load_cert_chain(issued.cert_file, issued.key_file)
     context.verify_mode = ssl.CERT_REQUIRED
     gone = threading.Event()
@@ -146,17 +149,17 @@ def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         pool.submit(refuse)
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
-        cause = diagnosis.diagnose(url, (authority.cert_file, eve.cert_file, eve.key_file), 10.0)
+        cause = diagnosis.diagnose(url, (ca.cert_file, eve.cert_file, eve.key_file), 10.0)
     assert "unknown ca" in cause.text
     assert cause.is_permanent
 
 
 def test_a_wrong_scheme_is_reported_immediately(server, error_message):
-    address, authority = server
+    address, ca = server
     assert f"expects https. Write https://{address}" in error_message(f"http://{address}")
     with Etcd() as plain:
         address = plain.endpoint
-        message = error_message(f"https://{address}", cacert=authority.cert_file)
+        message = error_message(f"https://{address}", cacert=ca.cert_file)
         assert f"expects http. Write http://{address}" in message
 
 
@@ -190,20 +193,20 @@ def test_a_permanent_failure_of_one_endpoint_fails_over_to_another(server, kind)
 
 def test_the_common_name_is_not_accepted_as_a_host_name(tmp_path):
     """As with Go's verifier, and so with etcdctl."""
-    authority = Authority(tmp_path)
-    named = authority.issue("localhost", hosts=())
+    ca = CertificateAuthority(tmp_path)
+    named = ca.issue("localhost", hosts=())
     tls = Tls(named.cert_file, named.key_file)
     with (
         running_server(tmp_path, program=PROGRAMS["miniraft"](), tls=tls) as address,
-        Client(address.replace("127.0.0.1", "localhost"), cacert=authority.cert_file) as client,
+        Client(address.replace("127.0.0.1", "localhost"), cacert=ca.cert_file) as client,
         pytest.raises(UnavailableError, match="not for localhost: it is for no name at all"),
     ):
         client.get("a")
 
 
 def test_invalid_certificate_files_are_refused_immediately(tmp_path):
-    authority = Authority(tmp_path)
-    one, other = authority.issue("one"), authority.issue("other")
+    ca = CertificateAuthority(tmp_path)
+    one, other = ca.issue("one"), ca.issue("other")
     with pytest.raises(ValueError, match="needs both cert= and key="):
         Client("https://localhost", cert=one.cert_file)
     with pytest.raises(ValueError, match="no certificate with its key"):

@@ -20,7 +20,7 @@ from miniraft.client.transport.proxies import proxy_for
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
 from tests.support.certificate_forms import Maker, direct
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
@@ -61,12 +61,12 @@ def plain(tmp_path_factory):
 @pytest.fixture(scope="module")
 def secure(tmp_path_factory):
     """A member that requires client certificates: its address, and the files of a client."""
-    folder = tmp_path_factory.mktemp("secure")
-    authority = Authority(folder)
-    own, ann = authority.issue("server", hosts=("127.0.0.1", "member.test")), authority.issue("ann")
-    tls = Tls(own.cert_file, own.key_file, authority.cert_file)
-    with running_server(folder, *FAST_ELECTION, program=PROGRAMS["miniraft"](), tls=tls) as address:
-        yield address, {"cacert": authority.cert_file, "cert": ann.cert_file, "key": ann.key_file}
+    directory = tmp_path_factory.mktemp("secure")
+    ca = CertificateAuthority(directory)
+    own, ann = ca.issue("server", hosts=("127.0.0.1", "member.test")), ca.issue("ann")
+    tls = Tls(own.cert_file, own.key_file, ca.cert_file)
+    with running_server(directory, *FAST_ELECTION, program=PROGRAMS["miniraft"](), tls=tls) as address:
+        yield address, {"cacert": ca.cert_file, "cert": ann.cert_file, "key": ann.key_file}
 
 
 # Calls and streams --------------------------------------------------------------------------
@@ -148,7 +148,7 @@ def test_closing_ends_calls_streams_and_connections(connect, plain, request):
             relay.passing.clear()
             waiting = [pool.submit(watch.next), pool.submit(client.put, "closing", "1")]
             until(lambda: other.get("closing"))
-        assert [type(one.exception(PATIENCE_SECONDS)) for one in waiting] == [ClosedError] * 2
+        assert [type(future.exception(PATIENCE_SECONDS)) for future in waiting] == [ClosedError] * 2
         with pytest.raises(ClosedError):
             client.get("a")
         relay.passing.set()
@@ -322,7 +322,7 @@ def test_the_forms_of_certificates(connect, secure, form):
 
 def test_errors_never_show_a_key(connect, secure, tmp_path):
     address, files = secure
-    eve = Authority(tmp_path, "another ca").issue("eve")
+    eve = CertificateAuthority(tmp_path, "another ca").issue("eve")
     cert, key = Path(eve.cert_file).read_bytes(), Path(eve.key_file).read_bytes()
     with pytest.raises(ValueError, match="and <the given key> are no certificate with its key"):
         connect(address, cert=files["cert"], key=key)

@@ -29,8 +29,8 @@ ALL = ["miniraft", *(pytest.param(name, marks=pytest.mark.programs) for name in 
 _numbers = itertools.count()
 
 
-def running(folder, program, *flags):
-    return running_server(folder, *FAST_ELECTION, *flags, program=PROGRAMS[program]())
+def running(directory, program, *flags):
+    return running_server(directory, *FAST_ELECTION, *flags, program=PROGRAMS[program]())
 
 
 @pytest.fixture(scope="module", params=ALL)
@@ -85,7 +85,9 @@ def scramble(client, p, seed, count):
 
 
 def brief(changes):
-    return [(one.revision, one.key.decode(), None if one.deleted else one.text) for one in changes]
+    return [
+        (change.revision, change.key.decode(), None if change.deleted else change.text) for change in changes
+    ]
 
 
 # history ------------------------------------------------------------------------------------
@@ -99,7 +101,7 @@ def test_the_history_is_what_a_watcher_saw(client, p):
     client.put("elsewhere", "x")
     assert list(client.history(prefix(p), previous=True)) == seen
     middle = seen[len(seen) // 2].revision
-    later = [one for one in seen if one.revision >= middle and one.key.endswith(b"a")]
+    later = [change for change in seen if change.revision >= middle and change.key.endswith(b"a")]
     assert list(client.history(prefix(p), start=middle, previous=True, where=lambda k: k[-1] == 97)) == later
     assert list(client.history(prefix(p), start=last + 5)) == []
 
@@ -120,7 +122,7 @@ def test_it_ends_if_nothing_ever_changed_and_not_before_an_old_change(tmp_path, 
 def test_more_revisions_than_one_response_has(client, p):
     written = [client.put(p, str(n)).revision for n in range(2003)]
     client.put("elsewhere", "x")
-    assert [one.revision for one in client.history(p)] == written
+    assert [change.revision for change in client.history(p)] == written
 
 
 def test_it_ends_at_the_revision_at_which_it_began(client, p):
@@ -227,7 +229,7 @@ def test_the_plan_and_only_deleted(client, p):
     client.transaction(then=[delete(f"{p}z-owner"), delete(f"{p}a-owned"), put(f"{p}same", "1")])
     client.transaction(then=[put(f"{p}changed", "2"), put(f"{p}new", "2")])
     steps = [
-        (one.action, one.key.decode().removeprefix(p)) for one in client.plan_revert(prefix(p), past).steps
+        (step.action, step.key.decode().removeprefix(p)) for step in client.plan_revert(prefix(p), past).steps
     ]
     assert steps == [("create", "z-owner"), ("create", "a-owned"), ("change", "changed"), ("delete", "new")]
     assert client.revert(prefix(p), past, only_deleted=True).written == 2
@@ -281,7 +283,9 @@ def test_a_lost_response_is_no_conflict(client, p, monkeypatch):
 def test_leases(client, p):
     alive, ended, ending = (int(client.leases.grant(1000)) for _ in range(3))
     leases = {"alive": alive, "ended": ended, "ending": ending}
-    past = client.transaction(then=[put(p + name, "1", lease=one) for name, one in leases.items()]).revision
+    past = client.transaction(
+        then=[put(p + name, "1", lease=lease) for name, lease in leases.items()]
+    ).revision
     client.delete(prefix(p))
     client.leases.revoke(ended)
     plan = client.plan_revert(prefix(p), past)

@@ -115,7 +115,7 @@ def test_the_map_grows_before_it_is_full(tmp_path, monkeypatch):
 def test_a_full_map_is_a_full_disk_and_loses_nothing_committed(tmp_path, monkeypatch, fill):
     path = tmp_path / "db"
     filled(path, count=10).close()
-    monkeypatch.setattr(LmdbStore, "_make_room", lambda self, changed_bytes: True)
+    monkeypatch.setattr(LmdbStore, "_grow_map_for", lambda self, changed_bytes: True)
     store = LmdbStore(path, map_bytes=1 << 20)
     for number in range(100):
         store.put(Bucket.LEASE, number.to_bytes(8, "big"), bytes(50_000))

@@ -191,7 +191,7 @@ def test_a_flipped_bit_in_any_part_is_found_by_every_reader(tmp_path):
                 pytest.raises(StoreDamaged, match=r"checksum of \w+ in the table key"),
             ):
                 read(store, key)
-    assert [one.name for one in tmp_path.iterdir()] == ["db"]
+    assert [file.name for file in tmp_path.iterdir()] == ["db"]
 
 
 def test_a_damaged_head_is_found_when_it_is_deleted_and_by_a_defragmentation(tmp_path):

@@ -68,7 +68,7 @@ def defragment(store, tmp_path):
     [((100, 400), False), ((1350, 1400), False), ((3000, 6000), True), ((10, 12_000), False)],
     ids=["small", "a third of a page", "like pods", "all kinds"],
 )
-def test_a_compaction_frees_the_room_that_a_defragmentation_would(store, tmp_path, sizes, compresses):
+def test_a_compaction_frees_the_space_that_a_defragmentation_would(store, tmp_path, sizes, compresses):
     keyspace = aged(store, sizes, compresses, file_bytes=FILE_BYTES * SCALE)  # a few leaves are not refilled
     before_bytes, pairs = store.size_bytes(), read(keyspace).kvs
     compact(keyspace, keyspace.revision, finish=False)
@@ -226,7 +226,7 @@ def test_a_count_advances_with_the_writes(store, monkeypatch):
     assert not store.pending_drops()
 
 
-def test_after_a_commit_without_room_the_changes_go_alone(store):
+def test_after_a_commit_without_space_the_changes_go_alone(store):
     keyspace = aged(store, (800, 1200))
     compact(keyspace, keyspace.revision, finish=False)
     while not store.pending_drops():

@@ -12,7 +12,7 @@ from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
-from miniraft.datadir.room import NoRoomError
+from miniraft.datadir.space import OutOfSpaceError
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket
 from tests.support.pages import SCALE
@@ -68,7 +68,7 @@ def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
     run_with_timeout(scenario())
 
 
-def test_a_refill_that_finds_no_room_is_given_up_and_leaves_no_shortage(tmp_path, monkeypatch):
+def test_a_refill_that_finds_no_space_is_given_up_and_leaves_no_shortage(tmp_path, monkeypatch):
     with closing(LmdbStore(tmp_path / "db")) as store:
         for number in range(6000):
             store.put(Bucket.KEY, b"%017d" % number, bytes(300 * SCALE))
@@ -79,7 +79,7 @@ def test_a_refill_that_finds_no_room_is_given_up_and_leaves_no_shortage(tmp_path
     failures = []
 
     def write(_commit):
-        failures.append(NoRoomError(errno.ENOSPC, "No space left on device", "db"))
+        failures.append(OutOfSpaceError(errno.ENOSPC, "No space left on device", "db"))
         raise failures[-1]
 
     async def scenario():

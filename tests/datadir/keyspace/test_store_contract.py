@@ -21,7 +21,7 @@ from tests.support.values import incompressible
 class MemoryKind:
     """A MemoryStore and how it crashes."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         """Memory needs no folder."""
 
     def open(self) -> Store:
@@ -37,12 +37,12 @@ class MemoryKind:
 class LmdbKind:
     """An LmdbStore; a crash of the process leaves the file as it is."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         self.copies = 0
 
     def open(self, path=None) -> Store:
-        return LmdbStore(path or self.folder / "db", unsafe_no_fsync=True)
+        return LmdbStore(path or self.directory / "db", unsafe_no_fsync=True)
 
     def crash(self, store):
         store.close()
@@ -50,7 +50,7 @@ class LmdbKind:
 
     def copy(self, store):
         self.copies += 1
-        path = self.folder / f"copy{self.copies}"
+        path = self.directory / f"copy{self.copies}"
         store.committed_state().copy_to(path)
         return self.open(path)
 
@@ -295,8 +295,8 @@ class StoreMachine(RuleBasedStateMachine):
 
     @initialize()
     def begin(self):
-        self.folder = tempfile.TemporaryDirectory()
-        self.kind = self.kind_type(Path(self.folder.name))
+        self.directory = tempfile.TemporaryDirectory()
+        self.kind = self.kind_type(Path(self.directory.name))
         self.store = self.kind.open()
         self.live, self.frozen, self.durable = {}, None, {}
         self.commit = None
@@ -392,7 +392,7 @@ class StoreMachine(RuleBasedStateMachine):
         if hasattr(self, "store"):
             assert flat(self.store) == self.live
             self.store.close()
-            self.folder.cleanup()
+            self.directory.cleanup()
 
 
 def flat(store):

@@ -131,8 +131,8 @@ def many_watches_on_one_stream(server):
             client.put(f"e3-many/{number}", "x")
         keys = {responses.get(timeout=10).events[0].key for _ in range(50)}
         assert len(keys) == 50
-        for one in ids:
-            client.cancel_watch(one)
+        for watch_id in ids:
+            client.cancel_watch(watch_id)
         client.put("e3-many/0", "unseen")
         assert responses.empty()
 

@@ -26,7 +26,7 @@ SHEET_WIDTH = 2000
 def new_cluster():
     """Yields the URL of its page."""
     words = ("--nodes", "3", "--base-port", str(free_ports(9)[0] + 1))
-    with tempfile.TemporaryDirectory() as folder, running(Path(folder), *words) as cluster:
+    with tempfile.TemporaryDirectory() as directory, running(Path(directory), *words) as cluster:
         url = cluster.wait_for("^web url=").partition("=")[2]
         cluster.wait_for("^ready ")
         yield url
@@ -40,7 +40,7 @@ def take(page, url, prefix):
     def look(step, when):
         page.wait_for_timeout(SETTLE_MS if when in ("before", "after") else 500)
         files.append(
-            Path(f"{prefix}-{step:02}-{sum(f'-{step:02}-' in one.name for one in files)}-{when}.png")
+            Path(f"{prefix}-{step:02}-{sum(f'-{step:02}-' in file.name for file in files)}-{when}.png")
         )
         page.screenshot(path=files[-1])
 
@@ -57,23 +57,23 @@ def make_sheets(browser, files, prefix, width):
         browser.new_page(viewport={"width": min(SHEET_WIDTH, columns * (width + 8)), "height": 100})
     ) as page:
         for number, first in enumerate(range(0, len(files), columns * rows), 1):
-            figures = "".join(
+            metrics = "".join(
                 f'<div>{file.stem}<img width="100%" src="data:image/png;base64,'
                 f'{base64.b64encode(file.read_bytes()).decode()}"></div>'
                 for file in files[first : first + columns * rows]
             )
             style = f"margin: 0; display: grid; gap: 8px; grid-template-columns: repeat({columns}, 1fr)"
-            page.set_content(f'<body style="{style}">{figures}</body>')
+            page.set_content(f'<body style="{style}">{metrics}</body>')
             page.screenshot(path=f"{prefix}-{number}.png", full_page=True)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path)
+    parser.add_argument("directory", type=Path)
     parser.add_argument("sizes", nargs="*", default=["1400x900", "390x844"], metavar="WIDTHxHEIGHT")
     parser.add_argument("--playground", action="store_true", help="instead of a local cluster")
     options = parser.parse_intermixed_args()
-    options.folder.mkdir(parents=True, exist_ok=True)
+    options.directory.mkdir(parents=True, exist_ok=True)
     with running_browser() as browser, tempfile.TemporaryDirectory() as site:
         if options.playground:
             build(Path(site))
@@ -85,8 +85,8 @@ def main():
             )
             source = serving(Path(site)) if options.playground else new_cluster()
             with source as url, contextlib.closing(page):
-                files = take(page, url, options.folder / name)
-            make_sheets(browser, files, options.folder / f"sheet-{name}", width)
+                files = take(page, url, options.directory / name)
+            make_sheets(browser, files, options.directory / f"sheet-{name}", width)
 
 
 if __name__ == "__main__":

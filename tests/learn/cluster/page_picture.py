@@ -26,7 +26,7 @@ def take(page, url):
 
 def main():
     words = ("--nodes", "5", "--base-port", str(free_ports(11)[0] + 1))
-    with tempfile.TemporaryDirectory() as folder, running(Path(folder), *words) as cluster:
+    with tempfile.TemporaryDirectory() as directory, running(Path(directory), *words) as cluster:
         url = cluster.wait_for("^web url=").partition("=")[2]
         cluster.wait_for("^ready ")
         with running_browser() as browser:

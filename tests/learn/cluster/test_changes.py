@@ -29,9 +29,9 @@ from tests.support.waiting import eventually
 
 
 @contextlib.asynccontextmanager
-async def cluster(folder, nodes=None, tls=False):
+async def cluster(directory, nodes=None, tls=False):
     """Runs a new cluster, or without `nodes` the one in the folder."""
-    options = Options(folder, nodes, free_ports(14)[0], tls) if nodes else Options(folder)
+    options = Options(directory, nodes, free_ports(14)[0], tls) if nodes else Options(directory)
     supervisor = Supervisor(LocalCluster(prepare(options), fork_server()))
     await supervisor.start()
     try:
@@ -49,7 +49,9 @@ async def settled(supervisor):
 
 async def told(supervisor, kind, words):
     def texts():
-        return [f"{one.member} {one.text}" for one in supervisor.source.view().events if one.kind == kind]
+        return [
+            f"{event.member} {event.text}" for event in supervisor.source.view().events if event.kind == kind
+        ]
 
     await eventually(lambda: any(words in text for text in texts()), lambda: f"{words!r} in {texts()}")
 
@@ -75,19 +77,19 @@ def names(supervisor):
 @async_test
 async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_path):
     snapshot = tmp_path / "backup.db"
-    folder = tmp_path / "cluster"
-    folder.mkdir()
-    async with cluster(folder, 1, tls=True) as supervisor:
+    directory = tmp_path / "cluster"
+    directory.mkdir()
+    async with cluster(directory, 1, tls=True) as supervisor:
         page_port, steps = supervisor.cluster.layout.page_port, []
         await through(supervisor, "n1", put("a\u202eb", "1"))
         await told(supervisor, "write", 'n1 put "a\\u202eb"')
-        done = await asyncio.to_thread(ask, folder, "add", "", steps.append)
+        done = await asyncio.to_thread(ask, directory, "add", "", steps.append)
         assert done["message"].startswith("n2 is a voter: alive 2/2, quorum 2")
         assert [
             step.split()[:3] for step in steps if not step.startswith(("waiting ", "the endpoints "))
         ] == [
             ["etcdctl-py", "member", "add"],
-            ["miniraft", "--name=n2", f"--data-dir={folder / 'n2'}"],
+            ["miniraft", "--name=n2", f"--data-dir={directory / 'n2'}"],
             ["etcdctl-py", "member", "promote"],
         ]
         await supervisor.execute("add", "n4")
@@ -95,23 +97,23 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
             supervisor, "membership", "n4 has caught up and was promoted to a voter: 3 voters, quorum 2"
         )
         await supervisor.execute("remove", "n1")
-        assert (folder / "n1.old" / "member").exists()
-    async with cluster(folder) as supervisor:
+        assert (directory / "n1.old" / "member").exists()
+    async with cluster(directory) as supervisor:
         assert names(supervisor) == list(supervisor.cluster.processes) == ["n2", "n4"]
         assert supervisor.cluster.layout.page_port == page_port
-        assert difference(supervisor.cluster.layout, Options(folder, base_port=page_port + 1)) == ""
+        assert difference(supervisor.cluster.layout, Options(directory, base_port=page_port + 1)) == ""
         await through(
             supervisor, "n4", lambda client: snapshot.write_bytes(b"".join(client.maintenance.snapshot()))
         )
         await through(supervisor, "n4", put("a\u202eb", "2"))
-        await asyncio.to_thread(restore, layouts.load(folder), snapshot, str)
+        await asyncio.to_thread(restore, layouts.load(directory), snapshot, str)
         await told(supervisor, "restore", "the cluster was restored")
         await supervisor.execute("add", "")
         assert names(supervisor) == ["n1", "n2", "n4"]
         assert await through(supervisor, "n1", lambda client: client.get("a\u202eb").text) == "1"
-    (folder / "n1.old").rename(folder / "n1.old7")  # as if the user had deleted the earlier ones
-    with locked(folder, fresh=True):
-        assert {path.name for path in folder.iterdir()} == {"lock"}
+    (directory / "n1.old").rename(directory / "n1.old7")  # as if the user had deleted the earlier ones
+    with locked(directory, fresh=True):
+        assert {path.name for path in directory.iterdir()} == {"lock"}
 
 
 @async_test

@@ -74,14 +74,14 @@ def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path)
         assert cluster.stop() == 0
 
 
-def shell(folder, script):
+def shell(directory, script):
     """Runs lines of sh with the environment that the cluster prints; returns what they print."""
     result = subprocess.run(
         ["sh", "-ec", f'eval "$({sys.executable} -m miniraft cluster env)"\n{script}'],
         capture_output=True,
         text=True,
         timeout=120,
-        cwd=folder,
+        cwd=directory,
         env=ENVIRONMENT,
     )
     assert result.returncode == 0, result.stdout + result.stderr
@@ -94,8 +94,8 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     with running(tmp_path, "--base-port", str(base), "--no-web") as cluster:
         cluster.wait_for("^ready ")
         etcdctl = f"{sys.executable} -m etcdctl_py"
-        one = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base}"
-        shell(tmp_path, f"{etcdctl} put a 1; {one} {etcdctl} snapshot save b.db; {etcdctl} put a 2")
+        endpoint = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base}"
+        shell(tmp_path, f"{etcdctl} put a 1; {endpoint} {etcdctl} snapshot save b.db; {etcdctl} put a 2")
         refused = miniraft(tmp_path, "restore", "cluster-data/n1.log", check=False)
         assert "nothing was changed" in refused.stderr
         assert shell(tmp_path, f"{etcdctl} get a") == "a\n2\n"
@@ -127,9 +127,9 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     assert old_data_dirs(tmp_path) == [f"n{number}.old{again}" for number in (1, 2, 3) for again in ("", "2")]
 
 
-def old_data_dirs(folder):
+def old_data_dirs(directory):
     """The members' data from before restores."""
-    return sorted(path.name for path in (folder / "cluster-data").glob("*.old*"))
+    return sorted(path.name for path in (directory / "cluster-data").glob("*.old*"))
 
 
 def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
@@ -196,12 +196,12 @@ def test_changing_the_size_requires_confirmation(tmp_path):
     environment = ENVIRONMENT | {"TERM": "xterm"}
     with running(tmp_path, "--nodes", "1", "--no-tls", "--no-web", "--base-port", base) as cluster:
         cluster.wait_for("^ready ")
-        with Terminal(*command, environment=environment, folder=tmp_path) as terminal:
+        with Terminal(*command, environment=environment, directory=tmp_path) as terminal:
             terminal.expect("is already running in cluster-data", PATIENCE_SECONDS)
             assert terminal.finish(PATIENCE_SECONDS) == 1
         assert cluster.stop() == 0
     for answer, code in (("no", 1), ("delete", 0)):
-        with Terminal(*command, environment=environment, folder=tmp_path) as terminal:
+        with Terminal(*command, environment=environment, directory=tmp_path) as terminal:
             terminal.expect("holds a cluster of 1 members")
             terminal.expect("Type 'delete' to confirm: ", PATIENCE_SECONDS)
             terminal.type(answer)
@@ -257,7 +257,7 @@ def test_usage_errors_say_what_to_type(tmp_path, words, message):
     assert message in result.stderr
 
 
-def test_the_folder_from_the_environment_is_shown_as_a_relative_path(tmp_path):
+def test_the_directory_from_the_environment_is_shown_as_a_relative_path(tmp_path):
     result = miniraft(tmp_path, "status", check=False, MINIRAFT_CLUSTER=str(tmp_path / "mine"))
     assert "no cluster runs in mine; start one with: miniraft cluster --data-dir mine\n" in result.stderr
     assert result.stderr.endswith("To use cluster-data instead: unset MINIRAFT_CLUSTER\n")
@@ -285,7 +285,7 @@ def test_a_stopped_cluster_in_the_environment_is_never_taken_silently(tmp_path):
             assert result.stderr.endswith('which is running: eval "$(miniraft cluster env)"\n')
 
 
-def test_a_port_in_use_and_an_unrelated_folder_are_reported(tmp_path):
+def test_a_port_in_use_and_an_unrelated_directory_are_reported(tmp_path):
     base = free_ports(2)[0]
     with socket.create_server(("127.0.0.1", base)):
         result = miniraft(tmp_path, "--nodes", "1", "--base-port", str(base), check=False)
@@ -302,7 +302,7 @@ def test_a_port_in_use_and_an_unrelated_folder_are_reported(tmp_path):
 def test_the_hint_for_a_port_in_use_does_not_delete_existing_data(tmp_path):
     port = free_ports(2)[0]
     layout = layouts.plan(tmp_path / "cluster-data", 1, port, tls=False)
-    layout.folder.mkdir()
+    layout.directory.mkdir()
     layouts.save(layout)
     with socket.create_server(("127.0.0.1", port)):
         result = miniraft(tmp_path, check=False)
@@ -322,8 +322,8 @@ def test_etcdctl_connects_with_the_printed_environment(tmp_path):
 class Tmux:
     """A terminal of a given size that a program runs in."""
 
-    def __init__(self, folder):
-        self.socket = folder / "tmux"
+    def __init__(self, directory):
+        self.socket = directory / "tmux"
 
     def run(self, *words):
         result = subprocess.run(

@@ -30,8 +30,8 @@ from tests.support.waiting import eventually
 
 
 @contextlib.asynccontextmanager
-async def cluster(folder, nodes=3, tls=False, forks=None):
-    layout = prepare(Options(folder, nodes, free_ports(2 * nodes)[0], tls))
+async def cluster(directory, nodes=3, tls=False, forks=None):
+    layout = prepare(Options(directory, nodes, free_ports(2 * nodes)[0], tls))
     supervisor = Supervisor(LocalCluster(layout, forks or fork_server(), STUBS))
     await supervisor.start()
     try:
@@ -50,15 +50,15 @@ def all_alive(supervisor):
 
 
 @pytest.fixture
-def folder(tmp_path):
+def directory(tmp_path):
     path = tmp_path / "cluster"
     path.mkdir()
     return path
 
 
 @async_test
-async def test_a_killed_leader_is_replaced_and_comes_back(folder):
-    async with cluster(folder) as supervisor:
+async def test_a_killed_leader_is_replaced_and_comes_back(directory):
+    async with cluster(directory) as supervisor:
         await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         pid = supervisor.cluster.processes["n1"].pid
         assert await supervisor.execute("kill", "1") == f"n1 killed: kill -9 {pid}"
@@ -71,13 +71,14 @@ async def test_a_killed_leader_is_replaced_and_comes_back(folder):
         await eventually(lambda: all_alive(supervisor), "n1 is back")
         told = ("n2", "elected")
         await eventually(
-            lambda: told in [(one.member, one.text[:7]) for one in supervisor.source.view().events], "told"
+            lambda: told in [(event.member, event.text[:7]) for event in supervisor.source.view().events],
+            "told",
         )
 
 
 @async_test
-async def test_pause_resume_and_stop_with_tls(folder):
-    async with cluster(folder, tls=True) as supervisor:
+async def test_pause_resume_and_stop_with_tls(directory):
+    async with cluster(directory, tls=True) as supervisor:
         await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("pause", "n3")
         await eventually(lambda: supervisor.source.view().alive == 2, "a paused member is not alive")
@@ -103,8 +104,8 @@ async def test_pause_resume_and_stop_with_tls(folder):
 
 
 @async_test
-async def test_restarting_all_brings_back_those_that_are_down(folder):
-    async with cluster(folder) as supervisor:
+async def test_restarting_all_brings_back_those_that_are_down(directory):
+    async with cluster(directory) as supervisor:
         await eventually(lambda: all_alive(supervisor), "all alive")
         output = await supervisor.execute("restart", "all")
         assert output.startswith("nothing to restart: all members are running")
@@ -118,8 +119,8 @@ async def test_restarting_all_brings_back_those_that_are_down(folder):
 
 
 @async_test
-async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
-    async with cluster(folder) as supervisor, control_server(supervisor):
+async def test_a_member_that_cannot_start_is_not_reported_as_started(directory):
+    async with cluster(directory) as supervisor, control_server(supervisor):
         await eventually(lambda: all_alive(supervisor), "all alive")
         await supervisor.execute("kill", "n1")
         await supervisor.execute("kill", "n2")
@@ -129,7 +130,7 @@ async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
             ):
                 await supervisor.execute("restart", "n1")
             with pytest.raises(ClusterError) as raised:
-                await asyncio.to_thread(ask, folder, "restart", "all")
+                await asyncio.to_thread(ask, directory, "restart", "all")
         n1, n2 = sorted(str(raised.value).splitlines())
         assert n1.startswith("n1 exited 1 immediately: ")
         assert n2.startswith("n2 started: pid ")
@@ -137,8 +138,8 @@ async def test_a_member_that_cannot_start_is_not_reported_as_started(folder):
 
 
 @async_test
-async def test_shutting_down_ends_paused_members_too(folder):
-    async with cluster(folder) as supervisor:
+async def test_shutting_down_ends_paused_members_too(directory):
+    async with cluster(directory) as supervisor:
         pids = [process.pid for process in supervisor.cluster.processes.values()]
         await supervisor.execute("pause", "n2")
     assert not any(process_exists(pid) for pid in pids)
@@ -146,8 +147,8 @@ async def test_shutting_down_ends_paused_members_too(folder):
 
 
 @async_test
-async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
-    async with cluster(folder, nodes=1) as supervisor:
+async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(directory):
+    async with cluster(directory, nodes=1) as supervisor:
         await eventually(lambda: all_alive(supervisor), "alive")
         os.kill(supervisor.cluster.processes["n1"].pid, signal.SIGABRT)
         await eventually(lambda: supervisor.all_exited, "the exit is noticed")
@@ -155,20 +156,20 @@ async def test_a_member_that_exits_is_distinguished_from_a_stopped_one(folder):
 
 
 @async_test
-async def test_another_terminal_can_query_and_control_the_cluster(folder):
-    async with cluster(folder) as supervisor, control_server(supervisor):
+async def test_another_terminal_can_query_and_control_the_cluster(directory):
+    async with cluster(directory) as supervisor, control_server(supervisor):
         await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "all alive, n1 leads")
-        found = (await asyncio.to_thread(ask, folder, "status"))["status"]
+        found = (await asyncio.to_thread(ask, directory, "status"))["status"]
         assert [member["name"] for member in found["members"]] == ["n1", "n2", "n3"]
         assert found["leader"] == "n1"
         assert found["can_lose"] == 1
-        reply = await asyncio.to_thread(ask, folder, "stop", "n2")
+        reply = await asyncio.to_thread(ask, directory, "stop", "n2")
         assert reply["message"].startswith("n2 stopped: kill -TERM ")
         with pytest.raises(ClusterError, match="no member 'nope'"):
-            await asyncio.to_thread(ask, folder, "kill", "nope")
+            await asyncio.to_thread(ask, directory, "kill", "nope")
         with pytest.raises(ClusterError, match="no command 'dance'"):
-            await asyncio.to_thread(ask, folder, "dance", "n1")
-        path = (folder / "control").read_text()
+            await asyncio.to_thread(ask, directory, "dance", "n1")
+        path = (directory / "control").read_text()
         reader, writer = await asyncio.open_unix_connection(path)
         writer.write(b"[1, 2]\n")
         assert b"unknown request" in await reader.readline()
@@ -176,21 +177,21 @@ async def test_another_terminal_can_query_and_control_the_cluster(folder):
     assert not await asyncio.to_thread(Path(path).exists)
 
 
-def test_another_users_cluster_is_reported_as_such(folder, monkeypatch):
+def test_another_users_cluster_is_reported_as_such(directory, monkeypatch):
     def refuse(_path, **_):
         raise PermissionError
 
     monkeypatch.setattr(Path, "read_text", refuse)
     with pytest.raises(ClusterError, match="belongs to another user"):
-        ask(folder, "status")
+        ask(directory, "status")
 
 
 @async_test
-async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
-    async with cluster(folder) as supervisor, control_server(supervisor):
+async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(directory):
+    async with cluster(directory) as supervisor, control_server(supervisor):
         await eventually(lambda: all_alive(supervisor) and leader(supervisor) == "n1", "n1 leads")
         await supervisor.execute("kill", "leader")
-        words = ["env", "leader", "--data-dir", str(folder)]
+        words = ["env", "leader", "--data-dir", str(directory)]
         result = await asyncio.to_thread(CliRunner().invoke, command, words)
         assert result.exit_code == 0, result.output
         assert f"ETCDCTL_ENDPOINTS={supervisor.source.view().leader.client_url}\n" in result.output
@@ -202,17 +203,17 @@ async def test_the_name_leader_resolves_to_the_new_leader_after_a_kill(folder):
 
 
 @async_test
-async def test_the_control_socket_works_in_a_folder_with_a_long_name(tmp_path):
-    folder = tmp_path / ("long" * 30)
-    folder.mkdir()
-    async with cluster(folder, nodes=1) as supervisor, control_server(supervisor):
-        assert (await asyncio.to_thread(ask, folder, "status"))["status"]["quorum"] == 1
+async def test_the_control_socket_works_in_a_directory_with_a_long_name(tmp_path):
+    directory = tmp_path / ("long" * 30)
+    directory.mkdir()
+    async with cluster(directory, nodes=1) as supervisor, control_server(supervisor):
+        assert (await asyncio.to_thread(ask, directory, "status"))["status"]["quorum"] == 1
 
 
 @async_test
-async def test_plain_lines_can_be_parsed(folder):
+async def test_plain_lines_can_be_parsed(directory):
     written = io.StringIO()
-    async with cluster(folder) as supervisor:
+    async with cluster(directory) as supervisor:
         output = PlainOutput(supervisor.source, stream=written)
         supervisor.source.observers.append(output.changed)
         with output.shown():
@@ -240,8 +241,8 @@ async def test_plain_lines_can_be_parsed(folder):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux ends a child with its parent")
 @async_test
-async def test_no_member_outlives_a_cluster_that_was_killed(folder):
-    async with cluster(folder, nodes=1) as supervisor:
+async def test_no_member_outlives_a_cluster_that_was_killed(directory):
+    async with cluster(directory, nodes=1) as supervisor:
         flags = supervisor.cluster.layout.member_flags(supervisor.cluster.layout.members[0])
         script = (
             "import sys, time\n"
@@ -250,20 +251,20 @@ async def test_no_member_outlives_a_cluster_that_was_killed(folder):
             "time.sleep(60)\n"
         )
         await supervisor.execute("stop", "n1")
-        (folder / "x.log").touch()
+        (directory / "x.log").touch()
         parent = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-c", script, str(folder / "x.log"), *STUBS, *flags),
+            *(sys.executable, "-c", script, str(directory / "x.log"), *STUBS, *flags),
             stdout=asyncio.subprocess.PIPE,
         )
         child = int(await parent.stdout.readline())
-        await eventually(lambda: "ready to serve" in (folder / "x.log").read_text(), "the child runs")
+        await eventually(lambda: "ready to serve" in (directory / "x.log").read_text(), "the child runs")
         parent.kill()
         await parent.wait()
         await eventually(lambda: not process_exists(child), "the child ends with its parent")
 
 
-async def scenario_fork_server(folder, forks):
-    async with cluster(folder, nodes=2, forks=forks) as supervisor:
+async def scenario_fork_server(directory, forks):
+    async with cluster(directory, nodes=2, forks=forks) as supervisor:
         await eventually(lambda: all_alive(supervisor), "both are up")
         first, second = supervisor.cluster.processes.values()
         group = os.getpgid(first.pid)  # the fork server leads it
@@ -285,44 +286,44 @@ async def scenario_fork_server(folder, forks):
             await supervisor.execute("restart", "n2")
 
 
-def test_the_fork_server_survives_sigterm_and_its_death_is_reported(folder):
+def test_the_fork_server_survives_sigterm_and_its_death_is_reported(directory):
     with contextlib.closing(ForkServer()) as forks:
-        asyncio.run(scenario_fork_server(folder, forks))
+        asyncio.run(scenario_fork_server(directory, forks))
 
 
-def test_the_layout_is_kept_and_not_changed_by_accident(folder):
-    first = prepare(Options(folder, 3, 21000, False))
-    assert prepare(Options(folder)) == first
-    assert prepare(Options(folder, 3, 21000, False)) == first
+def test_the_layout_is_kept_and_not_changed_by_accident(directory):
+    first = prepare(Options(directory, 3, 21000, False))
+    assert prepare(Options(directory)) == first
+    assert prepare(Options(directory, 3, 21000, False)) == first
     with pytest.raises(
         ClusterError, match="holds a cluster of 3 members on ports 21000, 21002, 21004, without TLS"
     ):
-        prepare(Options(folder, 5))
+        prepare(Options(directory, 5))
     with pytest.raises(ClusterError, match="add --fresh"):
-        prepare(Options(folder, tls=True))
+        prepare(Options(directory, tls=True))
     ports = '{"tls": false, "members": [{"name": "n1", "client_port": 99999, "peer_port": 1}]}'
     for content in ("{", '{"tls": false, "members": []}', ports):
-        (folder / "cluster.json").write_text(content)
+        (directory / "cluster.json").write_text(content)
         with pytest.raises(ClusterError, match="damaged"):
-            prepare(Options(folder))
+            prepare(Options(directory))
 
 
-def test_a_failed_start_does_not_block_the_next_one(folder, monkeypatch):
+def test_a_failed_start_does_not_block_the_next_one(directory, monkeypatch):
     with pytest.raises(ClusterError, match="--web-port 99999: that is no port"):
-        prepare(Options(folder, 3, 21000, False, web_port=99999))
-    (folder / ".cluster.json").touch()  # the disk was full
-    with locked(folder):
-        prepare(Options(folder, 3, 21000, False))
+        prepare(Options(directory, 3, 21000, False, web_port=99999))
+    (directory / ".cluster.json").touch()  # the disk was full
+    with locked(directory):
+        prepare(Options(directory, 3, 21000, False))
     monkeypatch.setattr("miniraft.local.layout.make_certificates", lambda _: sys.exit("interrupted"))
-    with pytest.raises(SystemExit), locked(folder, fresh=True):
-        prepare(Options(folder, 3, 21000, True))
+    with pytest.raises(SystemExit), locked(directory, fresh=True):
+        prepare(Options(directory, 3, 21000, True))
     monkeypatch.undo()
-    with locked(folder):
-        assert prepare(Options(folder)).tls
+    with locked(directory):
+        assert prepare(Options(directory)).tls
 
 
-def test_the_default_ports_are_those_of_etcds_example(folder):
-    layout = plan(folder, 3, None, tls=False)
+def test_the_default_ports_are_those_of_etcds_example(directory):
+    layout = plan(directory, 3, None, tls=False)
     assert [(m.client_port, m.peer_port) for m in layout.members] == [
         (2379, 2380),
         (22379, 22380),
@@ -337,9 +338,9 @@ def test_the_default_ports_are_those_of_etcds_example(folder):
     ("nodes", "base_port", "words"),
     [(0, None, "from 1 to 7"), (8, None, "from 1 to 7"), (3, 65533, "1 to 65530"), (3, 0, "1 to 65530")],
 )
-def test_impossible_layouts_are_refused(folder, nodes, base_port, words):
+def test_impossible_layouts_are_refused(directory, nodes, base_port, words):
     with pytest.raises(ClusterError, match=words):
-        prepare(Options(folder, nodes, base_port, False))
+        prepare(Options(directory, nodes, base_port, False))
 
 
 def test_the_status_line_shows_a_lost_quorum():

@@ -32,10 +32,10 @@ class Lamps(Extension):
 
 def test_its_options_are_checked_before_anything_is_deleted_and_its_variables_printed(tmp_path):
     prepare(Options(tmp_path, 1, free_ports(2)[0], False))
-    group, folder = extended([Lamps()]), f"--data-dir={tmp_path}"
-    result = CliRunner().invoke(group, [folder, "--fresh", "--yes", "--lamps=9"])
+    group, directory = extended([Lamps()]), f"--data-dir={tmp_path}"
+    result = CliRunner().invoke(group, [directory, "--fresh", "--yes", "--lamps=9"])
     assert str(result.exception) == "9 lamps are too many"
-    assert "export LAMP='o n'\n" in CliRunner().invoke(group, ["env", folder]).output
+    assert "export LAMP='o n'\n" in CliRunner().invoke(group, ["env", directory]).output
     assert "--lamps" not in CliRunner().invoke(command, ["--help"]).output
 
 

@@ -106,7 +106,7 @@ def test_a_line_splits_the_cluster_and_each_side_shows_its_sum(page):
     assert page.locator("#picture .sum").count() == 0
 
 
-def test_a_short_line_cuts_one_link_and_a_click_mends_it(page):
+def test_a_short_line_cuts_one_link_and_a_click_fixes_it(page):
     drag(page, line_below_the_top_member(page, whole=False))
     wait_for_text(page, "#picture-words", "The link between n1 and n3 is cut.")
     assert page.locator("#picture .cut").count() == 1
@@ -288,7 +288,7 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
             -1
         ]
         assert page.locator("#result code").inner_text() == f"kill it {name}"
-        miniraft(cluster.folder, "kill", name)
+        miniraft(cluster.directory, "kill", name)
         wait_for_text(page, ".steps > li:nth-child(2) p.seen", "leads in term")
         assert page.locator("#result").is_hidden()
         page.locator("#writer").click()
@@ -296,7 +296,7 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
 
 
 def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
-    urls = {member["name"]: member["client_url"] for member in status(cluster.folder)["members"]}
+    urls = {member["name"]: member["client_url"] for member in status(cluster.directory)["members"]}
     with opened(cluster, browser) as page:
         put(page, "city", "Oslo")
         page.add_init_script(ONLY_COMMANDS.replace('"writer"', '"partition"'))
@@ -309,10 +309,10 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         for label in ("skip", "skip", "Kill the leader"):
             page.locator("#introduction").get_by_role("button", name=label).click()
         name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
-        miniraft(cluster.folder, "kill", name)
+        miniraft(cluster.directory, "kill", name)
         result = wait_for_text(page, "#introduction .result", "won the election")
         # After two split votes, the winner does wait for its timer. The page must say what happened.
-        leaders = [one for one in hello_of(cluster.url)["records"] if one.get("role") == "leader"]
+        leaders = [record for record in hello_of(cluster.url)["records"] if record.get("role") == "leader"]
         why = max(leaders, key=lambda record: (record["term"], record["time"]))["why"]
         told = {"disconnected": "sees its connection close", "timeout": "timer runs out"}[why]
         assert told in page.locator("#told").inner_text()

@@ -61,8 +61,8 @@ class Page:
 
 
 @contextlib.asynccontextmanager
-async def page(folder, nodes=3, tls=False):
-    layout = prepare(Options(folder / "cluster", nodes, free_ports(2 * nodes + 1)[0] + 1, tls))
+async def page(directory, nodes=3, tls=False):
+    layout = prepare(Options(directory / "cluster", nodes, free_ports(2 * nodes + 1)[0] + 1, tls))
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
     async with served_page(supervisor.source, WebPort(layout.page_port, chosen=True)):
         await supervisor.start()
@@ -75,14 +75,14 @@ async def page(folder, nodes=3, tls=False):
 
 
 @pytest.fixture
-def folder(tmp_path):
+def directory(tmp_path):
     (tmp_path / "cluster").mkdir()
     return tmp_path
 
 
 @async_test
-async def test_only_the_files_of_the_page_are_served(folder):
-    async with page(folder, 1) as browser:
+async def test_only_the_files_of_the_page_are_served(directory):
+    async with page(directory, 1) as browser:
         status, text, headers = await browser.get()
         assert (status, headers["Content-Type"]) == (200, "text/html; charset=utf-8")
         assert "<title>miniraft cluster</title>" in text
@@ -98,8 +98,8 @@ async def test_only_the_files_of_the_page_are_served(folder):
 
 
 @async_test
-async def test_other_sites_and_bad_input_are_refused(folder):
-    async with page(folder, 1) as browser:
+async def test_other_sites_and_bad_input_are_refused(directory):
+    async with page(directory, 1) as browser:
         await browser.hello()
         kill = {"command": "kill", "member": "n1"}
         port = browser.url.rsplit(":", 1)[1].strip("/")
@@ -126,11 +126,11 @@ async def test_other_sites_and_bad_input_are_refused(folder):
 
 
 @async_test
-async def test_a_page_gets_the_full_history_and_then_updates(folder):
-    async with page(folder) as browser:
+async def test_a_page_gets_the_full_history_and_then_updates(directory):
+    async with page(directory) as browser:
         hello = await browser.hello()
         assert [member["name"] for member in hello["members"]] == ["n1", "n2", "n3"]
-        assert hello["arguments"] == f" --data-dir {folder / 'cluster'}"
+        assert hello["arguments"] == f" --data-dir {directory / 'cluster'}"
         assert hello["members"][0]["start"].startswith("miniraft --name=n1 --data-dir=")
         kinds = {record["kind"] for record in hello["records"]}
         assert {"process", "answer", "event"} <= kinds
@@ -151,8 +151,8 @@ async def test_a_page_gets_the_full_history_and_then_updates(folder):
 
 
 @async_test
-async def test_puts_over_tls_go_to_the_chosen_member(folder):
-    async with page(folder, tls=True) as browser:
+async def test_puts_over_tls_go_to_the_chosen_member(directory):
+    async with page(directory, tls=True) as browser:
         await browser.hello()
         put = {"operation": "put", "key": "k", "value": "v", "member": "n1"}
         status, answer = await browser.post("key", put)
@@ -176,9 +176,9 @@ async def test_puts_over_tls_go_to_the_chosen_member(folder):
 
 
 @async_test
-async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
+async def test_the_writer_counts_until_it_is_stopped(directory, monkeypatch):
     monkeypatch.setattr("miniraft.view.web.server.PERIOD_SECONDS", 0.05)
-    async with page(folder) as browser:
+    async with page(directory) as browser:
         await browser.hello()
         assert (await browser.post("writer", {"on": True, "member": "n9"}))[0] == 409
         status, _ = await browser.post("writer", {"on": True, "member": "n1"})
@@ -199,11 +199,11 @@ async def test_the_writer_counts_until_it_is_stopped(folder, monkeypatch):
 
 
 @async_test
-async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(folder, monkeypatch):
+async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_named(directory, monkeypatch):
     monkeypatch.setattr(web_server, "MAX_PAGES", 2)
     monkeypatch.setattr(web_server, "MAX_WAITING_REQUESTS", 2)
     monkeypatch.setattr("miniraft.view.sources.members.ANSWER_TIMEOUT_SECONDS", 0.5)
-    async with page(folder, 1) as browser, contextlib.AsyncExitStack() as open_pages:
+    async with page(directory, 1) as browser, contextlib.AsyncExitStack() as open_pages:
         for _ in range(2):
             stream = await open_pages.enter_async_context(browser.stream())
             browser.token = (await stream.receive_json())["token"]
@@ -218,9 +218,9 @@ async def test_pages_and_waiting_requests_are_bounded_and_a_paused_member_is_nam
 
 
 @async_test
-async def test_a_page_that_missed_records_gets_the_full_history_again(folder, monkeypatch):
+async def test_a_page_that_missed_records_gets_the_full_history_again(directory, monkeypatch):
     monkeypatch.setattr("miniraft.view.model.model.History", functools.partial(History, 1))
-    async with page(folder, 1) as browser, browser.stream() as stream:
+    async with page(directory, 1) as browser, browser.stream() as stream:
         browser.token = (await stream.receive_json())["token"]
         status, _ = await browser.post("member", {"command": "kill", "member": "n1"})
         assert status == 200
@@ -234,12 +234,12 @@ async def served_url(supervisor, place):
         return supervisor.source.page_url, notice
 
 
-def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(folder):
-    layout = prepare(Options(folder / "cluster", 1, free_ports(3)[0] + 1, False))
+def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(directory):
+    layout = prepare(Options(directory / "cluster", 1, free_ports(3)[0] + 1, False))
     supervisor = Supervisor(LocalCluster(layout, fork_server(), STUBS))
 
     def served(**options):
-        return asyncio.run(served_url(supervisor, page_place(layout, Options(folder, **options))))
+        return asyncio.run(served_url(supervisor, page_place(layout, Options(directory, **options))))
 
     assert served(has_page=False) == ("", "")
     with socket.create_server(("127.0.0.1", layout.page_port)):
@@ -251,9 +251,9 @@ def test_a_port_in_use_moves_the_page_unless_it_was_chosen_explicitly(folder):
             served(web_port=layout.page_port)
 
 
-def test_the_choice_of_the_web_port(folder):
-    layout = plan(folder / "cluster", 3, None, tls=False)
-    options = Options(folder)
+def test_the_choice_of_the_web_port(directory):
+    layout = plan(directory / "cluster", 3, None, tls=False)
+    options = Options(directory)
     assert page_place(layout, options) == WebPort(2378)
     assert page_place(layout, options._replace(web_port=8000)) == WebPort(8000, chosen=True)
     assert page_place(layout, options._replace(web_port=0)) == WebPort(None)

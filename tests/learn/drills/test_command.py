@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.learn.lab.drills import control
-from miniraft.learn.lab.drills.site import choose_api_port, choose_base_port, find_folder
+from miniraft.learn.lab.drills.site import choose_api_port, choose_base_port, find_directory
 from miniraft.learn.lab.drills.terminal.command import main as stand_in
 from tests.support.drills import run_drill, started
 from tests.support.free_ports import free_ports
@@ -46,10 +46,10 @@ def test_the_pod_follows_its_manifest(learner):
         assert not is_alive(first)
 
     second = learner.container().pid
-    manifest.rename(learner.folder / "away.yaml")
+    manifest.rename(learner.directory / "away.yaml")
     assert "NoPod" in learner.drill("status")
     assert not is_alive(second)
-    (learner.folder / "away.yaml").rename(manifest)
+    (learner.directory / "away.yaml").rename(manifest)
     assert "Running" in learner.drill("status")
 
 
@@ -66,7 +66,7 @@ def test_a_half_edited_manifest_stops_the_pod_and_is_explained(learner):
         assert "NoPod" in said
         assert "etcd.yaml is ignored: invalid YAML in line" in said
         assert "invalid YAML" in learner.drill("logs", "cp1", "--tail=200")
-        assert "no valid manifest" in run_drill("restart", "cp1", "--data-dir", learner.folder).stderr
+        assert "no valid manifest" in run_drill("restart", "cp1", "--data-dir", learner.directory).stderr
     assert learner.container().state == "Running"
 
 
@@ -112,7 +112,7 @@ def test_crictl_stops_a_container_and_keeps_its_log(learner):
     ],
 )
 def test_what_a_stand_in_cannot_do_takes_one_line(learner, capsys, typed, said):
-    assert stand_in(str(learner.folder), *typed.split()) == 1
+    assert stand_in(str(learner.directory), *typed.split()) == 1
     (line,) = capsys.readouterr().err.splitlines()
     assert said in line
 
@@ -149,17 +149,17 @@ def test_the_environment_leads_away_from_other_clusters(learner, monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", "other")
     monkeypatch.setenv("KUBECONFIG", "mine")
     said = learner.shell('echo "[$ETCDCTL_ENDPOINTS] $KUBECONFIG"; cd /; miniraft drill task')
-    assert said.startswith(f"[] {learner.folder}/")
+    assert said.startswith(f"[] {learner.directory}/")
     assert "Back up etcd" in said
 
 
 def test_a_command_finds_the_drill_that_it_is_typed_in(learner, monkeypatch):
     monkeypatch.chdir(learner.nodes["cp1"].pki)
-    assert find_folder(None) == learner.folder
+    assert find_directory(None) == learner.directory
 
 
 def test_a_running_drill_is_not_replaced(learner):
-    assert "end it first" in run_drill("start", "restore", "--data-dir", learner.folder).stderr
+    assert "end it first" in run_drill("start", "restore", "--data-dir", learner.directory).stderr
     assert "Back up etcd" in learner.drill("task")
 
 
@@ -197,7 +197,7 @@ def test_ports_in_use_are_passed_over(monkeypatch):
 
 def stop(learner):
     learner.drill("stop")
-    assert "the drill has ended" in run_drill("check", "--data-dir", learner.folder).stderr
+    assert "the drill has ended" in run_drill("check", "--data-dir", learner.directory).stderr
 
 
 def forget(learner):
@@ -206,7 +206,7 @@ def forget(learner):
 
 
 def delete(learner):
-    learner.folder.rename(learner.folder.with_name("trash"))
+    learner.directory.rename(learner.directory.with_name("trash"))
 
 
 @pytest.mark.slow
@@ -220,8 +220,8 @@ def test_nothing_is_left_running(tmp_path, end):
 
 
 def test_an_interrupted_start_ends_the_drill_and_can_be_repeated(tmp_path):
-    folder = tmp_path / "my drill"
-    words = ["start", "maintenance", "--data-dir", folder, "--base-port", str(free_ports(15)[0])]
+    directory = tmp_path / "my drill"
+    words = ["start", "maintenance", "--data-dir", directory, "--base-port", str(free_ports(15)[0])]
     with subprocess.Popen(
         [sys.executable, "-m", "miniraft", "drill", *words], stderr=subprocess.PIPE
     ) as start:
@@ -230,7 +230,7 @@ def test_an_interrupted_start_ends_the_drill_and_can_be_repeated(tmp_path):
         start.terminate()
         start.communicate()
     assert start.returncode == 130
-    assert not control.is_running(folder)
-    assert "is not ready" in run_drill("check", "--data-dir", folder).stderr
+    assert not control.is_running(directory)
+    assert "is not ready" in run_drill("check", "--data-dir", directory).stderr
     with started("backup", tmp_path):
-        assert sorted(path.name for path in folder.iterdir()) == [".drill", "cp1"]
+        assert sorted(path.name for path in directory.iterdir()) == [".drill", "cp1"]

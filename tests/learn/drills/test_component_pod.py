@@ -38,7 +38,7 @@ def with_flag(site, program, text):
 def test_the_first_manifests_have_all_their_files_in_volumes(site, program):
     pod = read(site, program)
     assert (pod.unmounted, pod.obstacle) == ((), None)
-    assert str(site.folder) not in pod.spec
+    assert str(site.directory) not in pod.spec
     assert pod.host_paths
     assert all(path.is_relative_to(site.nodes[0].root) for path in pod.host_paths.values())
 
@@ -56,8 +56,8 @@ def test_the_kubelet_of_an_earlier_release_gets_the_paths_that_it_knows(site):
     site.private.mkdir(parents=True)
     fields = {"drill": "api-server", "base_port": 2379, "node_count": 1, "cause": "address", "version": "v1"}
     write_json(site.private / "drill.json", fields)
-    load(site.folder).save()
-    old = load(site.folder)
+    load(site.directory).save()
+    old = load(site.directory)
     assert (old.cause, old.has_stand_ins) == ("address", False)
     assert f"--etcd-cafile={site.nodes[0].pki}/ca.crt" in component_text(old, old.nodes[0], API_SERVER)
 
@@ -73,9 +73,9 @@ def test_a_moved_volume_is_reached_under_its_path_in_the_container(site):
     pod = read(site, CONTROLLER_MANAGER, "/pki\n      type:", "/certs\n      type:")
     link = f"{site.scratch('kube-controller-manager-cp1')}/etc/kubernetes/pki/ca.crt"
     assert f"--root-ca-file={link}" in pod.arguments
-    assert {str(one): target for one, target in pod.links.items()}[
+    assert {str(link): target for link, target in pod.links.items()}[
         link
-    ] == site.kubernetes.folder / "certs/ca.crt"
+    ] == site.kubernetes.directory / "certs/ca.crt"
 
 
 @pytest.mark.parametrize(

@@ -28,8 +28,8 @@ def test_every_drill_has_a_test():
 
 def test_backup(tmp_path):
     with started("backup", tmp_path) as learner:
-        wrong_authority = learner.drill("solution").replace("pki/etcd/ca.crt", "pki/ca.crt")
-        learner.shell(wrong_authority, refused="certificate|no answer|deadline")
+        wrong_ca = learner.drill("solution").replace("pki/etcd/ca.crt", "pki/ca.crt")
+        learner.shell(wrong_ca, refused="certificate|no answer|deadline")
         learner.told("There is no file", "its own CA")
         learner.shell(f"cp cp1/var/lib/etcd/member/snap/db {SNAPSHOT}")
         learner.told("not a whole snapshot", "member/snap/db")
@@ -44,7 +44,7 @@ def test_backup(tmp_path):
 
 def moved(learner, *places, to="etcd-restored"):
     """The changes that rename the data directory in some of its three places in the manifest."""
-    text = (learner.folder / MANIFEST).read_text()
+    text = (learner.directory / MANIFEST).read_text()
     lines = [re.search(f"{place}.*/var/lib/etcd\n", text)[0] for place in places]
     return [(line, line.replace("/var/lib/etcd\n", f"/var/lib/{to}\n")) for line in lines]
 
@@ -54,16 +54,16 @@ FLAG, MOUNT, HOST = "--data-dir=", "mountPath: ", " path: "
 
 @pytest.mark.parametrize("tools", ["ours", pytest.param("etcd's", marks=pytest.mark.programs)])
 def test_restore(tmp_path, tools):
-    folder = real_binary("etcdutl").parent if tools == "etcd's" else None
-    with started("restore", tmp_path, folder) as learner:
-        assert learner.shell("sh -c 'command -v etcdutl'") == f"{folder or learner.site.tools}/etcdutl\n"
+    directory = real_binary("etcdutl").parent if tools == "etcd's" else None
+    with started("restore", tmp_path, directory) as learner:
+        assert learner.shell("sh -c 'command -v etcdutl'") == f"{directory or learner.site.tools}/etcdutl\n"
         learner.told("no restored data directory")
         learner.shell(
             f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd", refused="not empty|in use"
         )
         with learner.edited(*moved(learner, HOST, to="too-early")):
             learner.told("Nothing was restored into cp1/var/lib/too-early")
-        shutil.rmtree(learner.folder / "cp1/var/lib/too-early")
+        shutil.rmtree(learner.directory / "cp1/var/lib/too-early")
 
         learner.shell(f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd-restored")
         learner.told("etcd uses cp1/var/lib/etcd, not cp1/var/lib/etcd-restored")
@@ -72,10 +72,10 @@ def test_restore(tmp_path, tools):
                 learner.told("--data-dir=", "is in no volume", "an empty directory")
         with learner.edited(*moved(learner, FLAG, MOUNT)):
             learner.told("etcd uses cp1/var/lib/etcd, not", "hostPath")
-        shutil.copy(learner.folder / MANIFEST, learner.folder / f"{MANIFEST}.bak")
+        shutil.copy(learner.directory / MANIFEST, learner.directory / f"{MANIFEST}.bak")
         with learner.edited(*moved(learner, HOST)):
             learner.told("etcd.yaml.bak is used in place of etcd.yaml")
-        (learner.folder / f"{MANIFEST}.bak").unlink()
+        (learner.directory / f"{MANIFEST}.bak").unlink()
         with learner.edited(*moved(learner, FLAG, MOUNT, HOST)):
             learner.solved()
         with learner.edited():  # as the manual of 0.5.0 has it
@@ -85,7 +85,7 @@ def test_restore(tmp_path, tools):
             learner.solved()
 
         learner.told("etcd uses cp1/var/lib/etcd, not")
-        shutil.rmtree(learner.folder / "cp1/var/lib/etcd-restored")
+        shutil.rmtree(learner.directory / "cp1/var/lib/etcd-restored")
         learner.follow_the_solution()
         learner.solved()
         assert "shop/database" in learner.etcdctl("get /registry/secrets --prefix --keys-only")

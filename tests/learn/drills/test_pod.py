@@ -19,7 +19,7 @@ def read(site, *changes):
     text = manifest_text(site.nodes[0], site.nodes)
     for change in changes:
         old, new = (
-            one.replace("DATA", "/var/lib/etcd").replace("ROOT", f"{site.folder}/cp1") for one in change
+            text.replace("DATA", "/var/lib/etcd").replace("ROOT", f"{site.directory}/cp1") for text in change
         )
         assert old in text
         text = text.replace(old, new)
@@ -48,7 +48,7 @@ def flag(text):
 )
 def test_the_member_gets_the_directory_that_a_container_would_see(site, changes, on_host, is_mounted):
     pod = read(site, *changes)
-    assert read_command_line(pod.arguments).values["data-dir"] == str(site.folder / on_host)
+    assert read_command_line(pod.arguments).values["data-dir"] == str(site.directory / on_host)
     assert pod.unmounted == (() if is_mounted else ("data-dir",))
 
 

@@ -6,13 +6,13 @@ import subprocess
 
 import pytest
 
-from miniraft.learn.lab.drills.site import NODE_FOLDERS, Site
+from miniraft.learn.lab.drills.site import NODE_DIRECTORIES, Site
 from miniraft.learn.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, install
 from tests.support.requirements import require_program
 
 # What is typed, and what it prints. ROOT is the drill's folder.
 SESSION = (
-    (f"sudo -E echo {' '.join(NODE_FOLDERS)}", " ".join(f"ROOT/cp1{one}" for one in NODE_FOLDERS)),
+    (f"sudo -E echo {' '.join(NODE_DIRECTORIES)}", " ".join(f"ROOT/cp1{path}" for path in NODE_DIRECTORIES)),
     (
         "sudo echo /etc/hosts /var/library '' --dir=/var/lib/a",
         "/etc/hosts /var/library  --dir=ROOT/cp1/var/lib/a",
@@ -56,22 +56,24 @@ SESSION = (
 
 
 @pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.programs)])
-def test_the_paths_of_a_node_lead_into_its_folder(tmp_path, shell):
+def test_the_paths_of_a_node_lead_into_its_directory(tmp_path, shell):
     if shell == "zsh":
         require_program("zsh")
     site = Site(tmp_path.resolve() / "my [drill]", "quota", 2379, 2)
     site.private.mkdir(parents=True)
     install(site)
     for node in site.nodes:
-        (folder := node.root / "etc/kubernetes/drill-test").mkdir(parents=True)
-        (folder / "a.yaml").write_text(f"{node.name} has /etc/kubernetes/pki\n")
+        (directory := node.root / "etc/kubernetes/drill-test").mkdir(parents=True)
+        (directory / "a.yaml").write_text(f"{node.name} has /etc/kubernetes/pki\n")
     (site.stand_ins / "etcdctl").write_text('#!/bin/sh\necho "[$ETCDCTL_ENDPOINTS]"\n')
     (site.stand_ins / "etcdctl").chmod(0o700)
     functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
     aliases = "shopt -s expand_aliases" if shell == "bash" else ""
     script = "\n".join((aliases, "alias ls='ls -1'", f". {functions}", *(typed for typed, _ in SESSION)))
-    environment = {"PATH": f"{site.stand_ins}:{os.environ['PATH']}", "MINIRAFT_DRILL": str(site.folder)}
+    environment = {"PATH": f"{site.stand_ins}:{os.environ['PATH']}", "MINIRAFT_DRILL": str(site.directory)}
     environment[ENDPOINT_VARIABLE] = "127.0.0.1:1"
     done = subprocess.run([shell, "-eu"], input=script, env=environment, capture_output=True, text=True)
     assert done.stderr == ""
-    assert done.stdout.replace(str(site.folder), "ROOT").splitlines() == [printed for _, printed in SESSION]
+    assert done.stdout.replace(str(site.directory), "ROOT").splitlines() == [
+        printed for _, printed in SESSION
+    ]

@@ -40,17 +40,17 @@ exec /bin/sleep 600
 
 @pytest.fixture
 def programs(tmp_path):
-    folder = tmp_path / "my programs"
-    folder.mkdir()
+    directory = tmp_path / "my programs"
+    directory.mkdir()
     for name in NAMES:
-        (folder / name).write_text(SCRIPT)
-        (folder / name).chmod(0o755)
-    return folder
+        (directory / name).write_text(SCRIPT)
+        (directory / name).chmod(0o755)
+    return directory
 
 
 @contextlib.contextmanager
-def started(folder, *words):
-    with running(folder, "--no-web", *words) as cluster:
+def started(directory, *words):
+    with running(directory, "--no-web", *words) as cluster:
         cluster.wait_for("^ready ")
         yield cluster
 
@@ -60,8 +60,8 @@ def new_cluster(programs, nodes):
     return (f"--nodes={nodes}", f"--base-port={first}", "--kubernetes", f"--programs={programs}")
 
 
-def pid_of(folder, name):
-    return until(lambda: components(folder)[name]["pid"], name)
+def pid_of(directory, name):
+    return until(lambda: components(directory)[name]["pid"], name)
 
 
 def test_a_missing_program_is_named_with_the_remedy_and_nothing_is_created(tmp_path, programs, monkeypatch):
@@ -91,9 +91,15 @@ def test_what_exits_is_started_again_and_what_was_killed_stays_down(tmp_path, pr
         cluster.wait_for("node1 apiserver was ended by signal 9; it is started again in 2 s")
         cluster.wait_for("node1 apiserver exited 3, and is started again in 4 s: Error: it is broken$")
         broken.unlink()
-        until(lambda: (one := components(tmp_path)["node1/apiserver"])["restarts"] >= 2 and one["pid"])
+        until(
+            lambda: (
+                (component := components(tmp_path)["node1/apiserver"])["restarts"] >= 2 and component["pid"]
+            )
+        )
 
-        states = {one["state"] for name, one in components(tmp_path).items() if name.startswith("node2")}
+        states = {
+            component["state"] for name, component in components(tmp_path).items() if name.startswith("node2")
+        }
         assert states == {"killed"}
         miniraft(tmp_path, "restart", "node2")
         assert components(tmp_path)["node2/scheduler"]["state"] == "running"
@@ -112,7 +118,7 @@ def test_what_exits_is_started_again_and_what_was_killed_stays_down(tmp_path, pr
         until(lambda: f"--etcd-servers={urls} " in miniraft(tmp_path, "logs", "node1/apiserver").stdout)
         assert "PYTHONPATH" not in miniraft(tmp_path, "logs", "node1/apiserver").stdout
 
-        pids = [one["pid"] for one in components(tmp_path).values() if one["pid"]]
+        pids = [component["pid"] for component in components(tmp_path).values() if component["pid"]]
         assert len(pids) == 5
         cluster.process.kill()
         until(lambda: not any(map(is_running, pids)), "the components to end with the cluster")
@@ -120,20 +126,20 @@ def test_what_exits_is_started_again_and_what_was_killed_stays_down(tmp_path, pr
 
 @pytest.mark.slow
 def test_the_next_start_continues_until_it_is_told_otherwise(tmp_path, programs):
-    folder = tmp_path / "cluster-data/kubernetes"
+    directory = tmp_path / "cluster-data/kubernetes"
     options = new_cluster(programs, 1)
     with started(tmp_path, *options, "--topology=external") as cluster:
         pid = pid_of(tmp_path, "node1/apiserver")
-        authority = (folder / "node1/pki/ca.crt").read_bytes()
+        ca = (directory / "node1/pki/ca.crt").read_bytes()
         variables = dict(
             word.split("=", 1) for word in shlex.split(miniraft(tmp_path, "env").stdout) if "=" in word
         )
-        assert all(Path(variables[name]).is_relative_to(folder) for name in ("KUBECONFIG", "KUBECACHEDIR"))
+        assert all(Path(variables[name]).is_relative_to(directory) for name in ("KUBECONFIG", "KUBECACHEDIR"))
         assert cluster.stop() == 0
         assert not is_running(pid)
     with started(tmp_path) as cluster:
         assert status(tmp_path)["kubernetes"]["topology"] == "external"
-        assert (folder / "node1/pki/ca.crt").read_bytes() == authority
+        assert (directory / "node1/pki/ca.crt").read_bytes() == ca
         cluster.stop()
     with started(tmp_path, "--no-kubernetes") as cluster:
         assert "kubernetes" not in status(tmp_path)
@@ -141,13 +147,13 @@ def test_the_next_start_continues_until_it_is_told_otherwise(tmp_path, programs)
         assert "start it with --kubernetes" in miniraft(tmp_path, "topology", "stacked", check=False).stderr
         cluster.stop()
     with started(tmp_path, *options[:2], "--fresh", "--yes") as cluster:
-        assert not folder.exists()
+        assert not directory.exists()
 
 
-def installation_in(folder, programs):
+def installation_in(directory, programs):
     """Writes the files of three nodes, and starts nothing."""
-    layout = layouts.plan(folder, 3, free_ports(6)[0], tls=True)
-    settings = lab_settings.Settings(lab_settings.folder_in(folder), free_ports(5)[0])
+    layout = layouts.plan(directory, 3, free_ports(6)[0], tls=True)
+    settings = lab_settings.LabSettings(lab_settings.directory_in(directory), free_ports(5)[0])
     lab_settings.save(settings)
     return Installation(settings, programs, LocalCluster(layout, forks=None))
 
@@ -157,7 +163,7 @@ def test_a_port_that_is_taken_is_named(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as other:
         for port in (other.getsockname()[1], layout.members[1].peer_port, 0, 70000):
             with pytest.raises(ClusterError, match=f"and {port} cannot be used: .*--kubernetes-port"):
-                lab_settings.check_ports(lab_settings.Settings(tmp_path, port), layout)
+                lab_settings.check_ports(lab_settings.LabSettings(tmp_path, port), layout)
 
 
 def test_the_files_are_named_as_by_kubeadm(tmp_path, programs):
@@ -171,13 +177,13 @@ def test_the_files_are_named_as_by_kubeadm(tmp_path, programs):
     assert found == {"sa.key", "sa.pub", *(f"{name}.{kind}" for name in pairs for kind in ("crt", "key"))}
     assert (third.pki / "etcd/server.crt").resolve() == tmp_path / "certs/n3-server.crt"
     assert (third.pki / "sa.pub").read_bytes() == (first.pki / "sa.pub").read_bytes()
-    leaf, authority = (
+    leaf, ca = (
         x509.load_pem_x509_certificate(file.read_bytes())
         for file in (third.pki / "apiserver.crt", first.pki / "ca.crt")
     )
-    leaf.verify_directly_issued_by(authority)
+    leaf.verify_directly_issued_by(ca)
     for name, server in (("admin", installation.settings.url), ("scheduler", third.url)):
-        file = third.folder / f"{name}.conf"
+        file = third.directory / f"{name}.conf"
         assert yaml.safe_load(file.read_text())["clusters"][0]["cluster"]["server"] == server
         assert file.stat().st_mode & 0o077 == 0
 

@@ -97,16 +97,16 @@ class Tab:
         self.until(lambda: self.time["nowUs"] == time_us and self.time["goalUs"] is None)
 
     def of_kind(self, *kinds):
-        return [one for one in self.records if one["kind"] in kinds]
+        return [record for record in self.records if record["kind"] in kinds]
 
     def last(self, kind, member=None):
-        records = (one for one in reversed(self.records) if one["kind"] == kind)
-        return next((one for one in records if one.get("member") == member), None)
+        records = (record for record in reversed(self.records) if record["kind"] == kind)
+        return next((record for record in records if record.get("member") == member), None)
 
     def names(self):
         """The voters, according to the latest records."""
         listed = self.last("membership")
-        return [one["name"] for one in listed["members"] if not one["learner"]] if listed else []
+        return [member["name"] for member in listed["members"] if not member["learner"]] if listed else []
 
     def others(self, *names):
         return [name for name in self.names() if name not in names]
@@ -124,4 +124,4 @@ class Tab:
         return name
 
     def events(self):
-        return [one["text"] for one in self.of_kind("event")]
+        return [event["text"] for event in self.of_kind("event")]

@@ -252,7 +252,7 @@ def test_a_deletion_is_undone_by_the_command_that_history_prints(tab):
 def test_endpoint_health_measures_the_clusters_time(tab):
     took_ms = re.findall(r"took = ([\d.]+)ms", tab.etcdctl("endpoint health")[1])
     assert len(took_ms) == 3
-    assert all(float(one) >= 40 for one in took_ms), "a read index takes two messages of 20 ms or more"
+    assert all(float(text) >= 40 for text in took_ms), "a read index takes two messages of 20 ms or more"
 
 
 def test_a_watch_outlives_its_member_and_prints_each_write_once(tab):

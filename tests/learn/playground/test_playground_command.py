@@ -51,7 +51,7 @@ def test_the_users_files_are_neither_replaced_nor_deleted(tmp_path, capsys):
     assert (site / "CNAME").read_text() == "mine"
 
 
-def test_a_folder_without_pyodide_is_refused_before_anything_is_written(tmp_path, capsys):
+def test_a_directory_without_pyodide_is_refused_before_anything_is_written(tmp_path, capsys):
     assert command.main(["--output", str(tmp_path / "site"), "--pyodide", str(tmp_path)]) == 1
     assert f"{tmp_path} has no pyodide.mjs" in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []

@@ -99,7 +99,7 @@ def test_of_five_members_only_the_three_write_and_all_agree_after_healing():
     tab.must("/heal")
     tab.until(lambda: len({str(tab.last("log", name)["entries"]) for name in tab.names()}) == 1)
     assert tab.get(first)["text"] == "kept"
-    assert any(one["step"] == "truncated" for one in tab.of_kind("event"))
+    assert any(event["step"] == "truncated" for event in tab.of_kind("event"))
 
 
 def test_a_single_link_loses_its_messages_only(tab):
@@ -108,7 +108,10 @@ def test_a_single_link_loses_its_messages_only(tab):
     tab.must("/partition", link=[first, cut_off], cut=True)
     tab.records = tab.of_kind("membership", "process", "answer")
     tab.advance(5000)
-    fates = {({one["from"], one["to"]} == {first, cut_off}, one["fate"]) for one in tab.of_kind("message")}
+    fates = {
+        ({message["from"], message["to"]} == {first, cut_off}, message["fate"])
+        for message in tab.of_kind("message")
+    }
     assert fates == {(True, "dropped"), (False, "sent")}
     assert tab.leader() == first
     assert tab.put("on", other)["ok"]
@@ -119,7 +122,9 @@ def step_to(tab, kind):
     """Steps until messages of a type are on their way, and returns them."""
     for _ in range(100):
         tab.must("/step")
-        if found := [one for one in tab.time["flights"] if one["type"] == kind and one["fate"] == "sent"]:
+        if found := [
+            flight for flight in tab.time["flights"] if flight["type"] == kind and flight["fate"] == "sent"
+        ]:
             return found
     raise AssertionError(f"no {kind} was sent")
 
@@ -148,7 +153,7 @@ def test_a_write_waits_for_its_delayed_entry_when_the_other_is_dropped(tab):
     tab.must("/delay", id=delayed["id"], ms=20)
     assert "not on its way" in refusal(tab, "/drop", id=dropped["id"])
     assert "from 1 to 60000" in refusal(tab, "/delay", id=delayed["id"], ms=0)
-    latest = {one["id"]: one for one in tab.of_kind("message")}
+    latest = {message["id"]: message for message in tab.of_kind("message")}
     assert (latest[dropped["id"]]["fate"], latest[delayed["id"]]["fate"]) == ("dropped", "delayed")
     [reply] = step_to(tab, "append reply")
     assert reply["from"] == delayed["to"]
@@ -166,10 +171,15 @@ def test_requests_for_votes_that_are_let_go_together_split_the_vote(seed):
     tab.must("/hold", on=True)
     tab.do("kill", first)
     tab.advance(500 + 700 * seed)
-    assert len([one for one in tab.page.run.cluster.network.flights.values() if one.fate == "held"]) == 4
+    assert (
+        len([flight for flight in tab.page.run.cluster.network.flights.values() if flight.fate == "held"])
+        == 4
+    )
     tab.must("/hold", on=False)
     assert tab.last("raft", tab.leader())["term"] > term + 1
     candidates = {
-        one["member"] for one in tab.of_kind("raft") if (one["role"], one["term"]) == ("candidate", term + 1)
+        record["member"]
+        for record in tab.of_kind("raft")
+        if (record["role"], record["term"]) == ("candidate", term + 1)
     }
     assert candidates == set(tab.others(first))

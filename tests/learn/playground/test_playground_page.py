@@ -29,15 +29,15 @@ new MutationObserver((_, observer) => {
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("playground")
-    build(folder)
-    return folder
+def directory(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("playground")
+    build(directory)
+    return directory
 
 
 @contextlib.contextmanager
-def serving(folder, handler=Files):
-    with ThreadingHTTPServer(("127.0.0.1", 0), partial(handler, directory=folder)) as server:
+def serving(directory, handler=Files):
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(handler, directory=directory)) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         try:
@@ -48,8 +48,8 @@ def serving(folder, handler=Files):
 
 
 @pytest.fixture(scope="module")
-def url(folder):
-    with serving(folder) as url:
+def url(directory):
+    with serving(directory) as url:
         yield url
 
 
@@ -77,7 +77,7 @@ def page(url, browser):
     yield page
     page.close()
     assert [text for text in output if "ERR_" not in text and "Failed to fetch" not in text] == []
-    assert [one for one in requested if not one.startswith(url)] == []
+    assert [address for address in requested if not address.startswith(url)] == []
 
 
 def leader(page, other_than=""):
@@ -109,15 +109,15 @@ def test_python_starts_as_usual_where_its_memory_cannot_be_restored(url, browser
         leader(page)
 
 
-def test_the_user_names_another_pyodide(folder, browser, tmp_path):
+def test_the_user_names_another_pyodide(directory, browser, tmp_path):
     class ForAnyPage(Files):
         def end_headers(self):
             self.send_header("Access-Control-Allow-Origin", "*")
             super().end_headers()
 
-    build(tmp_path / "copied", str(folder / "python"))
-    assert filecmp.dircmp(folder / "python", tmp_path / "copied" / "python").left_only == []
-    with serving(folder / "python", ForAnyPage) as elsewhere:
+    build(tmp_path / "copied", str(directory / "python"))
+    assert filecmp.dircmp(directory / "python", tmp_path / "copied" / "python").left_only == []
+    with serving(directory / "python", ForAnyPage) as elsewhere:
         build(tmp_path / "linked", elsewhere)
         assert list((tmp_path / "linked").rglob("*.wasm")) == []
         with serving(tmp_path / "linked") as url, contextlib.closing(browser.new_page()) as page:
@@ -135,9 +135,9 @@ def test_an_unsupported_browser_shows_an_error(url, browser):
         wait_for_text(page, ".welcome .bad", "This does not work in this browser")
 
 
-def test_the_page_opened_as_a_file_says_how_to_serve_it(folder, browser):
+def test_the_page_opened_as_a_file_says_how_to_serve_it(directory, browser):
     with contextlib.closing(browser.new_page()) as page:
-        page.goto((folder / "index.html").as_uri())
+        page.goto((directory / "index.html").as_uri())
         wait_for_text(page, "#leads", "run miniraft playground")
         assert page.locator("main").is_hidden()
 

@@ -64,7 +64,11 @@ def random_run(seed, requests=40):
 
 def story(tab):
     """All that the page knows, but for the pulses and messages, which are left out while seeking."""
-    return [one for one in tab.records if one["kind"] not in ("pulse", "message")], tab.printed, tab.writer
+    return (
+        [record for record in tab.records if record["kind"] not in ("pulse", "message")],
+        tab.printed,
+        tab.writer,
+    )
 
 
 def replayed(link, **options):

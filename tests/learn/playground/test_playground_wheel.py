@@ -21,39 +21,41 @@ PIP = ("--quiet", "--disable-pip-version-check", "--no-deps")
 pytestmark = [pytest.mark.timeout(1800), pytest.mark.programs]
 
 
-def run(folder, *words):
-    return subprocess.run(words, cwd=folder, env=plain_environment(), capture_output=True, text=True)
+def run(directory, *words):
+    return subprocess.run(words, cwd=directory, env=plain_environment(), capture_output=True, text=True)
 
 
 @pytest.fixture(scope="module")
 def miniraft(tmp_path_factory):
     """The installed program. Its dependencies are links to ours, because installing them takes long."""
-    folder = tmp_path_factory.mktemp("wheel")
-    built = run(folder, sys.executable, "-m", "pip", "wheel", *PIP, ROOT)
+    directory = tmp_path_factory.mktemp("wheel")
+    built = run(directory, sys.executable, "-m", "pip", "wheel", *PIP, ROOT)
     require(built.returncode == 0, "hatchling, to build a wheel", f"pip said: {built.stderr[-500:]}")
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder / "venv"], check=True)
-    (packages,) = folder.glob("venv/lib/python*/site-packages")
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory / "venv"], check=True)
+    (packages,) = directory.glob("venv/lib/python*/site-packages")
     for ours in Path(sysconfig.get_path("purelib")).iterdir():
         if not re.search(r"miniraft|wasmsh|\.pth$|__pycache__", ours.name):
             (packages / ours.name).symlink_to(ours)
-    python = folder / "venv" / "bin" / "python"
-    installed = run(folder, python, "-m", "pip", "install", "--no-compile", *PIP, *folder.glob("*.whl"))
+    python = directory / "venv" / "bin" / "python"
+    installed = run(directory, python, "-m", "pip", "install", "--no-compile", *PIP, *directory.glob("*.whl"))
     assert installed.returncode == 0, installed.stderr
     return python.with_name("miniraft")
 
 
 @contextlib.contextmanager
-def serving(folder, *words):
+def serving(directory, *words):
     """Yields the URL that a command prints. It has to end on SIGTERM, and leave no files."""
-    environment = plain_environment() | {"TMPDIR": str(folder)}
-    with subprocess.Popen(words, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as process:
+    environment = plain_environment() | {"TMPDIR": str(directory)}
+    with subprocess.Popen(
+        words, cwd=directory, env=environment, stdout=subprocess.PIPE, text=True
+    ) as process:
         try:
             urls = (re.search(r"http://127\.0\.0\.1:\d\d+/\S*", line) for line in process.stdout)
             yield next(filter(None, urls))[0]
         finally:
             process.terminate()
             process.communicate()
-    assert (process.returncode, os.listdir(folder)) == (0, [])  # noqa: PTH208
+    assert (process.returncode, os.listdir(directory)) == (0, [])  # noqa: PTH208
 
 
 def test_the_error_installs_the_extra_and_then_the_playground_runs(miniraft, tmp_path):

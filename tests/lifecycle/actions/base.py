@@ -80,7 +80,7 @@ class Operator:
         self.interruption = None
 
     def any_voter(self, but=None):
-        return self.random.choice([one for one in self.cluster.serving_voters() if one is not but])
+        return self.random.choice([voter for voter in self.cluster.serving_voters() if voter is not but])
 
     def write(self, count):
         self.cluster.until(self.traffic.hurry(count), f"{count} writes to be acknowledged")

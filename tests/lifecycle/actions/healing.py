@@ -35,12 +35,14 @@ def _asks_to_be_added(member):
 def _wait_for_new_voter(operator, member):
     def is_back():
         listed = _members(operator, member)
-        is_listed = any(member.peer_url in one.peerURLs for one in listed)
+        is_listed = any(member.peer_url in entry.peerURLs for entry in listed)
         # If the leader's flags lack the member, and that leader has not removed it itself
         if not is_listed and _is_unwanted_by_some(operator, member) and _asks_to_be_added(member):
             request = pb.MemberAddRequest(peerURLs=[member.peer_url])
             operator.any_voter(member).call(rpcs.MEMBER_ADD, request)
-        return any(one.name == member.name and member.id != one.ID and not one.isLearner for one in listed)
+        return any(
+            entry.name == member.name and member.id != entry.ID and not entry.isLearner for entry in listed
+        )
 
     operator.request("healing", member, is_back)
     operator.wait_until_serving(member)
@@ -94,7 +96,7 @@ class LoseVolume(_Healed):
 
 
 @dataclass
-class RemoveWanted(_Healed):
+class RemoveDesired(_Healed):
     name: str
     steps = ("removal", "healing")
 
@@ -105,7 +107,7 @@ class RemoveWanted(_Healed):
         member = operator.cluster.members[self.name]
 
         def is_removed():
-            if all(member.id != one.ID for one in _members(operator, member)):
+            if all(member.id != entry.ID for entry in _members(operator, member)):
                 return True
             return operator.any_voter(member).call(rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member.id))
 

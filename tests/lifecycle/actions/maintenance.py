@@ -38,7 +38,7 @@ class Defragment(Action):
             operator.request(
                 "defragmentation",
                 member,
-                lambda one=member: one.call(rpcs.DEFRAGMENT, pb.DefragmentRequest()),
+                lambda target=member: target.call(rpcs.DEFRAGMENT, pb.DefragmentRequest()),
             )
 
 
@@ -61,10 +61,12 @@ class DefragmentOffline(Action):
 
     def run(self, operator):
         member = operator.cluster.members[self.name]
-        command, folder = ("defrag", f"--data-dir={member.data}"), member.data / "member" / "snap"
+        command, directory = ("defrag", f"--data-dir={member.data}"), member.data / "member" / "snap"
         operator.cluster.stop([member], self.number)
-        files = set(folder.iterdir())
-        if not operator.kill_etcdutl(self.steps[0], command, has_begun=lambda: set(folder.iterdir()) - files):
+        files = set(directory.iterdir())
+        if not operator.kill_etcdutl(
+            self.steps[0], command, has_begun=lambda: set(directory.iterdir()) - files
+        ):
             operator.etcdutl(*command)
         operator.start(member)
 

@@ -27,7 +27,7 @@ def _change(operator, step, member, is_done, rpc, request):
 
 def add(operator, member, as_learner):
     def find(listed):
-        return next((one for one in listed if member.peer_url in one.peerURLs), None)
+        return next((entry for entry in listed if member.peer_url in entry.peerURLs), None)
 
     cluster, request = operator.cluster, pb.MemberAddRequest(peerURLs=[member.peer_url], isLearner=as_learner)
     listed = _change(operator, "addition", operator.any_voter(), find, rpcs.MEMBER_ADD, request)
@@ -49,7 +49,7 @@ def remove(operator, member, returns=False):
     """Removes a member and wipes its disk. If it is running or `returns`, it must stop by itself."""
 
     def is_gone(listed):
-        return all(member.id != one.ID for one in listed)
+        return all(member.id != entry.ID for entry in listed)
 
     cluster, member.excuse = operator.cluster, _REMOVED
     _change(operator, "removal", member, is_gone, rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member.id))
@@ -113,7 +113,7 @@ class Promote(Action):
         member = operator.cluster.members[self.name]
 
         def votes(listed):
-            return any(member.id == one.ID and not one.isLearner for one in listed)
+            return any(member.id == entry.ID and not entry.isLearner for entry in listed)
 
         _change(
             operator, "promotion", member, votes, rpcs.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=member.id)
@@ -206,7 +206,7 @@ class MoveLeader(Action):
 
 def _update(operator, member, url):
     def has_moved(listed):
-        return any(url in one.peerURLs for one in listed)
+        return any(url in entry.peerURLs for entry in listed)
 
     request = pb.MemberUpdateRequest(ID=member.id, peerURLs=[url])
     _change(operator, "update", member, has_moved, rpcs.MEMBER_UPDATE, request)

@@ -36,10 +36,10 @@ def _replace(operator, member, log=None):
     add(operator, member, member.is_learner)
 
 
-def _exchange(member, folder):
+def _exchange(member, directory):
     """Puts another folder in the place of the member's data directory."""
     member.wipe()
-    folder.rename(member.data)
+    directory.rename(member.data)
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Wipe(_Mistake):
 
 
 @dataclass
-class StartOldCopy(_Mistake):
+class StartStaleDirectory(_Mistake):
     name: str
     is_current_lost: bool
     steps = ("start",)

@@ -23,7 +23,7 @@ def cut_off(operator, minority):
     def cut(members):
         request = observer_pb2.CutRequest(members=[member.id for member in members])
         for other in others:
-            cluster.until(lambda one=other: one.call(_CUT, request), f"{other.name} to set its links")
+            cluster.until(lambda target=other: target.call(_CUT, request), f"{other.name} to set its links")
 
     operator.traffic.hurry(20)
     cut(minority)

@@ -27,7 +27,7 @@ def take_snapshot(operator, member):
 
 
 def keep_backup(operator, snapshot, contents):
-    file = operator.cluster.folder / f"backup-{len(operator.backups) + 1}.db"
+    file = operator.cluster.directory / f"backup-{len(operator.backups) + 1}.db"
     file.write_bytes(snapshot)
     status = operator.etcdutl("snapshot", "status", file, "--write-out=json")
     operator.backups.append(Backup(file, contents, json.loads(status.splitlines()[-1])["revision"]))

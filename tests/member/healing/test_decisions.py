@@ -4,11 +4,11 @@ import pytest
 
 from miniraft.member.healing.decisions import (
     Change,
+    DesiredMembers,
     Holding,
     Sighting,
     Situation,
     Start,
-    Wanted,
     is_disowned,
     next_step,
     place_for_empty,
@@ -23,7 +23,7 @@ EMPTY, LOADING = Sighting(is_empty=True), Sighting()
 CLUSTER = 77
 
 
-def wanted(replicas, running=0):
+def desired(replicas, running=0):
     return pods("db", ("db-1", ("https://db-1.db:2380",)), replicas, running)
 
 
@@ -42,8 +42,8 @@ def cluster(members, *, has_leader=True, applied_index=50):
 
 
 def step(goal, members, *, leader=0, down=(), empty=(), absent=()):
-    active = {one.id for one in members} - {10 + ordinal for ordinal in (*down, *empty)}
-    now = Situation(10 + leader, members, active, {f"db-{one}": EMPTY for one in empty})
+    active = {member.id for member in members} - {10 + ordinal for ordinal in (*down, *empty)}
+    now = Situation(10 + leader, members, active, {f"db-{ordinal}": EMPTY for ordinal in empty})
     found = next_step(goal, now._replace(absent=[10 + ordinal for ordinal in absent]))
     return found.change, found.name
 
@@ -57,18 +57,18 @@ def test_only_the_pods_own_name_is_replaced_in_its_url():
 @pytest.mark.parametrize(
     ("name", "goal", "sightings", "start"),
     [
-        ("db-0", wanted(3), {"db-1": EMPTY, "db-2": EMPTY}, Start.FOUND),
-        ("db-1", wanted(3), {"db-0": EMPTY, "db-2": EMPTY}, Start.WAIT),
-        ("db-0", wanted(3), {"db-1": EMPTY}, Start.WAIT),
-        ("db-0", wanted(3), {"db-1": EMPTY, "db-2": LOADING}, Start.WAIT),
-        ("db-0", wanted(1), {}, Start.FOUND),
-        ("db-0", wanted(1, running=3), {}, Start.WAIT),
-        ("db-0", wanted(0), {}, Start.WAIT),
+        ("db-0", desired(3), {"db-1": EMPTY, "db-2": EMPTY}, Start.BOOTSTRAP),
+        ("db-1", desired(3), {"db-0": EMPTY, "db-2": EMPTY}, Start.WAIT),
+        ("db-0", desired(3), {"db-1": EMPTY}, Start.WAIT),
+        ("db-0", desired(3), {"db-1": EMPTY, "db-2": LOADING}, Start.WAIT),
+        ("db-0", desired(1), {}, Start.BOOTSTRAP),
+        ("db-0", desired(1, running=3), {}, Start.WAIT),
+        ("db-0", desired(0), {}, Start.WAIT),
     ],
 )
-def test_the_first_member_founds_when_all_are_empty(name, goal, sightings, start):
-    assert place_for_empty(name, goal, sightings, may_found=True).start is start
-    assert place_for_empty(name, goal, sightings, may_found=False).start is Start.WAIT
+def test_the_first_member_bootstraps_when_all_are_empty(name, goal, sightings, start):
+    assert place_for_empty(name, goal, sightings, may_bootstrap=True).start is start
+    assert place_for_empty(name, goal, sightings, may_bootstrap=False).start is Start.WAIT
 
 
 @pytest.mark.parametrize(
@@ -83,14 +83,14 @@ def test_the_first_member_founds_when_all_are_empty(name, goal, sightings, start
 )
 def test_an_empty_member_takes_only_a_place_that_was_never_used(own, has_leader, start):
     sightings = {"db-0": cluster([*voters(2), own], has_leader=has_leader)}
-    assert place_for_empty("db-2", wanted(3), sightings, may_found=True).start is start
+    assert place_for_empty("db-2", desired(3), sightings, may_bootstrap=True).start is start
 
 
 @pytest.mark.parametrize("has_leader", [False, True])
-def test_an_empty_founder_does_not_pass_for_itself_by_the_first_member_list(has_leader):
+def test_an_empty_bootstrap_member_does_not_pass_for_itself_by_the_first_member_list(has_leader):
     """A learner has that list from its snapshot, until the next entries come."""
     first = cluster([member(0, has_run=False)], has_leader=has_leader, applied_index=1)
-    assert place_for_empty("db-0", wanted(3), {"db-1": first}, may_found=True).start is Start.WAIT
+    assert place_for_empty("db-0", desired(3), {"db-1": first}, may_bootstrap=True).start is Start.WAIT
 
 
 def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
@@ -102,8 +102,8 @@ def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
     for other in ({"cluster_id": 78}, {"lineage": 5}):
         assert not is_disowned(held, cluster(voters(2))._replace(**other))
         assert is_disowned(held._replace(is_removed=True), cluster(voters(2))._replace(**other))
-    assert place_for_held("db-2", wanted(3), {"db-0": cluster(voters(2))}, held).start is Start.SET_ASIDE
-    assert place_for_held("db-2", wanted(2), {"db-0": cluster(voters(2))}, held).start is Start.WAIT
+    assert place_for_held("db-2", desired(3), {"db-0": cluster(voters(2))}, held).start is Start.SET_ASIDE
+    assert place_for_held("db-2", desired(2), {"db-0": cluster(voters(2))}, held).start is Start.WAIT
 
 
 @pytest.mark.parametrize(
@@ -115,59 +115,61 @@ def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
         (cluster(voters(3)), Start.SET_ASIDE),
     ],
 )
-def test_a_restored_member_alone_founds_like_an_empty_one(other, start):
+def test_a_restored_member_alone_bootstraps_like_an_empty_one(other, start):
     held = Holding(1, 1, DirectoryIdentity(9, 5, False), RESTORED_INDEX, RESTORED_INDEX, is_alone=True)
-    assert place_for_held("db-0", wanted(3), {"db-1": EMPTY, "db-2": other}, held).start is start
+    assert place_for_held("db-0", desired(3), {"db-1": EMPTY, "db-2": other}, held).start is start
 
 
 def test_a_member_is_replaced_if_it_is_empty_and_the_others_have_a_majority():
-    assert step(wanted(3), voters(3), empty=[2]) == (Change.REMOVE, "db-2")
-    assert step(wanted(3), voters(3), down=[2])[0] is Change.NONE
-    assert step(wanted(3), voters(3), down=[1], empty=[2])[0] is Change.NONE
-    assert step(wanted(3), voters(2), empty=[2]) == (Change.ADD, "db-2")
+    assert step(desired(3), voters(3), empty=[2]) == (Change.REMOVE, "db-2")
+    assert step(desired(3), voters(3), down=[2])[0] is Change.NONE
+    assert step(desired(3), voters(3), down=[1], empty=[2])[0] is Change.NONE
+    assert step(desired(3), voters(2), empty=[2]) == (Change.ADD, "db-2")
 
 
 def test_a_learner_is_promoted_once_it_is_recorded_and_keeps_up():
-    assert step(wanted(2), [member(0), member(1, is_learner=True)]) == (Change.PROMOTE, "db-1")
-    assert step(wanted(2), [member(0), member(1, is_learner=True)], down=[1])[0] is Change.NONE
-    assert step(wanted(2), [member(0), member(1, is_learner=True, has_run=False)])[0] is Change.NONE
-    assert step(wanted(2), [member(0, has_run=False)], empty=[1])[0] is Change.NONE
+    assert step(desired(2), [member(0), member(1, is_learner=True)]) == (Change.PROMOTE, "db-1")
+    assert step(desired(2), [member(0), member(1, is_learner=True)], down=[1])[0] is Change.NONE
+    assert step(desired(2), [member(0), member(1, is_learner=True, has_run=False)])[0] is Change.NONE
+    assert step(desired(2), [member(0, has_run=False)], empty=[1])[0] is Change.NONE
 
 
-def test_only_a_learner_that_has_long_been_silent_makes_room():
+def test_only_a_learner_that_has_long_been_silent_is_removed_for_another():
     members = [member(0), member(1, is_learner=True)]
-    assert step(wanted(3), members, down=[1], empty=[2])[0] is Change.NONE
-    assert step(wanted(3), members, down=[1], empty=[2], absent=[1]) == (Change.REMOVE, "db-1")
+    assert step(desired(3), members, down=[1], empty=[2])[0] is Change.NONE
+    assert step(desired(3), members, down=[1], empty=[2], absent=[1]) == (Change.REMOVE, "db-1")
 
 
 def test_surplus_members_go_one_by_one_and_never_as_leader():
-    assert step(wanted(3), voters(5), down=[4]) == (Change.REMOVE, "db-4")
-    assert step(wanted(1), voters(3), leader=2) == (Change.HAND_OVER, "db-0")
-    assert step(wanted(1), voters(3), leader=2, down=[0])[0] is Change.NONE
-    assert step(wanted(3), voters(5), leader=2, down=[0, 1])[0] is Change.NONE
-    assert step(wanted(0), voters(3))[0] is Change.NONE
+    assert step(desired(3), voters(5), down=[4]) == (Change.REMOVE, "db-4")
+    assert step(desired(1), voters(3), leader=2) == (Change.HAND_OVER, "db-0")
+    assert step(desired(1), voters(3), leader=2, down=[0])[0] is Change.NONE
+    assert step(desired(3), voters(5), leader=2, down=[0, 1])[0] is Change.NONE
+    assert step(desired(0), voters(3))[0] is Change.NONE
 
 
 def test_a_pod_is_moved_only_once_it_answers_at_its_own_address():
     members = [member(0), member(1)._replace(peer_urls=("http://db-1.old:2380",)), member(2)]
-    assert [wanted(3).is_listed_elsewhere(one) for one in members] == [False, True, False]
-    now = Situation(members[0].id, members, [one.id for one in members], {})
-    assert next_step(wanted(3), now).change is Change.NONE
-    assert next_step(wanted(3), now._replace(moved=["db-1"]))[:3] == (Change.MOVE, "db-1", members[1].id)
+    assert [desired(3).is_listed_elsewhere(member) for member in members] == [False, True, False]
+    now = Situation(members[0].id, members, [member.id for member in members], {})
+    assert next_step(desired(3), now).change is Change.NONE
+    assert next_step(desired(3), now._replace(moved=["db-1"]))[:3] == (Change.MOVE, "db-1", members[1].id)
 
 
 def test_members_added_by_hand_are_left_alone():
-    assert step(Wanted(wanted(3).members), [*voters(4), member(4, is_learner=True)])[0] is Change.NONE
-    assert step(wanted(3), [*voters(3), member(3)._replace(name="backup")])[0] is Change.NONE
+    assert (
+        step(DesiredMembers(desired(3).members), [*voters(4), member(4, is_learner=True)])[0] is Change.NONE
+    )
+    assert step(desired(3), [*voters(3), member(3)._replace(name="backup")])[0] is Change.NONE
 
 
 def test_optional_members_join_only_after_all_others_vote():
-    goal = Wanted(wanted(5).members, optional=("db-3", "db-4"))
+    goal = DesiredMembers(desired(5).members, optional=("db-3", "db-4"))
     assert step(goal, voters(2), empty=[3, 4]) == (Change.NONE, "db-3")
     assert step(goal, voters(3), empty=[3, 4]) == (Change.ADD, "db-3")
 
 
 def test_an_optional_member_that_is_down_is_removed_only_once_it_is_retired():
-    goal = Wanted(wanted(3).members, optional=("db-3", "db-4"))
+    goal = DesiredMembers(desired(3).members, optional=("db-3", "db-4"))
     assert step(goal, voters(5), down=[3, 4]) == (Change.NONE, "")
     assert step(goal._replace(retired=["db-4"]), voters(5), down=[3, 4]) == (Change.REMOVE, "db-4")

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from miniraft.common.tasks import Future, Task
-from miniraft.member.healing.decisions import Sighting, Start, Wanted
+from miniraft.member.healing.decisions import DesiredMembers, Sighting, Start
 from miniraft.member.healing.healer import LISTEN_MS, Healer
 from miniraft.member.identity.ids import healed_member_id
 from miniraft.member.membership.member_list import MemberInfo
@@ -45,7 +45,7 @@ class Around:
     """The surroundings of n1, whose flags list `names`. `answers`: by URL; a Future is a late answer."""
 
     def __init__(self, *names):
-        self.wanted = Wanted({name: urls(name) for name in names})
+        self.desired = DesiredMembers({name: urls(name) for name in names})
         self.answers, self.lines, self.time_ms = {}, [], 0
         self.healer = Healer("n1", self)
         self._sleeping = Future()
@@ -64,8 +64,8 @@ class Around:
     def log(self, _level, message, **_fields):
         self.lines.append(message)
 
-    def read_wanted(self):
-        return resolved(self.wanted)
+    def read_desired(self):
+        return resolved(self.desired)
 
     def look_at(self, _name, at):
         answer = self.answers.get(at)
@@ -83,13 +83,13 @@ class Leader:
             member_id=1,
             cluster=SimpleNamespace(members=lambda: tuple(self.members)),
             raft=SimpleNamespace(
-                progress=lambda: [SimpleNamespace(member_id=one.id, match=9) for one in self.members],
+                progress=lambda: [SimpleNamespace(member_id=member.id, match=9) for member in self.members],
                 barriers=(),
             ),
             config=SimpleNamespace(max_learners=1),
         )
         self.host = SimpleNamespace(
-            connected_since_ms=lambda one: None if one in down else 0, random=Random(1)
+            connected_since_ms=lambda member_id: None if member_id in down else 0, random=Random(1)
         )
         self.changes = SimpleNamespace(make_planned=lambda change: resolved(self.made.append(change)))
 
@@ -107,7 +107,9 @@ def test_a_leader_drops_answers_from_before_a_change_of_its_member_list(meanwhil
     leader.look_around(around)
     leader.members[2] = meanwhile
     late.resolve(EMPTY)
-    assert leader.made == [ConfigChange(kind=ConfigChange.REMOVE, member_id=one) for one in removed]
+    assert leader.made == [
+        ConfigChange(kind=ConfigChange.REMOVE, member_id=member_id) for member_id in removed
+    ]
 
 
 @pytest.mark.parametrize(("flags", "host"), [(["n1"], "n3"), (["n1", "n2", "n3"], "moved")])
@@ -134,13 +136,13 @@ def test_a_later_leader_promotes_a_healing_learner_but_not_an_operators(learner_
     assert bool(leader.made) == is_promoted
 
 
-def test_a_member_alone_in_its_flags_founds_a_cluster_only_after_listening():
+def test_a_member_alone_in_its_flags_bootstraps_a_cluster_only_after_listening():
     around = Around("n1")
     places = start(around.healer.find_place(None))
     around.advance(LISTEN_MS - 1)
     assert not places
     around.advance(1)
-    assert [place.start for place in places] == [Start.FOUND]
+    assert [place.start for place in places] == [Start.BOOTSTRAP]
 
 
 def test_a_member_that_was_called_waits_for_the_callers_cluster_and_joins_it():
@@ -157,7 +159,7 @@ def test_a_member_that_was_called_waits_for_the_callers_cluster_and_joins_it():
     assert [(place.start, place.member) for place in places] == [(Start.JOIN, learner)]
 
 
-def test_a_member_that_has_set_data_aside_founds_no_cluster():
+def test_a_member_that_has_set_data_aside_bootstraps_no_cluster():
     around = Around("n1")
     places = start(around.healer.find_place(None, has_former_data=True))
     around.advance(10 * LISTEN_MS)

@@ -11,9 +11,9 @@ from miniraft.member.healing.healer import Healer
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.log_pb2 import ConfigChange
 
-WANTED = pods("db", ("db-0", ("https://db-0.db:2380",)), 3)
-LEADER = MemberInfo(10, "db-0", WANTED.members["db-0"], (), False, 1 << 63)
-LEARNER = MemberInfo(11, "db-1", WANTED.members["db-1"], (), True, 0)
+DESIRED = pods("db", ("db-0", ("https://db-0.db:2380",)), 3)
+LEADER = MemberInfo(10, "db-0", DESIRED.members["db-0"], (), False, 1 << 63)
+LEARNER = MemberInfo(11, "db-1", DESIRED.members["db-1"], (), True, 0)
 
 
 def resolved(value):
@@ -28,7 +28,7 @@ def test_a_learner_keeps_its_place_while_it_receives_its_data(is_connected, remo
     around = SimpleNamespace(
         now_ms=lambda: 0,
         log=lambda *_, **__: None,
-        read_wanted=lambda: resolved(WANTED),
+        read_desired=lambda: resolved(DESIRED),
         look_at=lambda name, _: resolved(Sighting(is_empty=True) if name == "db-2" else None),
     )
     member = SimpleNamespace(
@@ -48,4 +48,4 @@ def test_a_learner_keeps_its_place_while_it_receives_its_data(is_connected, remo
     assert changes == [], "one that has just been added may still be starting"
     around.now_ms = lambda: 30_000
     asyncio.run(healer._lead(service, committed=50))
-    assert changes == [ConfigChange(kind=ConfigChange.REMOVE, member_id=one) for one in removed]
+    assert changes == [ConfigChange(kind=ConfigChange.REMOVE, member_id=member_id) for member_id in removed]

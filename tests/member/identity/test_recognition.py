@@ -96,15 +96,15 @@ def test_a_member_that_ran_an_earlier_release_may_be_upgraded_but_not_wiped(inca
     assert compare(peer.rule.introduce(1), Introduction(CLUSTER, 1, "n1")) is None
 
 
-def test_an_old_copy_is_refused_until_it_has_recorded_that_it_is_one():
+def test_a_stale_directory_is_refused_until_it_has_recorded_that_it_is_one():
     peer = One(2, (listed(1, held_index=20), *RUNNING[1:]), end=30)
     copy, current, full = One(1, end=19), One(1, end=20), One(1, end=19)
-    assert peer.meet(copy) == (Difference.OLD_COPY, False)
+    assert peer.meet(copy) == (Difference.STALE_DIRECTORY, False)
     assert (copy.meet(peer), peer.meet(copy)) == (None, None)
     assert [stored.is_catching_up for stored in copy.stored] == [True]
     assert (current.meet(peer), current.stored) == (None, [])
     full.rule.store_identity = lambda _: False
-    assert full.meet(peer) == peer.meet(full) == (Difference.OLD_COPY, False)
+    assert full.meet(peer) == peer.meet(full) == (Difference.STALE_DIRECTORY, False)
 
 
 def test_a_member_left_out_of_a_restore_stops_once_the_restored_majority_has_a_leader():

@@ -6,21 +6,22 @@ from miniraft.member.identity.introduction import Difference
 from miniraft.member.identity.rules import RULES, Action, Fact, action_for, rule_for
 
 CLUSTER, LINEAGE, DIRECTORY = Difference.CLUSTER, Difference.LINEAGE, Difference.DIRECTORY
-ENTRIES, OLD_COPY = Difference.ENTRIES, Difference.OLD_COPY
-WIPED_FIRST = "NEW JUST_FOUNDED SOLE_VOTER HAS_LEADER HAS_PLACE REPLACED PEER_ESTABLISHED"
+ENTRIES, STALE_DIRECTORY = Difference.ENTRIES, Difference.STALE_DIRECTORY
+WIPED_FIRST = "NEW JUST_BOOTSTRAPPED SOLE_VOTER HAS_LEADER HAS_PLACE REPLACED PEER_ESTABLISHED"
 RUNNING_PEER = "LISTED HAS_PLACE PEER_IS_MEMBER PEER_ESTABLISHED"
 
 # Row -> the difference, the facts, the action, and the one fact whose opposite leads to another action
 MEETINGS = {
     "a leftover does not stop a sole voter that serves": (
-        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING HAS_PLACE", "GO_ON", "PEER_HAS_LEADER"),
+        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING HAS_PLACE", "GO_ON", "PEER_HAS_LEADER"),
     "an old copy that took writes alone gives way to its cluster": (
-        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING WENT_ON PEER_HAS_LEADER", "STOP_FORKED", "WENT_ON"),
-    "an old copy catches up": (OLD_COPY, f"FORGOT HAS_LEADER {RUNNING_PEER}", "CATCH_UP", "LISTED"),
+        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING WENT_ON PEER_HAS_LEADER", "STOP_FORKED",
+        "WENT_ON"),
+    "an old copy catches up": (STALE_DIRECTORY, f"FORGOT HAS_LEADER {RUNNING_PEER}", "CATCH_UP", "LISTED"),
     "an old copy without a leader believes a caller": (
-        OLD_COPY, "FORGOT HAS_PLACE", "CATCH_UP", "HAS_LEADER"),
+        STALE_DIRECTORY, "FORGOT HAS_PLACE", "CATCH_UP", "HAS_LEADER"),
     "an old copy that leads alone believes a caller": (
-        OLD_COPY, "FORGOT SOLE_VOTER HAS_LEADER SERVING PEER_HAS_LEADER", "CATCH_UP", "SOLE_VOTER"),
+        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING PEER_HAS_LEADER", "CATCH_UP", "SOLE_VOTER"),
     "a sole voter with other entries gives way to its cluster": (
         ENTRIES, "SOLE_VOTER HAS_LEADER HAS_PLACE PEER_HAS_LEADER", "STOP_FORKED", "PEER_HAS_LEADER"),
     "any other caller changes nothing": (None, "REMOVED PEER_HAS_LEADER", "GO_ON", "LISTED"),
@@ -58,8 +59,10 @@ def test_a_row_decides_its_meeting(row, monkeypatch):
     assert action_for(difference, facts) is not Action[action], "the row is not needed"
 
 
-def test_an_old_copy_that_took_no_writes_is_stopped_only_by_its_removal():
+def test_a_stale_directory_that_took_no_writes_is_stopped_only_by_its_removal():
     rules = [
-        rule for rule in RULES.values() if OLD_COPY in rule.differences and Fact.WENT_ON not in rule.when
+        rule
+        for rule in RULES.values()
+        if STALE_DIRECTORY in rule.differences and Fact.WENT_ON not in rule.when
     ]
     assert {rule.action for rule in rules} == {Action.GO_ON, Action.CATCH_UP, Action.STOP_REMOVED}

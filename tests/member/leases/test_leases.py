@@ -97,7 +97,7 @@ def checkpoints(node):
                 _, kind, _, request = decode_proposal(entry.data)
                 if kind == RequestKind.LEASE_CHECKPOINT:
                     batch = LeaseCheckpointRequest.FromString(request).checkpoints
-                    found.append([(one.ID, one.remaining_TTL) for one in batch])
+                    found.append([(checkpoint.ID, checkpoint.remaining_TTL) for checkpoint in batch])
     return found
 
 
@@ -339,7 +339,7 @@ def test_a_lease_granted_between_two_ticks_does_not_expire_early(cluster):
         cluster.pump()
     while granted_ms:
         cluster.tick()
-        for lease_id in [one for one in granted_ms if not exists(cluster, one)]:
+        for lease_id in [lease_id for lease_id in granted_ms if not exists(cluster, lease_id)]:
             assert cluster.now_ms >= granted_ms.pop(lease_id) + 3000
 
 

@@ -34,7 +34,7 @@ def drawn_log(random):
         entries = [partial(put, key=key), partial(delete, key=key), partial(delete, key=b"k", range_end=b"l")]
         if oldest <= keyspace.revision:
             revisions = keyspace.revision, random.randint(oldest, keyspace.revision)
-            entries += [partial(compact, revision=one, finish=False) for one in revisions]
+            entries += [partial(compact, revision=revision, finish=False) for revision in revisions]
         log.append(random.choice([entries[0], *entries]))
         log[-1](keyspace)
     return log
@@ -54,9 +54,11 @@ class Follower:
             keyspace=new_keyspace(),
             applied_snapshot=self.position,
             raft=SimpleNamespace(committed=0),
-            cluster=SimpleNamespace(members=lambda: [SimpleNamespace(id=one) for one in range(1, 4)]),
+            cluster=SimpleNamespace(
+                members=lambda: [SimpleNamespace(id=member_id) for member_id in range(1, 4)]
+            ),
             alarms=SimpleNamespace(is_raised=lambda *_: False),
-            figures=SimpleNamespace(clock=int, hash_seconds=SimpleNamespace(observe=int)),
+            metrics=SimpleNamespace(clock=int, hash_seconds=SimpleNamespace(observe=int)),
         )
         self.turns = SimpleNamespace(next=cluster.later)
         self.host = SimpleNamespace(call_peer=cluster.call, sleep=cluster.later, log=lambda *_, **__: None)
@@ -90,11 +92,11 @@ class Cluster:
         return await answer_hash(self.members[member_id], question)
 
     def advance(self):
-        for one in self.members.values():
-            if self.random.random() < one.speed:
-                one.apply()
+        for node in self.members.values():
+            if self.random.random() < node.speed:
+                node.apply()
             for _ in range(self.random.choice((0, 1, 30))):
-                one.member.keyspace.compact_step(2)
+                node.member.keyspace.compact_step(2)
 
     def run(self, check):
         """Returns the result and the error of a check, during which the members go on."""
@@ -108,12 +110,12 @@ class Cluster:
 
 
 @pytest.mark.parametrize("name", CHECKS)
-def test_sound_members_pass_while_the_cluster_compacts(monkeypatch, name):
+def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
     monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
     compared = 0
     for seed in range(4):
         cluster = Cluster(seed)
-        while any(one.position.index < len(cluster.log) for one in cluster.members.values()):
+        while any(node.position.index < len(cluster.log) for node in cluster.members.values()):
             cluster.advance()
             result, error = cluster.run(CHECKS[name](cluster.random.choice([*cluster.members.values()])))
             assert error is None, f"seed {seed}"
@@ -126,14 +128,14 @@ def test_sound_members_pass_while_the_cluster_compacts(monkeypatch, name):
 def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
     cluster = Cluster(0)
     cluster.log = []
-    for member_id, one in cluster.members.items():
-        keyspace = one.member.keyspace
+    for member_id, node in cluster.members.items():
+        keyspace = node.member.keyspace
         put(keyspace, b"k")
         compact(keyspace, 2)
         delete(keyspace, b"k")
         if member_id in ahead:
             compact(keyspace, 3)
-    assert len({one.member.keyspace.hash_kv(3) for one in cluster.members.values()}) == 2, "as in etcd"
+    assert len({node.member.keyspace.hash_kv(3) for node in cluster.members.values()}) == 2, "as in etcd"
     assert cluster.run(CHECKS[name](cluster.members[1]))[1] is None
 
 

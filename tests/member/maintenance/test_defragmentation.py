@@ -25,7 +25,10 @@ DUE, BUSY, IDLE = SpaceAnswer(is_due=True), SpaceAnswer(is_busy=True), SpaceAnsw
     ],
 )
 def test_what_is_worth_it(size, in_use, quota, if_rested, otherwise):
-    found = [is_worth_it(size * MB, in_use * MB, quota * MB, MB, is_rested=one) for one in (True, False)]
+    found = [
+        is_worth_it(size * MB, in_use * MB, quota * MB, MB, is_rested=is_rested)
+        for is_rested in (True, False)
+    ]
     assert found == [if_rested, otherwise]
 
 

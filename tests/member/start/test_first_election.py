@@ -23,8 +23,10 @@ def connect(cluster, nodes):
 
 
 def elections(node):
-    seen = (one for effects in node.effects for one in effects.observations)
-    return [(one.term, one.reason) for one in seen if isinstance(one, ElectionStarted) and one.pre_vote]
+    seen = (observation for effects in node.effects for observation in effects.observations)
+    return [
+        (event.term, event.reason) for event in seen if isinstance(event, ElectionStarted) and event.pre_vote
+    ]
 
 
 def advance(cluster):
@@ -97,7 +99,7 @@ def test_members_publish_themselves_once_each_and_only_when_caught_up():
     connect(cluster, cluster.nodes)
     advance(cluster)
     member = cluster.nodes[0].member
-    assert all(one.client_urls for one in member.cluster.members())
+    assert all(listed.client_urls for listed in member.cluster.members())
     assert member.cluster.version
     end = member.raft.log.last_index
     assert end == 6  # the first state, the leader's empty entry, the version and three members

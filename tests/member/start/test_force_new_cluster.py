@@ -111,7 +111,7 @@ def test_the_other_members_are_removed_and_uncommitted_entries_are_kept():
     assert [(entry.term, entry.index) for entry in plan.changes] == [(TERM + 1, 17), (TERM + 1, 18)]
     assert plan.others == THREE[1:]
     member = start_with_plan(recovered, plan, store)
-    assert [(one.id, one.name, one.peer_urls) for one in member.cluster.members()] == [
+    assert [(listed.id, listed.name, listed.peer_urls) for listed in member.cluster.members()] == [
         (1, "n1", ("http://n1:2380",))
     ]
     assert key_count(member) == 4, "the entries from 13 to 16 were applied"

@@ -5,53 +5,53 @@ import subprocess
 
 import pytest
 
-from miniraft.certs.folder import Folder
+from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.make import Member, Request, make
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.requirements import require_program
 
 
 @pytest.fixture(scope="module")
 def certs(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("certs")
-    make(Folder(folder), Request((Member("n1", ("10.0.0.1",)), Member("n2", ()))))
-    return folder
+    directory = tmp_path_factory.mktemp("certs")
+    make(CertificateDirectory(directory), Request((Member("n1", ("10.0.0.1",)), Member("n2", ()))))
+    return directory
 
 
 @pytest.fixture(autouse=True)
-def _in_an_empty_folder(tmp_path, monkeypatch):
+def _in_an_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def flags(folder, **changes):
+def flags(directory, **changes):
     values = {
         "listen-client-urls": "https://127.0.0.1:2379",
         "advertise-client-urls": "https://127.0.0.1:2379",
         "listen-peer-urls": "https://127.0.0.1:2380",
         "initial-advertise-peer-urls": "https://127.0.0.1:2380",
-        "cert-file": folder / "n1-server.crt",
-        "key-file": folder / "n1-server.key",
-        "trusted-ca-file": folder / "ca.crt",
+        "cert-file": directory / "n1-server.crt",
+        "key-file": directory / "n1-server.key",
+        "trusted-ca-file": directory / "ca.crt",
         "client-cert-auth": "true",
-        "peer-cert-file": folder / "n1-peer.crt",
-        "peer-key-file": folder / "n1-peer.key",
-        "peer-trusted-ca-file": folder / "peer-ca.crt",
+        "peer-cert-file": directory / "n1-peer.crt",
+        "peer-key-file": directory / "n1-peer.key",
+        "peer-trusted-ca-file": directory / "peer-ca.crt",
         "peer-client-cert-auth": "true",
     } | {name.replace("_", "-"): value for name, value in changes.items()}
     return [f"--{name}={value}" for name, value in values.items() if value is not None]
 
 
-def refused(folder, **changes):
+def refused(directory, **changes):
     with pytest.raises(ConfigError) as caught:
-        load(flags(folder, **changes), {})
+        load(flags(directory, **changes), {})
     assert caught.value.fix
     return caught.value
 
 
-def warned(folder, **changes):
-    return load(flags(folder, **changes), {}).warnings
+def warned(directory, **changes):
+    return load(flags(directory, **changes), {}).warnings
 
 
 def test_valid_certificates_cause_no_warning(certs):
@@ -122,9 +122,9 @@ def test_a_peer_certificate_without_the_right_usages_or_issuer(certs):
 
 
 def test_a_certificate_that_expires_soon(tmp_path):
-    folder = tmp_path / "short"
-    make(Folder(folder), Request((Member("n1", ()),), days=3))
-    messages = [warning.message for warning in warned(folder)]
+    directory = tmp_path / "short"
+    make(CertificateDirectory(directory), Request((Member("n1", ()),), days=3))
+    messages = [warning.message for warning in warned(directory)]
     assert messages == ["certificate expires soon", "certificate expires soon"]
 
 
@@ -147,7 +147,7 @@ def test_tls_flags_with_an_http_url(certs):
 
 
 def test_certificate_revocation_lists(certs, tmp_path):
-    crl_file = Authority(tmp_path / "ca").revoke(tmp_path / "crl.pem")
+    crl_file = CertificateAuthority(tmp_path / "ca").revoke(tmp_path / "crl.pem")
     assert warned(certs, client_crl_file=crl_file, peer_crl_file=crl_file) == []
     (warning,) = warned(certs, client_crl_file="/nowhere")
     assert warning.message.startswith("open /nowhere: no such file or directory: no client is accepted")
@@ -157,7 +157,7 @@ def test_certificate_revocation_lists(certs, tmp_path):
 
 
 def test_certificate_rules_have_no_effect_if_no_certificate_is_requested(certs, tmp_path):
-    crl_file = Authority(tmp_path / "ca").revoke(tmp_path / "crl.pem")
+    crl_file = CertificateAuthority(tmp_path / "ca").revoke(tmp_path / "crl.pem")
     not_requested = {"trusted_ca_file": None, "client_cert_auth": None}
     (warning,) = warned(certs, client_crl_file=crl_file, client_cert_allowed_hostname="a", **not_requested)
     assert "client certificates are not requested" in warning.message

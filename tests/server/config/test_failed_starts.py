@@ -24,18 +24,18 @@ def used_directory(tmp_path_factory, other_programs):
     require(
         not UNPRIVILEGED or shutil.which("setpriv"), "setpriv", "install util-linux, or do not run as root"
     )
-    folder = tmp_path_factory.mktemp("used")
-    with Etcd(folder=folder) as etcd:
+    directory = tmp_path_factory.mktemp("used")
+    with Etcd(folder=directory) as etcd:
         etcd.client.put("a", "b")
-    return next(folder.rglob("member")).parent
+    return next(directory.rglob("member")).parent
 
 
-def last_line(folder, preparation, *flags):
+def last_line(directory, preparation, *flags):
     command = [*UNPRIVILEGED, sys.executable, "-m", "miniraft", "--data-dir=my data", *flags]
     command += [f"--{flag}-urls={ANY_PORT}" for flag in URL_FLAGS]
     result = subprocess.run(
         ["sh", "-c", f'{preparation}\nexec "$@"', "-", *command],
-        cwd=folder,
+        cwd=directory,
         env={key: value for key, value in os.environ.items() if not key.startswith("ETCD")},
         capture_output=True,
         text=True,
@@ -56,8 +56,8 @@ def test_a_missing_permission_and_its_remedy(used_directory, tmp_path, change):
     line = last_line(tmp_path, f"(cd 'my data' && chmod {change})")
     assert "permission denied" in line.lower()
     subprocess.run(re.search(r"(chown .*)\)$", line)[1], shell=True, check=True, cwd=tmp_path)
-    mended = [tmp_path / "my data", *(tmp_path / "my data").rglob("*")]
-    assert all(path.stat().st_mode & 0o600 == 0o600 for path in mended)
+    fixed = [tmp_path / "my data", *(tmp_path / "my data").rglob("*")]
+    assert all(path.stat().st_mode & 0o600 == 0o600 for path in fixed)
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.service import members_prefix, register, size_key
 from miniraft.server.reporting import log
 from miniraft.server.server import StartError, start_server
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import run_real
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
@@ -24,14 +24,14 @@ TOKEN = "8A591FAB-1D72-41FA-BDF2-A27162FDA1E0"
 
 
 @contextlib.asynccontextmanager
-async def service(kind, folder):
+async def service(kind, directory):
     """Runs a discovery service of this kind, and yields its `host:port`."""
-    folder.mkdir()
+    directory.mkdir()
     if kind == "etcd":
-        with running_etcd(folder) as address:
+        with running_etcd(directory) as address:
             yield address
         return
-    server = await start_server(single_config(folder))
+    server = await start_server(single_config(directory))
     try:
         yield server.client_urls[0].removeprefix("http://")
     finally:
@@ -47,8 +47,8 @@ async def etcdctl(address, *words):
 class Members:
     """Members of one cluster, configured only with the discovery service and the token."""
 
-    def __init__(self, folder, endpoints, **changes):
-        self.folder = folder
+    def __init__(self, directory, endpoints, **changes):
+        self.directory = directory
         self.changes = {"discovery_endpoints": tuple(endpoints), "discovery_token": TOKEN, **changes}
         self.servers = {}
 
@@ -56,11 +56,11 @@ class Members:
         url = f"http://127.0.0.1:{free_ports(1)[0]}"
         fields = {
             "name": name,
-            "data_dir": str(self.folder / name),
+            "data_dir": str(self.directory / name),
             "listen_peer_urls": (url,),
             "initial_advertise_peer_urls": (url,),
         }
-        return single_config(self.folder, **{**fields, **self.changes, **changes})
+        return single_config(self.directory, **{**fields, **self.changes, **changes})
 
     async def start(self, name, **changes):
         async with asyncio.timeout(PATIENCE_SECONDS):
@@ -229,14 +229,17 @@ def test_discovery_with_authentication(tmp_path, kind):
 
 
 def test_discovery_with_tls(tmp_path):
-    authority, unrelated = Authority(tmp_path / "ca"), Authority(tmp_path / "unrelated", "unrelated")
-    server, client = authority.issue("server"), authority.issue("client")
+    ca, unrelated = (
+        CertificateAuthority(tmp_path / "ca"),
+        CertificateAuthority(tmp_path / "unrelated", "unrelated"),
+    )
+    server, client = ca.issue("server"), ca.issue("client")
     secure = {
         "listen_client_urls": ("https://127.0.0.1:0",),
         "advertise_client_urls": ("https://127.0.0.1:0",),
         "cert_file": server.cert_file,
         "key_file": server.key_file,
-        "trusted_ca_file": authority.cert_file,
+        "trusted_ca_file": ca.cert_file,
         "client_cert_auth": True,
     }
     client_certificate = {"discovery_cert": client.cert_file, "discovery_key": client.key_file}
@@ -246,15 +249,13 @@ def test_discovery_with_tls(tmp_path):
         await put(found, size_key(TOKEN), "3")
         address = found.client_urls[0].removeprefix("https://")
         async with members(tmp_path, [address], **client_certificate) as cluster:
-            verifying = cluster.start("m1", discovery_cacert=authority.cert_file)
+            verifying = cluster.start("m1", discovery_cacert=ca.cert_file)
             not_verifying = cluster.start(
                 "m2",
                 discovery_cacert=unrelated.cert_file,
                 discovery_insecure_skip_tls_verify=True,
             )
-            by_url = cluster.start(
-                "m3", discovery_endpoints=found.client_urls, discovery_cacert=authority.cert_file
-            )
+            by_url = cluster.start("m3", discovery_endpoints=found.client_urls, discovery_cacert=ca.cert_file)
             await asyncio.gather(verifying, not_verifying, by_url)
             pairs = found.node.member.keyspace.range(RangeRequest(key=b"/_etcd", range_end=b"/_etce")).kvs
             assert len(pairs) == 4
@@ -267,8 +268,8 @@ def test_discovery_with_tls(tmp_path):
 
 def test_a_host_name_is_not_matched_against_the_common_name(tmp_path, retry_reason):
     """Go's TLS, and so etcd, does the same."""
-    authority = Authority(tmp_path / "ca")
-    named = authority.issue("localhost", hosts=())
+    ca = CertificateAuthority(tmp_path / "ca")
+    named = ca.issue("localhost", hosts=())
 
     async def scenario():
         secure = {
@@ -279,7 +280,7 @@ def test_a_host_name_is_not_matched_against_the_common_name(tmp_path, retry_reas
         found = await start_server(single_config(tmp_path / "service", **secure))
         await put(found, size_key(TOKEN), "1")
         url = found.client_urls[0].replace("127.0.0.1", "localhost")
-        async with members(tmp_path, [url], discovery_cacert=authority.cert_file) as cluster:
+        async with members(tmp_path, [url], discovery_cacert=ca.cert_file) as cluster:
             waiting = asyncio.ensure_future(cluster.start("m1"))
             done, _ = await asyncio.wait(
                 [waiting, asyncio.wrap_future(retry_reason)],

@@ -84,11 +84,11 @@ def test_three_members_form_a_cluster_and_restart_without_dns(tmp_path, monkeypa
         with dns_records(monkeypatch, {PLAIN: [record(port) for port in ports]}) as server:
             async with cluster:
                 await put(cluster.servers["m1"], "key", "value")
-                for one in cluster.servers.values():
-                    assert await linearizable_get(one, "key") == "value"
+                for running in cluster.servers.values():
+                    assert await linearizable_get(running, "key") == "value"
                     await eventually(
-                        lambda one=one: (
-                            sorted(m.name for m in one.node.member.cluster.members()) == ["m1", "m2", "m3"]
+                        lambda server=running: (
+                            sorted(m.name for m in server.node.member.cluster.members()) == ["m1", "m2", "m3"]
                         )
                     )
                 ids = [bootstrap_member_id([f"http://localhost:{port}"], "etcd-cluster") for port in ports]
@@ -109,12 +109,12 @@ def test_members_start_with_the_same_state_without_knowing_each_others_names(tmp
     ports = [int(url.rpartition(":")[2]) for url in cluster.peer_urls.values()]
 
     async def first_state(name):
-        folder = DataDirectory(tmp_path / name)
-        started = await bootstrap_by_flags(cluster.config(name), folder)
+        directory = DataDirectory(tmp_path / name)
+        started = await bootstrap_by_flags(cluster.config(name), directory)
         state = [list(started.store.scan(bucket)) for bucket in Bucket]
         started.wal.close()
         started.store.close()
-        folder.release()
+        directory.release()
         return state
 
     with dns_records(monkeypatch, {PLAIN: [record(port) for port in ports]}):

@@ -104,8 +104,8 @@ def test_damage_in_a_compressed_value_is_repaired_with_a_copy_that_is_still_comp
     member, mark = cluster[0], b"in the first of its pages"
     value = mark + incompressible(10_000) + bytes(1_000_000)
     member.call("KV/Put", PutRequest(key=b"k999", value=value), PutResponse)
-    for one in cluster:
-        retry_until(lambda: mark in file_of(one).read_bytes(), f"it is in the file of {one.name}")  # noqa: B023
+    for holder in cluster:
+        retry_until(lambda: mark in file_of(holder).read_bytes(), f"it is in the file of {holder.name}")  # noqa: B023
     damage_value(file_of(member), mark)
 
     def is_repaired():

@@ -34,10 +34,10 @@ SMALL = {"snapshot_count": 30, "snapshot_catchup_entries": 5, "backend_batch_int
 class Machine:
     """One machine with its disk; members run on it one after another."""
 
-    def __init__(self, folder, monkeypatch):
-        self.folder = folder
+    def __init__(self, root, monkeypatch):
+        self.root = root
         self.log = LossyDisk(reserve=False)
-        self.store_file = folder / "m1" / "member" / "snap" / "db"
+        self.store_file = root / "m1" / "member" / "snap" / "db"
         self.store = None  # the durable contents of the store file
         self.store_fault = lambda: None  # called before each commit is written
         self.server = None
@@ -49,10 +49,10 @@ class Machine:
             self.store = self.store_file.read_bytes()
 
         monkeypatch.setattr(LmdbCommit, "write", write_and_keep)
-        monkeypatch.setattr(directory, "RealDisk", lambda folder, **options: self.log)
+        monkeypatch.setattr(directory, "RealDisk", lambda root, **options: self.log)
 
     async def start(self):
-        self.server = await start_server(single_config(self.folder, **SMALL))
+        self.server = await start_server(single_config(self.root, **SMALL))
         return self.server
 
     async def lose_power(self, keep):
@@ -270,8 +270,8 @@ def test_a_failed_copy_is_retried(tmp_path, monkeypatch):
 def test_a_snapshot_damaged_after_arrival_is_replaced(tmp_path, monkeypatch):
     keep, damaged = DataDirectory.keep_received, []
 
-    def keep_and_damage(folder, *arguments):
-        kept = keep(folder, *arguments)
+    def keep_and_damage(root, *arguments):
+        kept = keep(root, *arguments)
         if not damaged:
             damaged.append(kept)
             damage_value(kept, b"v-50-")

@@ -153,7 +153,7 @@ def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
         assert pieces[-1] == (hashlib.sha256(data).digest(), 0)
         assert b"before-the-snapshot" in data
         assert [remaining for _, remaining in pieces] == sorted((r for _, r in pieces), reverse=True)
-        assert server.node.storage_figures.copy_seconds.count == 1
+        assert server.node.storage_metrics.copy_seconds.count == 1
         leftovers = [path.name for path in tmp_path.rglob("outgoing-*")]
         assert leftovers == []
         await server.stop()

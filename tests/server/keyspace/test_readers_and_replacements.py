@@ -40,7 +40,7 @@ def read_again_and_again(url, stop):
     with Client(url) as client:
         while not stop.is_set():
             assert {
-                one.key: one.value for one in client.get_range(prefix("key/"), serializable=True)
+                pair.key: pair.value for pair in client.get_range(prefix("key/"), serializable=True)
             } == PAIRS
             with client.watch(prefix("key/"), start=2) as events:
                 assert {event.key: event.value for event in islice(events, len(PAIRS))} == PAIRS
@@ -61,7 +61,7 @@ async def snapshot_from_the_leader(cluster, server):
         await put(leader, f"later{number}", "v")
     await eventually(lambda: leader.node.member.raft.first_index > behind + 10)
     server.node.cut([])
-    await eventually(lambda: server.node.storage_figures.is_installing_snapshot)
+    await eventually(lambda: server.node.storage_metrics.is_installing_snapshot)
     yield
     await eventually(lambda: get(server, "later99"))
 
@@ -69,7 +69,7 @@ async def snapshot_from_the_leader(cluster, server):
 @pytest.mark.parametrize("replacement", [defragmentation, snapshot_from_the_leader])
 def test_all_readers_get_their_answers(tmp_path, monkeypatch, replacement):
     # Without room for a file, the backup reads the keyspace for as long as its client takes.
-    monkeypatch.setattr(snapshot_stream, "free_disk_bytes", lambda _folder: 0)
+    monkeypatch.setattr(snapshot_stream, "free_disk_bytes", lambda _directory: 0)
 
     def fill(url):
         with Client(url) as client:

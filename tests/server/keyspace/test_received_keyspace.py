@@ -32,16 +32,16 @@ def test_it_can_be_saved_and_defragmented_and_is_there_after_a_restart(tmp_path)
     run_with_timeout(scenario())
 
 
-async def keyspaces_over_time(folder, rounds):
+async def keyspaces_over_time(directory, rounds):
     """Runs a member several times; returns a copy of its keyspace file from after each run."""
     copies = []
     for run in range(rounds):
-        server = await start_server(single_config(folder, **SMALL))
+        server = await start_server(single_config(directory, **SMALL))
         for number in range(60):  # the log is compacted beyond the previous copy
             await put(server, f"k{run}-{number}", "v")
         await eventually(lambda: server.node.member.raft.first_index > 60 * run + 20)  # noqa: B023
         await server.stop()
-        copies.append((folder / "m1" / "member" / "snap" / "db").read_bytes())
+        copies.append((directory / "m1" / "member" / "snap" / "db").read_bytes())
     return copies
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.server.server import StartError
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.waiting import eventually, run_with_timeout
 
@@ -14,12 +14,12 @@ from tests.support.waiting import eventually, run_with_timeout
 async def stop_without_keyspace(cluster, name):
     """Stops a member and removes its keyspace; its log stays."""
     await cluster.stop(name)
-    (cluster.folder / name / "member" / "snap" / "db").unlink()
+    (cluster.directory / name / "member" / "snap" / "db").unlink()
 
 
 def test_a_copy_is_fetched_over_mutual_tls(tmp_path):
     async def scenario():
-        ca = Authority(tmp_path / "ca")
+        ca = CertificateAuthority(tmp_path / "ca")
         issued = ca.issue("member")
         certificates = {
             "peer_cert_file": issued.cert_file,

@@ -58,8 +58,8 @@ def keys_of(member):
 
 @pytest.fixture
 def disk(tmp_path, other_programs):
-    with mounted_disk(tmp_path / "disk", 250 << 20) as folder:
-        yield folder
+    with mounted_disk(tmp_path / "disk", 250 << 20) as directory:
+        yield directory
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_on_a_full_disk_a_member_can_be_backed_up_and_recovers_by_itself(tmp_pat
     assert "Traceback" not in member.log()
 
 
-def test_a_defragmentation_without_room_says_so_and_changes_nothing(tmp_path, disk, member):
+def test_a_defragmentation_without_space_says_so_and_changes_nothing(tmp_path, disk, member):
     member.data = disk / "m1"
     member.start(initial_cluster(member))
     keys = {b"k%d" % number for number in range(5)}

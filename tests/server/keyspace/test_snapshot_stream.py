@@ -22,26 +22,26 @@ def committer_of(store):
     return StoreCommitter(store, lambda: position, lambda _: None, pytest.fail, CommitPolicy())
 
 
-def run(folder, scenario, **filling):
+def run(directory, scenario, **filling):
     """Runs `scenario(committer, export_path)` on a filled store."""
 
     async def with_committer():
         async with asyncio.timeout(PATIENCE_SECONDS):
             committer = committer_of(store)
             try:
-                return await scenario(committer, folder / "export")
+                return await scenario(committer, directory / "export")
             finally:
                 await committer.close()
 
-    store = filled_store(folder / "db", **filling)
+    store = filled_store(directory / "db", **filling)
     try:
         return asyncio.run(with_committer())
     finally:
         store.close()
 
 
-def names(folder):
-    return {path.name for path in folder.iterdir()}
+def names(directory):
+    return {path.name for path in directory.iterdir()}
 
 
 def pairs_of(path):

@@ -7,7 +7,7 @@ import pytest
 import uvloop
 
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.client.transport.async_sockets import _Link
 from miniraft.http.http2 import Http2Settings
 from miniraft.server.network.calls import Call, ClientConnection, connect

@@ -14,7 +14,7 @@ from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS, ClientSlots, Shares
 from miniraft.server.tls.context import TlsOptions
 from tests.support import http_client
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.memory_service import MemoryService
@@ -48,8 +48,8 @@ def status_of(connection):
 
 
 @contextlib.contextmanager
-def member_with_limits(folder, soft, hard):
-    with Processes(folder) as processes:
+def member_with_limits(directory, soft, hard):
+    with Processes(directory) as processes:
         member = processes.new("one")
         limited = f'ulimit -Sn {soft} && ulimit -Hn {hard} && exec "$@"'
         member.launcher = ("sh", "-c", limited, "sh", sys.executable)
@@ -111,7 +111,7 @@ def test_an_operator_can_work_while_clients_and_strangers_take_all_they_can(tmp_
 
 
 def test_every_way_to_end_a_connection_frees_its_slot(tmp_path, connect):
-    issued = Authority(tmp_path).issue("server")
+    issued = CertificateAuthority(tmp_path).issue("server")
     tls = TlsOptions(cert_file=issued.cert_file, key_file=issued.key_file)
     slots, regular = ClientSlots(lambda: 64), Shares.of(64).regular
     urls, options = ("http://127.0.0.1:0", "https://127.0.0.1:0"), ApiOptions(may_stay=slots.may_stay)

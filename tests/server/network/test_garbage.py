@@ -8,7 +8,7 @@ import pytest
 import uvloop
 
 from miniraft.api.application import ClientApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.server.network import connections, garbage
 from miniraft.server.network.listener import Listener
 from tests.support.free_ports import free_port

@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from miniraft.api.application import ApiOptions, ClientApi, MonitoringApi
-from miniraft.api.metrics.figures import Metrics
+from miniraft.api.metrics.counters import Metrics
 from miniraft.http.http2 import Http2Settings
 from miniraft.pb.health_pb2 import HealthCheckRequest
 from miniraft.pb.rpc_pb2 import PutRequest
@@ -245,6 +245,6 @@ def test_nothing_is_printed(capfd):
 
 def test_the_holder_of_a_port_is_found_while_it_closes_other_files(monkeypatch):
     listed = Path.iterdir
-    monkeypatch.setattr(Path, "iterdir", lambda folder: [folder / "closed", *listed(folder)])
+    monkeypatch.setattr(Path, "iterdir", lambda directory: [directory / "closed", *listed(directory)])
     with socket.create_server(("127.0.0.1", 0)) as taken:
         assert f"(pid {os.getpid()})" in port_holder(taken.getsockname()[1])

@@ -16,7 +16,7 @@ from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import StartError
 from miniraft.server.start import by_flags, readiness
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
@@ -115,7 +115,7 @@ def test_a_member_joins_under_a_name_that_resolves_late_and_has_not_moved(
 
 def test_a_callers_names_are_looked_up_at_once_and_the_first_match_decides(resolver, tmp_path):
     def covers(*hosts):
-        pem = Path(Authority(tmp_path).issue("m", hosts=hosts).cert_file).read_bytes()
+        pem = Path(CertificateAuthority(tmp_path).issue("m", hosts=hosts).cert_file).read_bytes()
         found = CertificateNames(x509.load_pem_x509_certificate(pem))
         return run_with_timeout(handshake._covers_source(found, "127.0.0.1"))
 

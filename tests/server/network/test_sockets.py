@@ -9,7 +9,7 @@ import pytest
 from miniraft.common.urls import parse_url
 from miniraft.server.network.sockets import SocketOptions, bound_url, listen
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.free_ports import free_port
 from tests.support.memory_service import MemoryService
@@ -52,7 +52,7 @@ def test_a_wildcard_serves_ipv4_on_a_system_without_ipv6(host, monkeypatch):
 
 
 @pytest.mark.usefixtures("_ipv6")
-def test_the_ipv4_wildcard_leaves_room_for_an_ipv6_url_with_its_port():
+def test_the_ipv4_wildcard_allows_an_ipv6_url_with_its_port():
     port = free_port()
     urls = [f"http://0.0.0.0:{port}", f"http://[::1]:{port}"]
     with listening(urls[0], beside=urls) as first, listening(urls[1], beside=urls) as second:
@@ -77,17 +77,17 @@ def test_an_accepted_connection_gets_the_keepalive_probes_of_etcd():
 
 
 def test_http_and_https_on_one_port(tmp_path):
-    authority = Authority(tmp_path)
-    server, client = authority.issue("server"), authority.issue("client")
+    ca = CertificateAuthority(tmp_path)
+    server, client = ca.issue("server"), ca.issue("client")
     tls = TlsOptions(
         server.cert_file,
         server.key_file,
-        trusted_ca_file=authority.cert_file,
+        trusted_ca_file=ca.cert_file,
         require_client_certificate=True,
     )
     port = free_port()
     plain, secure = f"http://127.0.0.1:{port}", f"https://127.0.0.1:{port}"
-    context = ssl.create_default_context(cafile=authority.cert_file)
+    context = ssl.create_default_context(cafile=ca.cert_file)
 
     def status(url):
         with urllib.request.urlopen(f"{url}/version", timeout=PATIENCE_SECONDS, context=context) as response:

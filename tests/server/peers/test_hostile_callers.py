@@ -18,7 +18,7 @@ from miniraft.server.peers.codec import MessageEncoder
 from miniraft.server.peers.dialing import BULK, DESCRIBE, INSTALL_SNAPSHOT, MESSAGES, PEER_HTTP2, SERVICE
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import CLUSTER_ID, End, connected, join, member, pair
 from tests.support.servers import TestCluster, get, put
@@ -140,7 +140,7 @@ def test_an_unverified_caller_cannot_send_large_messages(tmp_path, method):
             assert refused.value.code in (Code.RESOURCE_EXHAUSTED, Code.FAILED_PRECONDITION)
             assert call.waiting_bytes == 0
             assert one.questions == []
-            assert list(one.folder.iterdir()) == []
+            assert list(one.directory.iterdir()) == []
 
     run_with_timeout(scenario())
 
@@ -195,7 +195,7 @@ def test_members_can_connect_despite_many_idle_connections(tmp_path):
 
 @pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
 def test_stalled_tls_handshakes_do_not_block_members(tmp_path, sent):
-    issued = Authority(tmp_path / "ca").issue("one")
+    issued = CertificateAuthority(tmp_path / "ca").issue("one")
     tls = TlsOptions(issued.cert_file, issued.key_file)
 
     async def scenario():

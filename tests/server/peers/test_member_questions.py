@@ -35,7 +35,7 @@ def test_the_cluster_version_is_the_lowest_member_version(tmp_path):
             leader = cluster.servers[await cluster.wait_for_leader()]
             await eventually(lambda: leader.node.member.cluster.version == "3.7.0")
             seen = leader.node.transport.statistics
-            assert {figures.server_version for figures in seen.values()} == {"3.7.1"}
+            assert {metrics.server_version for metrics in seen.values()} == {"3.7.1"}
             older = cluster.servers[cluster.followers()[0]].node.member.member_id
             seen[older].server_version = "3.6.4"
             await eventually(

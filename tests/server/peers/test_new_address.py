@@ -18,7 +18,7 @@ from miniraft.server.peers.address_book import AddressBook, Claim
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial
 from miniraft.server.peers.handshake import RefusalKind
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import CLUSTER_ID, End, connected, member
@@ -58,16 +58,16 @@ def silent(monkeypatch):
 class Pods:
     """Members 1 and 2, of which 2 has been at its old address and has stopped."""
 
-    def __init__(self, folder, tls=None):
-        self.folder, self.tls, self.scheme = folder, tls, "https" if tls else "http"
+    def __init__(self, directory, tls=None):
+        self.directory, self.tls, self.scheme = directory, tls, "https" if tls else "http"
         self.ports = {1: free_port(), 2: free_port()}
         self.members = [member(n, f"{self.scheme}://m{n}.pods.test:{port}") for n, port in self.ports.items()]
         self.running = []
 
     async def start(self, number, address, directory=None):
-        end = End(self.folder / (directory or str(number)), number, tls=self.tls)
+        end = End(self.directory / (directory or str(number)), number, tls=self.tls)
         end.local.peer_urls = self.members[number - 1].peer_urls
-        end.local.address_book = AddressBook(end.folder / "peers")
+        end.local.address_book = AddressBook(end.directory / "peers")
         self.running.append(await end.start(f"{self.scheme}://{address}:{self.ports[number]}"))
         end.transport.set_members(self.members)
         return end
@@ -119,12 +119,12 @@ def test_a_member_is_back_before_dns_knows_its_address(tmp_path, resolver, silen
 
 
 def test_a_certificate_covers_the_new_address_although_dns_has_no_name_for_it(tmp_path, resolver):
-    authority = Authority(tmp_path / "ca")
-    issued = authority.issue("every", ("*.pods.test",))
+    ca = CertificateAuthority(tmp_path / "ca")
+    issued = ca.issue("every", ("*.pods.test",))
     tls = TlsOptions(
         issued.cert_file,
         issued.key_file,
-        authority.cert_file,
+        ca.cert_file,
         require_client_certificate=True,
         client_cert_file=issued.cert_file,
         client_key_file=issued.key_file,

@@ -158,7 +158,7 @@ def test_a_single_cut_link_leaves_the_leader_in_office_and_lets_no_snapshot_thro
     asyncio.run(scenario())
 
 
-def test_an_old_copy_behind_a_cut_is_recognised_only_after_healing(tmp_path):
+def test_a_stale_directory_behind_a_cut_is_recognised_only_after_healing(tmp_path):
     async def scenario():
         async with TestCluster(tmp_path, allow_partitions=True) as cluster:
             await cluster.stop("m3")

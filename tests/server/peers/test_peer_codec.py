@@ -95,7 +95,9 @@ def test_messages_round_trip(messages):
 
 
 def test_every_message_except_install_snapshot_has_a_layout():
-    messages = {one for one in vars(message).values() if isinstance(one, type) and issubclass(one, Message)}
+    messages = {
+        value for value in vars(message).values() if isinstance(value, type) and issubclass(value, Message)
+    }
     assert messages - {Message} == {*LAYOUTS, InstallSnapshot}
     assert len({number for number, _ in LAYOUTS.values()}) == len(LAYOUTS)
 

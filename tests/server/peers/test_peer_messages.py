@@ -49,7 +49,7 @@ def test_a_stream_that_was_being_admitted_does_not_stay_with_a_replaced_transpor
                 await admit(hello)
                 await first.close()
                 two.server.stop()
-                two.transport = PeerTransport(two.local, two, two.tls, two.server, two.folder)
+                two.transport = PeerTransport(two.local, two, two.tls, two.server, two.directory)
                 two.transport.set_members(members)
 
             first.admit, first.received = admit_while_replaced, lambda _sender, _messages: None

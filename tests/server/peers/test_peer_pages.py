@@ -11,7 +11,7 @@ import pytest
 from miniraft.client import Client
 from miniraft.common.version import SERVER_VERSION
 from tests.server.peers.test_peer_tls import HTTPS, mutual_tls
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End
@@ -43,7 +43,7 @@ def test_the_members_are_listed_as_in_etcd(tmp_path):
             {"id": ids["m1"], "peerURLs": [peer], "name": "m1", "clientURLs": [f"http://{address}"]},
             {"id": ids[""], "peerURLs": [other], "isLearner": True},
         ]
-        assert json.loads(ask(connection, "/members")[1]) == sorted(expected, key=lambda one: one["id"])
+        assert json.loads(ask(connection, "/members")[1]) == sorted(expected, key=lambda member: member["id"])
         assert json.loads(ask(connection, "/version")[1])["etcdserver"] == SERVER_VERSION
         assert ask(connection, "/members", body=b"ignored")[0] == 200
         assert ask(connection, "/members", "POST")[0] == 405
@@ -51,11 +51,11 @@ def test_the_members_are_listed_as_in_etcd(tmp_path):
 
 
 def test_only_callers_with_a_members_certificate_are_answered(tmp_path):
-    authority = Authority(tmp_path / "ca")
-    own = mutual_tls(authority, "member", allowed_common_names=("member",))
+    ca = CertificateAuthority(tmp_path / "ca")
+    own = mutual_tls(ca, "member", allowed_common_names=("member",))
 
     def status(url, caller):
-        context = ssl.create_default_context(cafile=authority.cert_file)
+        context = ssl.create_default_context(cafile=ca.cert_file)
         if caller:
             context.load_cert_chain(caller.cert_file, caller.key_file)
         address = url.removeprefix("https://")
@@ -66,7 +66,7 @@ def test_only_callers_with_a_members_certificate_are_answered(tmp_path):
         end = await End(tmp_path / "1", 1, tls=own).start(HTTPS)
         try:
             assert await asyncio.to_thread(status, end.url, own) == 503  # it has no member list yet
-            assert await asyncio.to_thread(status, end.url, mutual_tls(authority, "stranger")) == 403
+            assert await asyncio.to_thread(status, end.url, mutual_tls(ca, "stranger")) == 403
             with pytest.raises((ssl.SSLError, ConnectionError)):
                 await asyncio.to_thread(status, end.url, None)
         finally:

@@ -26,8 +26,8 @@ def snapshot_message(sender=1, receiver=2):
     return InstallSnapshot(sender, receiver, 3, METADATA)
 
 
-def data_file(folder, size_bytes):
-    path = folder / "copy"
+def data_file(directory, size_bytes):
+    path = directory / "copy"
     path.write_bytes(os.urandom(size_bytes))
     return path
 
@@ -43,7 +43,7 @@ def test_a_snapshot_arrives_intact(tmp_path, size_bytes):
             message, received = two.snapshots[0]
             assert message == snapshot_message()
             assert received.read_bytes() == expected
-            assert received.parent == two.folder
+            assert received.parent == two.directory
             assert one.sent == [(2, True)]
             await eventually(lambda: not path.exists())
 
@@ -116,12 +116,12 @@ def test_a_transfer_to_a_peer_that_stops_fails_and_leaves_no_file(tmp_path, monk
     async def scenario():
         async with pair(tmp_path) as (one, two):
             one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 50_000_000))
-            await eventually(lambda: list(two.folder.iterdir()))
+            await eventually(lambda: list(two.directory.iterdir()))
             await two.listener.stop(1)
             await eventually(lambda: one.sent)
             assert one.sent == [(2, False)]
             assert two.snapshots == []
-            await eventually(lambda: not list(two.folder.iterdir()))
+            await eventually(lambda: not list(two.directory.iterdir()))
 
     asyncio.run(scenario())
 
@@ -142,7 +142,7 @@ def test_a_transfer_aborted_during_the_sync_leaves_no_file(tmp_path, monkeypatch
             await eventually(is_received.is_set)
             await two.listener.stop(0)
             may_finish.set()
-            await eventually(lambda: not list(two.folder.iterdir()))
+            await eventually(lambda: not list(two.directory.iterdir()))
             assert two.snapshots == []
 
     asyncio.run(scenario())
@@ -156,7 +156,7 @@ def test_a_newer_transfer_replaces_the_earlier_one(tmp_path, monkeypatch):
             first = tmp_path / "first"
             first.write_bytes(b"1" * 50_000_000)
             one.transport.send_snapshot(snapshot_message(), first)
-            await eventually(lambda: list(two.folder.iterdir()))
+            await eventually(lambda: list(two.directory.iterdir()))
             second = tmp_path / "second"
             second.write_bytes(b"2" * 1000)
             one.transport.send_snapshot(snapshot_message(), second)
@@ -179,7 +179,7 @@ def test_a_snapshot_for_an_unknown_peer_fails(tmp_path):
     asyncio.run(scenario())
 
 
-def receive(folder, chunks, total_bytes):
+def receive(directory, chunks, total_bytes):
     waiting = [chunk.SerializeToString() for chunk in chunks]
 
     class Call:
@@ -187,7 +187,7 @@ def receive(folder, chunks, total_bytes):
             return waiting.pop(0) if waiting else None
 
     async def scenario():
-        path = await receive_snapshot_file(Call(), folder, 1, total_bytes, Histogram((1.0,)))
+        path = await receive_snapshot_file(Call(), directory, 1, total_bytes, Histogram((1.0,)))
         return path.read_bytes()
 
     return asyncio.run(scenario())

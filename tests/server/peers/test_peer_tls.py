@@ -14,7 +14,7 @@ from miniraft.server.peers.dialing import dial
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.start.self_signed import with_self_signed
 from miniraft.server.tls.context import TlsLimits, TlsOptions
-from tests.support.certificates import Authority, Issued
+from tests.support.certificates import CertificateAuthority, Issued
 from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd
 from tests.support.waiting import eventually
@@ -22,13 +22,13 @@ from tests.support.waiting import eventually
 HTTPS = "https://127.0.0.1:0"
 
 
-def mutual_tls(authority, name, **options):
+def mutual_tls(ca, name, **options):
     hosts = options.pop("hosts", ("127.0.0.1", "localhost"))
-    issued = authority.issue(name, hosts)
+    issued = ca.issue(name, hosts)
     files = {
         "cert_file": issued.cert_file,
         "key_file": issued.key_file,
-        "trusted_ca_file": authority.cert_file,
+        "trusted_ca_file": ca.cert_file,
         "require_client_certificate": True,
         "flag_prefix": "peer-",
         "client_cert_file": issued.cert_file,
@@ -37,15 +37,15 @@ def mutual_tls(authority, name, **options):
     return TlsOptions(**{**files, **options})
 
 
-def self_signed(folder):
+def self_signed(directory):
     """As with --peer-auto-tls."""
     config = ServerConfig(peer_auto_tls=True, listen_peer_urls=(HTTPS,))
-    return peer_tls(with_self_signed(config, folder))
+    return peer_tls(with_self_signed(config, directory))
 
 
-async def run_two_peers(folder, tls_one, tls_two, until, url_one=HTTPS, url_two=HTTPS, mutually=True):
+async def run_two_peers(directory, tls_one, tls_two, until, url_one=HTTPS, url_two=HTTPS, mutually=True):
     """Runs members 1 and 2 until `until(one, two)` holds."""
-    one, two = End(folder / "1", 1, tls=tls_one), End(folder / "2", 2, tls=tls_two)
+    one, two = End(directory / "1", 1, tls=tls_one), End(directory / "2", 2, tls=tls_two)
     await one.start(url_one)
     await two.start(url_two)
     try:
@@ -72,7 +72,7 @@ def fails_with(*words):
 
 
 def test_mutual_tls(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), mutual_tls(ca, "two"), both_connected))
 
 
@@ -82,7 +82,7 @@ def test_members_with_self_signed_certificates_do_not_check_each_other(tmp_path)
 
 
 def test_self_signed_and_other_certificates_do_not_mix(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_one, tls_two = self_signed(tmp_path / "one"), mutual_tls(ca, "two")
     expected = fails_with("--peer-auto-tls uses self-signed ones")
     asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, expected, mutually=False))
@@ -91,21 +91,21 @@ def test_self_signed_and_other_certificates_do_not_mix(tmp_path):
 
 
 def test_the_error_names_an_untrusted_ca(tmp_path):
-    tls_one = mutual_tls(Authority(tmp_path / "ca1", "first ca"), "one")
-    tls_two = mutual_tls(Authority(tmp_path / "ca2", "second ca"), "two")
+    tls_one = mutual_tls(CertificateAuthority(tmp_path / "ca1", "first ca"), "one")
+    tls_two = mutual_tls(CertificateAuthority(tmp_path / "ca2", "second ca"), "two")
     expected = fails_with("second ca", "--peer-trusted-ca-file", tls_one.trusted_ca_file)
     asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, expected))
 
 
 def test_a_certificate_for_another_host_lists_its_names(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_two = mutual_tls(ca, "two", hosts=("10.9.8.7", "two.example"))
     expected = fails_with("DNS:two.example, IP:10.9.8.7", "does not cover the host 127.0.0.1")
     asyncio.run(run_two_peers(tmp_path, mutual_tls(ca, "one"), tls_two, expected))
 
 
 def test_the_error_for_a_missing_client_certificate_names_the_flag(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     issued = ca.issue("one")
     bare = TlsOptions(issued.cert_file, issued.key_file, ca.cert_file)
     expected = fails_with("does not accept this member's certificate", "--peer-cert-file")
@@ -113,7 +113,7 @@ def test_the_error_for_a_missing_client_certificate_names_the_flag(tmp_path):
 
 
 def test_http_to_an_https_peer(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
 
     async def scenario():
         two = End(tmp_path / "2", 2, tls=mutual_tls(ca, "two"))
@@ -128,7 +128,7 @@ def test_http_to_an_https_peer(tmp_path):
 
 
 def test_https_to_an_http_peer(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
 
     async def scenario():
         async with End(tmp_path / "2", 2) as two:
@@ -147,7 +147,7 @@ def test_a_member_of_etcd_cannot_be_joined(tmp_path):
 
 
 def test_the_common_name_must_be_allowed(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_two = mutual_tls(ca, "two", allowed_common_names=("member",))
 
     def refused(one, two):
@@ -160,7 +160,7 @@ def test_the_common_name_must_be_allowed(tmp_path):
 
 def test_a_called_member_must_have_an_allowed_name_too(tmp_path):
     """As in etcd the rule holds for both ends of a connection."""
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     strict = mutual_tls(ca, "one", allowed_common_names=("one",))
     expected = fails_with("is not allowed for a member", "common name 'two'", "--peer-cert-allowed-cn=one")
     asyncio.run(run_two_peers(tmp_path, strict, mutual_tls(ca, "two"), expected, mutually=False))
@@ -170,7 +170,7 @@ def test_a_called_member_must_have_an_allowed_name_too(tmp_path):
 
 
 def test_a_member_with_a_revoked_certificate_is_refused(tmp_path, caplog):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_one = mutual_tls(ca, "one")
     crl_file = tmp_path / "crl.pem"
     tls_two = mutual_tls(ca, "two", crl_file=ca.revoke(crl_file))
@@ -186,7 +186,7 @@ def test_a_member_with_a_revoked_certificate_is_refused(tmp_path, caplog):
 
 def test_the_crl_is_read_for_every_connection(tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_one, crl_file = mutual_tls(ca, "one"), tmp_path / "crl.pem"
 
     async def scenario():
@@ -234,7 +234,7 @@ AES128, AES256 = (f"TLS_ECDHE_ECDSA_WITH_AES_{size}" for size in ("128_GCM_SHA25
     ],
 )
 def test_version_and_cipher_suite_limits_apply_at_both_ends(tmp_path, caplog, limits_one, limits_two, agreed):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_one, tls_two = mutual_tls(ca, "one", limits=limits_one), mutual_tls(ca, "two", limits=limits_two)
 
     async def scenario():
@@ -257,7 +257,7 @@ def test_version_and_cipher_suite_limits_apply_at_both_ends(tmp_path, caplog, li
 
 
 def test_the_host_name_must_be_allowed(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     tls_two = mutual_tls(ca, "two", allowed_hostnames=("members.example",))
 
     def refused(one, two):
@@ -271,7 +271,7 @@ def test_the_host_name_must_be_allowed(tmp_path):
 
 
 def test_the_caller_must_come_from_an_address_its_certificate_names(tmp_path):
-    ca = Authority(tmp_path / "ca")
+    ca = CertificateAuthority(tmp_path / "ca")
     elsewhere = ca.issue("elsewhere", ("10.1.2.3",))
     outgoing = {"client_cert_file": elsewhere.cert_file, "client_key_file": elsewhere.key_file}
     tls_one = mutual_tls(ca, "one", **outgoing)
@@ -286,7 +286,10 @@ def test_the_caller_must_come_from_an_address_its_certificate_names(tmp_path):
 
 def test_renewed_certificates_are_used_without_a_restart(tmp_path, caplog):
     caplog.set_level(logging.INFO, "miniraft.listener")
-    old, new = Authority(tmp_path / "old", "old ca"), Authority(tmp_path / "new", "new ca")
+    old, new = (
+        CertificateAuthority(tmp_path / "old", "old ca"),
+        CertificateAuthority(tmp_path / "new", "new ca"),
+    )
     tls_two = mutual_tls(old, "two")
 
     async def scenario():

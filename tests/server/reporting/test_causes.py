@@ -17,7 +17,7 @@ from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import with_system_cause
 
 SOURCE = Path(miniraft.__file__).parent
-MEMBERS_CODE = ("__main__.py", "api", "datadir", "member", "raft", "server", "tools/migrate/takeover")
+MEMBERS_CODE = ("__main__.py", "api", "datadir", "member", "raft", "server", "tools/migrate/in_place")
 
 
 def calls_in_members() -> Iterator[tuple[str, ast.Call]]:

@@ -22,7 +22,7 @@ from miniraft.server.reporting.narration import Reporter
 from miniraft.server.server import RunningServer
 from miniraft.server.start import readiness
 from miniraft.server.tls.context import TlsOptions
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
 from tests.support.servers import TestCluster
@@ -69,9 +69,9 @@ def test_an_election_takes_five_lines_without_fields(lines):
 
 
 def test_an_hour_of_refused_pre_votes_takes_two_dozen_lines(lines):
-    one = reporter()
+    narrator = reporter()
     for ticks in range(15, 36_000, 15):
-        one.observations([*pre_vote(ticks), VoteReceived(3, 2, False, True, 3, 1, 1, 2)])
+        narrator.observations([*pre_vote(ticks), VoteReceived(3, 2, False, True, 3, 1, 1, 2)])
     assert len(lines()) == 24
 
 
@@ -106,8 +106,10 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
             await server.prepare()
 
             def about_m2():
-                said = ((one.levelname, log.ConsoleLines().format(one)[19:]) for one in caplog.records)
-                return [one for one in said if cluster.peer_urls["m2"] in one[1]]
+                said = (
+                    (record.levelname, log.ConsoleLines().format(record)[19:]) for record in caplog.records
+                )
+                return [line for line in said if cluster.peer_urls["m2"] in line[1]]
 
             await eventually(lambda: len(about_m2()) >= 2)
             first, second = about_m2()[:2]
@@ -142,7 +144,7 @@ def test_a_mistake_in_tls_is_explained_at_once_and_only_once(tmp_path, lines, mo
     assert explained == [failure]
 
 
-def test_a_hello_that_was_overtaken_is_not_reported_as_an_old_copy(tmp_path, lines, monkeypatch):
+def test_a_hello_that_was_overtaken_is_not_reported_as_a_stale_directory(tmp_path, lines, monkeypatch):
     async def scenario():
         async with TestCluster(tmp_path, allow_partitions=True) as cluster:
             one, other = cluster.servers["m1"].node, cluster.servers["m2"].node
@@ -178,8 +180,8 @@ def test_a_member_without_a_majority_is_told_to_force_a_cluster_only_late_and_ne
             server.node.cut([other] if is_cut else [])
             config = cluster.config("m1")
             return [
-                (await readiness._describe_wait(server.node, config, is_long=one)).brief
-                for one in (False, True)
+                (await readiness._describe_wait(server.node, config, is_long=is_long)).brief
+                for is_long in (False, True)
             ]
 
     early, late = asyncio.run(scenario())
@@ -190,7 +192,7 @@ def test_a_member_without_a_majority_is_told_to_force_a_cluster_only_late_and_ne
 
 def test_a_caller_whose_name_does_not_resolve_yet_needs_no_new_certificate(tmp_path, monkeypatch):
     resolver = Resolver(monkeypatch)
-    pem = Path(Authority(tmp_path).issue("m", hosts=("new.test",)).cert_file).read_text()
+    pem = Path(CertificateAuthority(tmp_path).issue("m", hosts=("new.test",)).cert_file).read_text()
     caller = Caller("10.0.0.7", 1, True, ssl.PEM_cert_to_DER_cert(pem))
     with pytest.raises(Refused, match=r"as long as new\.test does not resolve: wait for DNS"):
         asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))

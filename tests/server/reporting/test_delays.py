@@ -1,6 +1,6 @@
 import pytest
 
-from miniraft.member.monitoring.figures import ApplyFigures
+from miniraft.member.monitoring.counters import ApplyMetrics
 from miniraft.server.reporting.delays import Delays
 
 REQUEST = "/v3/kv/txn of 10.0.0.9:40"
@@ -8,7 +8,7 @@ REQUEST = "/v3/kv/txn of 10.0.0.9:40"
 
 @pytest.fixture
 def delays():
-    return Delays(ApplyFigures(lambda: 0.0, slow_seconds=0.1))
+    return Delays(ApplyMetrics(lambda: 0.0, slow_seconds=0.1))
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start import early_warnings
 from miniraft.server.start.early_warnings import EarlyWarnings, Keyspace
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
@@ -48,8 +48,8 @@ def test_history_that_nothing_compacts(logged, config, after, minutes):
 
 
 def test_a_certificate_is_warned_of_daily_until_it_is_replaced(logged, tmp_path):
-    authority = Authority(tmp_path)
-    file = str(authority.issue("member").cert_file)
+    ca = CertificateAuthority(tmp_path)
+    file = str(ca.issue("member").cert_file)
     checks = EarlyWarnings(ServerConfig(cert_file=file))
     checks.read_certificates()
     ((sample,),) = (metric.samples for metric in checks.metrics() if "certificate" in metric.name)
@@ -58,14 +58,14 @@ def test_a_certificate_is_warned_of_daily_until_it_is_replaced(logged, tmp_path)
     assert [message for _, message, _ in logged] == ["certificate expires soon"] * 2 + [
         "certificate has expired"
     ]
-    shutil.copy(authority.issue("renewed", valid_days=1000).cert_file, file)
+    shutil.copy(ca.issue("renewed", valid_days=1000).cert_file, file)
     checks.read_certificates()
     checks.check_certificates(sample.value + 2 * DAY)
     assert len(logged) == 3
 
 
 def test_the_expiry_is_a_metric(tmp_path):
-    own = Authority(tmp_path / "ca").issue("member", hosts=("127.0.0.1",), valid_days=100)
+    own = CertificateAuthority(tmp_path / "ca").issue("member", hosts=("127.0.0.1",), valid_days=100)
     address = f"127.0.0.1:{free_port()}"
     flag, tls = f"--listen-metrics-urls=http://{address}", Tls(own.cert_file, own.key_file)
     with (

@@ -60,9 +60,9 @@ def test_level_debug_logs_every_request_while_it_is_set(tmp_path):
     assert "secret" not in text
     lines = [json.loads(line) for line in text.splitlines() if '"request stats"' in line]
     by_content = {line["request content"]: line for line in lines}
-    assert [key for key in ("before", "during", "after") if any(key + '"' in one for one in by_content)] == [
-        "during"
-    ]
+    assert [
+        key for key in ("before", "during", "after") if any(key + '"' in line for line in by_content)
+    ] == ["during"]
     assert by_content['success:< request_put:< key:"who" value_size:600 > >']["user"] == "root"
     read = by_content['key:"who"']
     assert (read["user"], read["response type"]) == ("root", "/etcdserverpb.KV/Range")

@@ -36,9 +36,9 @@ async def fake_peer(url, reply):
     await listener.stop(1)
 
 
-def bootstrap_by_flags(config, folder):
+def bootstrap_by_flags(config, directory):
     placement = ByFlags()
-    return bootstrap(placement.begin_run(config, NO_TLS), folder, NO_TLS, placement)
+    return bootstrap(placement.begin_run(config, NO_TLS), directory, NO_TLS, placement)
 
 
 class StartingMember:
@@ -54,11 +54,11 @@ class StartingMember:
             initial_advertise_peer_urls=(self.urls["m1"],),
             **changes,
         )
-        self.folder = DataDirectory(tmp_path / "m1")
+        self.directory = DataDirectory(tmp_path / "m1")
         self.initial = new_cluster(parse_initial_cluster(self.initial_cluster), "m1", "etcd-cluster")
 
     async def start(self):
-        return await bootstrap_by_flags(self.config, self.folder)
+        return await bootstrap_by_flags(self.config, self.directory)
 
     def description(self, *, started=(), without="", **changes):
         fields = {"bootstrapped": True, "cluster_id": self.initial.cluster_id, "member_name": "m2"}
@@ -74,7 +74,7 @@ class StartingMember:
         if started is not None:
             started.wal.close()
             started.store.close()
-        self.folder.release()
+        self.directory.release()
 
 
 def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
@@ -84,7 +84,7 @@ def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
         assert (started.cluster_id, started.member_id) == (m1.initial.cluster_id, m1.initial.member_id)
         assert started.recovered.snapshot == m1.initial.snapshot
         assert load_position(started.store) == m1.initial.snapshot
-        assert started.identity == m1.folder.read_identity()
+        assert started.identity == m1.directory.read_identity()
         assert (started.identity.lineage, started.identity.is_established) == (0, False)
         m1.close(started)
 
@@ -108,9 +108,9 @@ def test_an_interrupted_bootstrap_is_repeated(tmp_path):
         m1 = StartingMember(tmp_path)
         started = await m1.start()
         m1.close(started)
-        for path in m1.folder.wal.iterdir():  # the crash came before the log was made
+        for path in m1.directory.wal.iterdir():  # the crash came before the log was made
             path.unlink()
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert restarted.recovered.snapshot == m1.initial.snapshot
         m1.close(restarted)
@@ -162,20 +162,20 @@ def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
         assert f"member m1 ({m1.initial.member_id:x}) has already been bootstrapped" in text
         assert f"etcdctl member remove {m1.initial.member_id:x}" in text
         assert f"etcdctl member add m1 --peer-urls={m1.urls['m1']}" in text
-        assert list(m1.folder.wal.iterdir()) == []
+        assert list(m1.directory.wal.iterdir()) == []
         m1.close()
 
     asyncio.run(scenario())
 
 
-def test_a_member_left_out_of_a_restore_is_refused_and_its_folder_stays_empty(tmp_path):
+def test_a_member_left_out_of_a_restore_is_refused_and_its_directory_stays_empty(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
         async with fake_peer(m1.urls["m2"], m1.description(cluster_id=0xABC)):
             with pytest.raises(BootstrapError, match="restored from a snapshot: restore it for this member"):
                 await m1.start()
         m1.close()
-        assert [path.name for path in m1.folder.root.iterdir()] == ["lock"]
+        assert [path.name for path in m1.directory.root.iterdir()] == ["lock"]
 
     asyncio.run(scenario())
 
@@ -205,7 +205,7 @@ def test_joining_takes_the_ids_from_the_others(tmp_path):
             assert {member.name for member in started.assumed_members} == {"", "m2"}
             m1.close(started)
             # It stopped before the leader's first message, so it has to fetch the member list again.
-            m1.folder = DataDirectory(tmp_path / "m1")
+            m1.directory = DataDirectory(tmp_path / "m1")
             restarted = await m1.start()
             assert restarted.member_id == 0x123
             assert len(restarted.assumed_members) == 2
@@ -267,7 +267,7 @@ def test_a_name_that_is_not_in_the_cluster_is_refused(tmp_path):
 def test_a_keyspace_without_its_log_is_refused(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
-        store = LmdbStore(m1.folder.store_file)
+        store = LmdbStore(m1.directory.store_file)
         store_position(store, 7, 2)
         commit_all(store)
         store.close()
@@ -288,7 +288,7 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         started.wal.append(HardState(3, 0, 9), (), snapshot)
         started.wal.append(None, [Entry(3, 10, 0, b"")])
         started.wal.sync()
-        received = LmdbStore(m1.folder.received_file(snapshot))
+        received = LmdbStore(m1.directory.received_file(snapshot))
         store_config(received, config)
         store_position(received, 9, 3)
         received.put(Bucket.KEY, b"k", b"v")
@@ -296,11 +296,11 @@ def test_a_snapshot_installation_interrupted_by_a_crash_is_completed(tmp_path):
         received.close()
         m1.close(started)
 
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert load_position(restarted.store) == snapshot
         assert restarted.store.get(Bucket.KEY, b"k") == b"v"
-        assert not m1.folder.received_file(snapshot).exists()
+        assert not m1.directory.received_file(snapshot).exists()
         m1.close(restarted)
 
     asyncio.run(scenario())

@@ -9,14 +9,14 @@ from miniraft.server.start.compose_volume import choose_directory
 from tests.support.waiting import run_with_timeout
 
 
-def volume(folder, *directories):
+def volume(directory, *directories):
     """Returns the path of `data` in a volume whose directories were written in this order."""
     for seconds, name in enumerate(directories, 1):
-        log = folder / name / "member/wal/log"
+        log = directory / name / "member/wal/log"
         log.parent.mkdir(parents=True)
         log.write_text(name)
         os.utime(log, (seconds, seconds))
-    return folder / "data"
+    return directory / "data"
 
 
 def contents(data):

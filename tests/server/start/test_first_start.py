@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import Tls, running_server
 from tests.support.servers import TestCluster, put
@@ -67,7 +67,7 @@ RARELY_NEEDED = {
 
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_a_member_imports_only_what_its_flags_need_and_all_of_it_before_it_serves(tmp_path, has_tls):
-    issued = Authority(tmp_path / "ca").issue("m1")
+    issued = CertificateAuthority(tmp_path / "ca").issue("m1")
     tls = Tls(issued.cert_file, issued.key_file) if has_tls else None
     program = (sys.executable, "-X", "importtime", "-m", "miniraft")
     with running_server(tmp_path, program=program, tls=tls, own_flags=("--unsafe-no-fsync",)):

@@ -86,14 +86,14 @@ def test_a_disk_error_aborts_the_start():
 
 # Other members --------------------------------------------------------------------------------
 def forced(m1):
-    return bootstrap_by_flags(replace(m1.config, force_new_cluster=True), m1.folder)
+    return bootstrap_by_flags(replace(m1.config, force_new_cluster=True), m1.directory)
 
 
 async def formed(tmp_path):
     """The folder of m1, which has formed a cluster of two with m2."""
     m1 = StartingMember(tmp_path)
     m1.close(await m1.start())
-    m1.folder = DataDirectory(tmp_path / "m1")
+    m1.directory = DataDirectory(tmp_path / "m1")
     return m1
 
 
@@ -105,7 +105,7 @@ def test_an_unreachable_peer_is_removed(tmp_path, logged):
         assert started.recovered.hard_state == HardState(2, m1.initial.member_id, last.index)
         assert ConfigChange.FromString(last.data).kind == ConfigChange.REMOVE
         m1.close(started)
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory = DataDirectory(tmp_path / "m1")
         restarted = await m1.start()
         assert restarted.recovered.hard_state == started.recovered.hard_state, "it was written"
         assert restarted.recovered.entries == started.recovered.entries
@@ -121,8 +121,8 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
         async with fake_peer(m1.urls["m2"], m1.description(started=("m1", "m2"))):
             with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}.*omit the flag"):
                 await forced(m1)
-        m1.folder.release()
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory.release()
+        m1.directory = DataDirectory(tmp_path / "m1")
         # A member of another cluster at that address is ignored.
         async with fake_peer(m1.urls["m2"], m1.description(cluster_id=5)):
             m1.close(await forced(m1))
@@ -130,33 +130,33 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
     asyncio.run(scenario())
 
 
-def test_an_empty_folder_is_refused(tmp_path):
+def test_an_empty_directory_is_refused(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path)
-        with pytest.raises(BootstrapError, match=f"there is no log in {m1.folder.wal}"):
+        with pytest.raises(BootstrapError, match=f"there is no log in {m1.directory.wal}"):
             await forced(m1)
         m1.close()
 
     asyncio.run(scenario())
 
 
-def test_the_flag_gives_a_new_lineage_and_mends_a_lost_identity(tmp_path):
+def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
     async def force_again(m1):
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory = DataDirectory(tmp_path / "m1")
         started = await forced(m1)
-        assert m1.folder.read_identity() == started.identity
+        assert m1.directory.read_identity() == started.identity
         m1.close(started)
         return started.identity
 
     async def scenario():
         m1 = await formed(tmp_path)
-        before = m1.folder.read_identity()
-        m1.folder.release()
+        before = m1.directory.read_identity()
+        m1.directory.release()
         after = await force_again(m1)
         assert (after.id, after.is_established) == (before.id, True)
         assert after.lineage != before.lineage
         (tmp_path / "m1" / "member" / "identity").unlink()
-        m1.folder = DataDirectory(tmp_path / "m1")
+        m1.directory = DataDirectory(tmp_path / "m1")
         with pytest.raises(DataDirectoryError, match=r"identity is missing.*--force-new-cluster"):
             await m1.start()
         m1.close()
@@ -168,7 +168,7 @@ def test_the_flag_gives_a_new_lineage_and_mends_a_lost_identity(tmp_path):
 def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
-        m1.folder.release()
+        m1.directory.release()
         moved = ("http://127.0.0.9:1",)
         server = await start_server(
             replace(m1.config, initial_advertise_peer_urls=moved, force_new_cluster=True)

@@ -9,7 +9,7 @@ from miniraft.server.config.checks import ConfigError, Warnings, check
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start.kubernetes import Kubernetes, KubernetesError
 from miniraft.server.start.statefulset import Size, is_namespace_deleted, read_size
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.statefulset import ApiServer
 
 
@@ -57,7 +57,7 @@ def test_any_other_answer_is_no_size(api, status, body, words):
 
 def test_what_a_pod_lacks_is_named(api, tmp_path, monkeypatch):
     api.set_size(3)
-    shutil.copy(Authority(tmp_path / "other").cert_file, api.account / "ca.crt")
+    shutil.copy(CertificateAuthority(tmp_path / "other").cert_file, api.account / "ca.crt")
     with pytest.raises(KubernetesError, match="certificate verify failed"):
         read_size(Kubernetes(api.account), "db")
     (api.account / "token").unlink()

@@ -24,7 +24,7 @@ from miniraft.server.network import listener as listener_module
 from miniraft.server.network.listener import Listener, ListenerOptions
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.tls.context import TlsLimits, TlsOptions, server_context
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
 from tests.support.memory_service import MemoryService
@@ -36,28 +36,28 @@ URLS = ["https://127.0.0.1:0"]
 
 
 @pytest.fixture
-def authority(tmp_path):
-    return Authority(tmp_path / "ca")
+def ca(tmp_path):
+    return CertificateAuthority(tmp_path / "ca")
 
 
 def files(issued):
     return issued.cert_file, issued.key_file
 
 
-def served_to_clients_of(authority, **rules):
-    """Serves only clients with a certificate issued by `authority`."""
+def served_to_clients_of(ca, **rules):
+    """Serves only clients with a certificate issued by `ca`."""
     tls = TlsOptions(
-        *files(authority.issue("server")),
-        trusted_ca_file=authority.cert_file,
+        *files(ca.issue("server")),
+        trusted_ca_file=ca.cert_file,
         require_client_certificate=True,
         **rules,
     )
     return served(MemoryService(), urls=URLS, tls=tls)
 
 
-def secure_channel(url, authority, client=None):
+def secure_channel(url, ca, client=None):
     credentials = grpc.ssl_channel_credentials(
-        Path(authority.cert_file).read_bytes(),
+        Path(ca.cert_file).read_bytes(),
         Path(client.key_file).read_bytes() if client else None,
         Path(client.cert_file).read_bytes() if client else None,
     )
@@ -70,18 +70,18 @@ def put(channel, timeout=PATIENCE_SECONDS):
     return call(PutRequest(key=b"k", value=b"v").SerializeToString(), timeout=timeout)
 
 
-def is_accepted(api, authority, client):
+def is_accepted(api, ca, client):
     """Whether a client with this certificate is accepted."""
-    with secure_channel(api.url, authority, client) as channel:
+    with secure_channel(api.url, ca, client) as channel:
         try:
             return bool(put(channel))
         except grpc.RpcError:
             return False
 
 
-def trusts(url, authority):
-    """Whether the server's certificate was issued by `authority`."""
-    context = ssl.create_default_context(cafile=authority.cert_file)
+def trusts(url, ca):
+    """Whether the server's certificate was issued by `ca`."""
+    context = ssl.create_default_context(cafile=ca.cert_file)
     try:
         with urllib.request.urlopen(f"{url}/version", context=context, timeout=PATIENCE_SECONDS):
             return True
@@ -90,28 +90,28 @@ def trusts(url, authority):
 
 
 # Access control -------------------------------------------------------------------------------
-def test_with_and_without_tls_side_by_side(authority, tmp_path):
+def test_with_and_without_tls_side_by_side(ca, tmp_path):
     urls = ["http://127.0.0.1:0", "https://127.0.0.1:0", f"unixs://{tmp_path}/socket"]
-    tls = TlsOptions(*files(authority.issue("server")))
+    tls = TlsOptions(*files(ca.issue("server")))
     with served(MemoryService(), urls=urls, tls=tls) as api:
         plain, secure, path = api.listener.urls
         with grpc.insecure_channel(plain[7:]) as channel:
             assert put(channel).header.revision == 2
-        with secure_channel(secure, authority) as channel:
+        with secure_channel(secure, ca) as channel:
             assert put(channel).header.revision == 3
-        credentials = grpc.ssl_channel_credentials(Path(authority.cert_file).read_bytes())
+        credentials = grpc.ssl_channel_credentials(Path(ca.cert_file).read_bytes())
         options = [("grpc.ssl_target_name_override", "localhost")]
         with grpc.secure_channel(path.replace("unixs", "unix"), credentials, options) as channel:
             assert put(channel).header.revision == 4
 
 
-def test_mutual_tls(authority, tmp_path):
-    client, stranger = authority.issue("client"), Authority(tmp_path / "b", "others").issue("client")
-    with served_to_clients_of(authority) as api:
-        assert is_accepted(api, authority, client)
-        assert not is_accepted(api, authority, None)
-        assert not is_accepted(api, authority, stranger)
-        context = ssl.create_default_context(cafile=authority.cert_file)
+def test_mutual_tls(ca, tmp_path):
+    client, stranger = ca.issue("client"), CertificateAuthority(tmp_path / "b", "others").issue("client")
+    with served_to_clients_of(ca) as api:
+        assert is_accepted(api, ca, client)
+        assert not is_accepted(api, ca, None)
+        assert not is_accepted(api, ca, stranger)
+        context = ssl.create_default_context(cafile=ca.cert_file)
         context.load_cert_chain(*files(client))
         with urllib.request.urlopen(
             f"{api.url}/version", context=context, timeout=PATIENCE_SECONDS
@@ -120,31 +120,31 @@ def test_mutual_tls(authority, tmp_path):
         assert api.service.revision == 2
 
 
-def test_changes_to_the_crl_take_effect_immediately(authority, tmp_path, caplog):
-    good, bad = authority.issue("good"), authority.issue("bad")
+def test_changes_to_the_crl_take_effect_immediately(ca, tmp_path, caplog):
+    good, bad = ca.issue("good"), ca.issue("bad")
     crl_file = tmp_path / "crl.pem"
-    with served_to_clients_of(authority, crl_file=authority.revoke(crl_file)) as api:
-        assert is_accepted(api, authority, good)
-        assert is_accepted(api, authority, bad)
-        authority.revoke(crl_file, bad, valid_days=-1)  # an expired CRL still applies
-        assert is_accepted(api, authority, good)
-        assert not is_accepted(api, authority, bad)
-        authority.revoke(crl_file, good, encoding=serialization.Encoding.DER)
-        assert is_accepted(api, authority, bad)
-        assert not is_accepted(api, authority, good)
+    with served_to_clients_of(ca, crl_file=ca.revoke(crl_file)) as api:
+        assert is_accepted(api, ca, good)
+        assert is_accepted(api, ca, bad)
+        ca.revoke(crl_file, bad, valid_days=-1)  # an expired CRL still applies
+        assert is_accepted(api, ca, good)
+        assert not is_accepted(api, ca, bad)
+        ca.revoke(crl_file, good, encoding=serialization.Encoding.DER)
+        assert is_accepted(api, ca, bad)
+        assert not is_accepted(api, ca, good)
         crl_file.unlink()
-        assert not is_accepted(api, authority, bad), "without the CRL, every client is refused"
+        assert not is_accepted(api, ca, bad), "without the CRL, every client is refused"
     assert "rejected connection on client endpoint: transport: certificate serial" in caplog.text
     assert f"open {crl_file}: no such file or directory" in caplog.text
 
 
-def test_rejected_connections_are_logged_with_a_readable_reason(authority, tmp_path, caplog):
+def test_rejected_connections_are_logged_with_a_readable_reason(ca, tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
-    others = Authority(tmp_path / "b", "others")
-    with served_to_clients_of(authority) as api:
-        assert not is_accepted(api, authority, None)
+    others = CertificateAuthority(tmp_path / "b", "others")
+    with served_to_clients_of(ca) as api:
+        assert not is_accepted(api, ca, None)
         until(lambda: "endpoint: no certificate was presented, but one is required (from" in caplog.text)
-        assert not is_accepted(api, authority, others.issue("client"))
+        assert not is_accepted(api, ca, others.issue("client"))
         until(lambda: "endpoint: certificate verification failed: " in caplog.text)
         assert not trusts(api.url, others)
         until(lambda: "does not know the CA of this member's certificate" in caplog.text)
@@ -154,8 +154,8 @@ def test_rejected_connections_are_logged_with_a_readable_reason(authority, tmp_p
     assert "_ssl.c" not in caplog.text
 
 
-def test_the_host_name_in_a_clients_certificate_must_be_allowed(authority):
-    with served_to_clients_of(authority, allowed_hostnames=("apps.example", "10.1.2.3")) as api:
+def test_the_host_name_in_a_clients_certificate_must_be_allowed(ca):
+    with served_to_clients_of(ca, allowed_hostnames=("apps.example", "10.1.2.3")) as api:
         for hosts, passes in (
             (("apps.example", "other"), True),
             (("*.example",), True),
@@ -163,19 +163,19 @@ def test_the_host_name_in_a_clients_certificate_must_be_allowed(authority):
             (("127.0.0.1",), False),
             ((), False),
         ):
-            assert is_accepted(api, authority, authority.issue("client", hosts)) is passes
+            assert is_accepted(api, ca, ca.issue("client", hosts)) is passes
 
 
-def test_versions_and_cipher_suites(authority):
-    server = files(authority.issue("server"))
+def test_versions_and_cipher_suites(ca):
+    server = files(ca.issue("server"))
 
     def negotiated(limits, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
         """Returns the negotiated version and cipher suite."""
-        context = ssl.create_default_context(cafile=authority.cert_file)
+        context = ssl.create_default_context(cafile=ca.cert_file)
         context.maximum_version = highest
         tls = TlsOptions(*server, limits=limits)
         with served(MemoryService(), urls=URLS, tls=tls) as api:
-            with secure_channel(api.url, authority) as channel:
+            with secure_channel(api.url, ca) as channel:
                 assert put(channel).header.revision == 2
             with context.wrap_socket(api.connect(), server_hostname="127.0.0.1") as connection:
                 return connection.version(), connection.cipher()[0]
@@ -199,7 +199,7 @@ def replace_files(old, new):
 
 
 def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
-    old, new = Authority(tmp_path / "old"), Authority(tmp_path / "new")
+    old, new = CertificateAuthority(tmp_path / "old"), CertificateAuthority(tmp_path / "new")
     server = old.issue("server")
     tls = TlsOptions(*files(server))
     with served(MemoryService(), urls=URLS, tls=tls, certificate_check_seconds=0.02) as api:
@@ -216,20 +216,20 @@ def test_changed_certificates_are_served_and_open_streams_survive(tmp_path):
             assert put(after).header.revision == 3
 
 
-def test_a_broken_certificate_does_not_replace_a_good_one(authority, caplog):
+def test_a_broken_certificate_does_not_replace_a_good_one(ca, caplog):
     caplog.set_level(logging.INFO, "miniraft.listener")
-    server = authority.issue("server")
+    server = ca.issue("server")
     tls = TlsOptions(*files(server))
     with served(MemoryService(), urls=URLS, tls=tls, certificate_check_seconds=0.02) as api:
         Path(server.key_file).write_text("nothing good")
         until(lambda: "changed certificate files are not used" in caplog.text)
         assert server.key_file in caplog.text
-        assert trusts(api.url, authority)
+        assert trusts(api.url, ca)
         time.sleep(0.1)
         assert caplog.text.count("changed certificate files are not used") == 1, "logged only once"
-        replace_files(server, authority.issue("again"))
+        replace_files(server, ca.issue("again"))
         until(lambda: "serving with the changed certificate files" in caplog.text)
-        assert trusts(api.url, authority)
+        assert trusts(api.url, ca)
 
 
 def refusal(tls):
@@ -239,9 +239,9 @@ def refusal(tls):
     return str(raised.value)
 
 
-def test_invalid_files_are_named_in_the_error(authority, tmp_path):
-    cert, key = files(authority.issue("server"))
-    other = authority.issue("other")
+def test_invalid_files_are_named_in_the_error(ca, tmp_path):
+    cert, key = files(ca.issue("server"))
+    other = ca.issue("other")
     garbage = tmp_path / "garbage"
     garbage.write_text("garbage")
     missing = refusal(TlsOptions("/nowhere", key))
@@ -253,8 +253,8 @@ def test_invalid_files_are_named_in_the_error(authority, tmp_path):
     assert "correct --trusted-ca-file" in garbled
 
 
-def test_an_encrypted_key_is_refused_with_the_command_to_decrypt_it(authority):
-    cert, key = files(authority.issue("server"))
+def test_an_encrypted_key_is_refused_with_the_command_to_decrypt_it(ca):
+    cert, key = files(ca.issue("server"))
     loaded = serialization.load_pem_private_key(Path(key).read_bytes(), None)
     Path(key).write_bytes(
         loaded.private_bytes(
@@ -266,8 +266,8 @@ def test_an_encrypted_key_is_refused_with_the_command_to_decrypt_it(authority):
     assert f"openssl pkey -in {key}" in refusal(TlsOptions(cert, key))
 
 
-def test_unknown_cipher_suites_and_versions(authority):
-    server = files(authority.issue("server"))
+def test_unknown_cipher_suites_and_versions(ca):
+    server = files(ca.issue("server"))
     for limits, text in (
         (TlsLimits(cipher_suites=("NULL",)), 'unexpected TLS cipher suite "NULL"'),
         (TlsLimits(min_version="TLS1.1"), 'unexpected TLS version "TLS1.1"'),
@@ -278,8 +278,8 @@ def test_unknown_cipher_suites_and_versions(authority):
 
 # Handshakes that never end (CVE-2026-73500 of etcd) -----------------------------------------------
 @pytest.fixture
-def api(authority):
-    with served(MemoryService(), urls=URLS, tls=TlsOptions(*files(authority.issue("server")))) as api:
+def api(ca):
+    with served(MemoryService(), urls=URLS, tls=TlsOptions(*files(ca.issue("server")))) as api:
         yield api
 
 
@@ -309,17 +309,17 @@ PARTIAL_HANDSHAKES = {"nothing": b"", "half a ClientHello": HELLO[: len(HELLO) /
 
 
 @pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
-def test_stalled_handshakes_do_not_block_other_clients(api, authority, sent):
+def test_stalled_handshakes_do_not_block_other_clients(api, ca, sent):
     with contextlib.ExitStack() as stack:
         for _ in range(100):
             stack.enter_context(api.connect()).sendall(sent)
-        with secure_channel(api.url, authority) as channel:
+        with secure_channel(api.url, ca) as channel:
             put(channel, timeout=listener_module.HANDSHAKE_SECONDS / 2)
 
 
 @pytest.mark.parametrize(("handshake_seconds", "per_turn"), [(0, 1), (1, 1), (0.001, 10), (1e-6, 64)])
-def test_a_turn_begins_as_many_handshakes_as_fit_its_time(authority, handshake_seconds, per_turn):
-    tls = TlsOptions(*files(authority.issue("server")))
+def test_a_turn_begins_as_many_handshakes_as_fit_its_time(ca, handshake_seconds, per_turn):
+    tls = TlsOptions(*files(ca.issue("server")))
     listener = Listener(None, URLS, tls, ListenerOptions(handshake_turn_seconds=0.01))
     context, count, begun = listener._tls.context, 2 * per_turn + 1, [0]  # by turn
     context.count_handshake(handshake_seconds)
@@ -345,9 +345,9 @@ def test_a_turn_begins_as_many_handshakes_as_fit_its_time(authority, handshake_s
     assert max(begun) == per_turn
 
 
-def test_a_handshake_is_timed(authority):
-    context = server_context(TlsOptions(*files(authority.issue("server"))))
-    client = ssl.create_default_context(cafile=authority.cert_file)
+def test_a_handshake_is_timed(ca):
+    context = server_context(TlsOptions(*files(ca.issue("server"))))
+    client = ssl.create_default_context(cafile=ca.cert_file)
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     for end in (client.wrap_bio(down, up, server_hostname="localhost"), context.wrap_bio(up, down, True)) * 2:
         assert context.handshake_seconds == 0
@@ -358,8 +358,8 @@ def test_a_handshake_is_timed(authority):
 
 @needs_linux("reads the links in /dev/fd")
 @pytest.mark.parametrize("sent", PARTIAL_HANDSHAKES.values(), ids=PARTIAL_HANDSHAKES)
-def test_stalled_handshakes_time_out(api, authority, sent, monkeypatch):
-    with secure_channel(api.url, authority) as channel, contextlib.ExitStack() as stack:
+def test_stalled_handshakes_time_out(api, ca, sent, monkeypatch):
+    with secure_channel(api.url, ca) as channel, contextlib.ExitStack() as stack:
         stream = channel.unary_stream("/grpc.health.v1.Health/Watch")(b"")
         next(stream)
         before = open_sockets()
@@ -376,9 +376,9 @@ def test_stalled_handshakes_time_out(api, authority, sent, monkeypatch):
         stream.cancel()
 
 
-def test_a_slow_handshake_within_the_timeout_is_served(api, authority):
+def test_a_slow_handshake_within_the_timeout_is_served(api, ca):
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    context = ssl.create_default_context(cafile=authority.cert_file)
+    context = ssl.create_default_context(cafile=ca.cert_file)
     client = context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1")
     with api.connect() as connection:
         while True:
@@ -412,35 +412,35 @@ def test_a_stopping_listener_leaves_no_handshake_behind(api):
         until(lambda: all(map(is_closed, silent)))
 
 
-def test_only_clients_with_an_allowed_common_name_are_served(authority):
-    with served_to_clients_of(authority, allowed_common_names=("api",)) as api:
-        assert is_accepted(api, authority, authority.issue("api"))
-        assert not is_accepted(api, authority, authority.issue("other"))
+def test_only_clients_with_an_allowed_common_name_are_served(ca):
+    with served_to_clients_of(ca, allowed_common_names=("api",)) as api:
+        assert is_accepted(api, ca, ca.issue("api"))
+        assert not is_accepted(api, ca, ca.issue("other"))
 
 
 # Stopping -------------------------------------------------------------------------------------
 @contextlib.contextmanager
-def a_connection(authority):
+def a_connection(ca):
     """Yields the API and a TLS socket, which reads only when the test does."""
-    context = ssl.create_default_context(cafile=authority.cert_file)
+    context = ssl.create_default_context(cafile=ca.cert_file)
     with (
-        served(MemoryService(), urls=URLS, tls=TlsOptions(*files(authority.issue("server")))) as api,
+        served(MemoryService(), urls=URLS, tls=TlsOptions(*files(ca.issue("server")))) as api,
         context.wrap_socket(api.connect(), server_hostname="127.0.0.1") as connection,
     ):
         yield api, connection
 
 
-def test_stop_does_not_wait_for_an_idle_client_to_close(authority, caplog, monkeypatch):
+def test_stop_does_not_wait_for_an_idle_client_to_close(ca, caplog, monkeypatch):
     monkeypatch.setattr(connections, "_MAX_WAIT_MS", 600_000)
-    with a_connection(authority) as (api, connection):
+    with a_connection(ca) as (api, connection):
         connection.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
         assert connection.recv(10_000).startswith(b"HTTP/1.1 200")
         api.thread.run(api.listener.stop(grace_seconds=25))  # the event loop would give up after 30 s
     assert "still busy" not in caplog.text
 
 
-def test_stop_waits_until_a_slow_client_has_its_response(authority):
-    with a_connection(authority) as (api, connection), secure_channel(api.url, authority) as channel:
+def test_stop_waits_until_a_slow_client_has_its_response(ca):
+    with a_connection(ca) as (api, connection), secure_channel(api.url, ca) as channel:
         for number in range(12):
             request = PutRequest(key=b"k%d" % number, value=bytes(1_000_000)).SerializeToString()
             channel.unary_unary("/etcdserverpb.KV/Put")(request, timeout=PATIENCE_SECONDS)

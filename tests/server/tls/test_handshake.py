@@ -16,23 +16,23 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from miniraft.server.tls.context import TlsOptions, server_context
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
-from tests.support.certificates import Authority, Issued
+from tests.support.certificates import CertificateAuthority, Issued
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
 
 @pytest.fixture
-def authority(tmp_path):
-    return Authority(tmp_path / "ca")
+def ca(tmp_path):
+    return CertificateAuthority(tmp_path / "ca")
 
 
 @contextlib.contextmanager
-def tls_server(authority, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
+def tls_server(ca, rules, highest=ssl.TLSVersion.MAXIMUM_SUPPORTED):
     """Runs a server that sends one byte to each accepted client; yields its address and its refusals."""
-    issued = authority.issue("server")
+    issued = ca.issue("server")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(issued.cert_file, issued.key_file)
-    context.load_verify_locations(authority.cert_file)
+    context.load_verify_locations(ca.cert_file)
     context.verify_mode = ssl.CERT_REQUIRED
     context.maximum_version = highest
     enforce_rules(context, rules)
@@ -75,9 +75,9 @@ def nth_refusal(refused, count):
     return refused[count - 1]
 
 
-def call(address, authority, client, session=None, context=None):
+def call(address, ca, client, session=None, context=None):
     """Returns whether the server accepted the client, and the TLS session for resumption."""
-    context = context or client_context(authority, client)
+    context = context or client_context(ca, client)
     with socket.create_connection(address, timeout=PATIENCE_SECONDS) as raw:
         try:
             with context.wrap_socket(raw, server_hostname="127.0.0.1", session=session) as connection:
@@ -86,22 +86,22 @@ def call(address, authority, client, session=None, context=None):
             return False, None
 
 
-def client_context(authority, client):
-    context = ssl.create_default_context(cafile=authority.cert_file)
+def client_context(ca, client):
+    context = ssl.create_default_context(cafile=ca.cert_file)
     context.load_cert_chain(client.cert_file, client.key_file)
     return context
 
 
-def test_each_rule_must_hold(authority, tmp_path):
-    good, wrong = authority.issue("good"), authority.issue("wrong", ("10.0.0.1",))
+def test_each_rule_must_hold(ca, tmp_path):
+    good, wrong = ca.issue("good"), ca.issue("wrong", ("10.0.0.1",))
     for rules in (
         CertificateRules(allowed_common_names=("other", "good")),
         CertificateRules(allowed_hostnames=("127.0.0.1",)),
-        CertificateRules(authority.revoke(tmp_path / "crl.pem", wrong)),
+        CertificateRules(ca.revoke(tmp_path / "crl.pem", wrong)),
     ):
-        with tls_server(authority, rules) as (address, refused):
-            assert call(address, authority, good)[0]
-            assert not call(address, authority, wrong)[0]
+        with tls_server(ca, rules) as (address, refused):
+            assert call(address, ca, good)[0]
+            assert not call(address, ca, wrong)[0]
             error = nth_refusal(refused, 1)
         assert isinstance(error, HandshakeRefused)
     serial = x509.load_pem_x509_certificate(Path(wrong.cert_file).read_bytes()).serial_number
@@ -109,15 +109,15 @@ def test_each_rule_must_hold(authority, tmp_path):
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_a_revoked_client_cannot_resume_a_session(authority, tmp_path, version):
-    client = authority.issue("client")
-    crl_file = authority.revoke(tmp_path / "crl.pem")
-    with tls_server(authority, CertificateRules(crl_file), version) as (address, refused):
-        context = client_context(authority, client)
-        is_accepted, session = call(address, authority, client, context=context)
+def test_a_revoked_client_cannot_resume_a_session(ca, tmp_path, version):
+    client = ca.issue("client")
+    crl_file = ca.revoke(tmp_path / "crl.pem")
+    with tls_server(ca, CertificateRules(crl_file), version) as (address, refused):
+        context = client_context(ca, client)
+        is_accepted, session = call(address, ca, client, context=context)
         assert is_accepted
-        authority.revoke(tmp_path / "crl.pem", client)
-        assert not call(address, authority, client, session, context)[0]
+        ca.revoke(tmp_path / "crl.pem", client)
+        assert not call(address, ca, client, session, context)[0]
         assert "revoked" in str(nth_refusal(refused, 1))
 
 
@@ -136,24 +136,24 @@ def shake_hands(server, client, session=None):
     return ends
 
 
-def contexts(authority, version, client_days):
-    own = authority.issue("server")
-    client = client_context(authority, authority.issue("client", valid_days=client_days))
+def contexts(ca, version, client_days):
+    own = ca.issue("server")
+    client = client_context(ca, ca.issue("client", valid_days=client_days))
     client.maximum_version = version
-    return server_context(TlsOptions(own.cert_file, own.key_file, authority.cert_file, True)), client
+    return server_context(TlsOptions(own.cert_file, own.key_file, ca.cert_file, True)), client
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_a_client_with_a_certificate_gets_no_ticket(authority, version):
-    client_end, _ = shake_hands(*contexts(authority, version, client_days=30))
+def test_a_client_with_a_certificate_gets_no_ticket(ca, version):
+    client_end, _ = shake_hands(*contexts(ca, version, client_days=30))
     assert not client_end.session.has_ticket
 
 
 @pytest.mark.parametrize(("client_days", "later_days"), [(30, 31), (5000, 3651)], ids=["own", "authority"])
 def test_a_session_is_resumed_by_its_id_only_until_a_certificate_expires(
-    authority, monkeypatch, client_days, later_days
+    ca, monkeypatch, client_days, later_days
 ):
-    server, client = contexts(authority, ssl.TLSVersion.TLSv1_2, client_days)
+    server, client = contexts(ca, ssl.TLSVersion.TLSv1_2, client_days)
     first = shake_hands(server, client)
     second = shake_hands(server, client, first[0].session)
     assert second[1].session_reused
@@ -163,45 +163,45 @@ def test_a_session_is_resumed_by_its_id_only_until_a_certificate_expires(
         shake_hands(server, client, first[0].session)
 
 
-def test_an_intermediate_ca_can_be_revoked(authority, tmp_path):
+def test_an_intermediate_ca_can_be_revoked(ca, tmp_path):
     """The client presents its own certificate and that of the intermediate CA."""
-    intermediate = Authority(tmp_path / "intermediate", "intermediate")
-    signed = _sign(authority, intermediate)
+    intermediate = CertificateAuthority(tmp_path / "intermediate", "intermediate")
+    signed = _sign(ca, intermediate)
     Path(intermediate.cert_file).write_bytes(signed)
     client = intermediate.issue("client")
     chain = Path(client.cert_file).read_bytes() + signed
     Path(client.cert_file).write_bytes(chain)
-    crl_file = authority.revoke(tmp_path / "crl.pem")
-    with tls_server(authority, CertificateRules(crl_file)) as (address, refused):
-        assert call(address, authority, client)[0]
-        authority.revoke(tmp_path / "crl.pem", Issued(intermediate.cert_file, ""))
-        assert not call(address, authority, client)[0]
+    crl_file = ca.revoke(tmp_path / "crl.pem")
+    with tls_server(ca, CertificateRules(crl_file)) as (address, refused):
+        assert call(address, ca, client)[0]
+        ca.revoke(tmp_path / "crl.pem", Issued(intermediate.cert_file, ""))
+        assert not call(address, ca, client)[0]
         assert "revoked" in str(nth_refusal(refused, 1))
 
 
-def _sign(authority, intermediate):
-    """The certificate of `intermediate`, signed by `authority`, in PEM."""
+def _sign(ca, intermediate):
+    """The certificate of `intermediate`, signed by `ca`, in PEM."""
     now = dt.datetime.now(dt.UTC)
     return (
         x509.CertificateBuilder()
         .subject_name(intermediate._name)
-        .issuer_name(authority._name)
+        .issuer_name(ca._name)
         .public_key(intermediate._key.public_key())
         .serial_number(x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=1))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .sign(authority._key, hashes.SHA256())
+        .sign(ca._key, hashes.SHA256())
         .public_bytes(serialization.Encoding.PEM)
     )
 
 
-def test_an_unreadable_crl_refuses_all_clients(authority, tmp_path):
-    client, crl_file = authority.issue("client"), tmp_path / "crl.pem"
+def test_an_unreadable_crl_refuses_all_clients(ca, tmp_path):
+    client, crl_file = ca.issue("client"), tmp_path / "crl.pem"
     crl_file.write_text("-----BEGIN nonsense")
-    with tls_server(authority, CertificateRules(str(crl_file))) as (address, refused):
-        assert not call(address, authority, client)[0]
+    with tls_server(ca, CertificateRules(str(crl_file))) as (address, refused):
+        assert not call(address, ca, client)[0]
         assert "holds no certificate revocation list" in str(nth_refusal(refused, 1))
         crl_file.unlink()
-        assert not call(address, authority, client)[0]
+        assert not call(address, ca, client)[0]
         assert str(nth_refusal(refused, 2)).startswith(f"open {crl_file}: no such file or directory")

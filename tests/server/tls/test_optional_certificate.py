@@ -9,16 +9,16 @@ import pytest
 
 from miniraft.pb import rpc_pb2 as rpc
 from tests.support.auth_client import GrpcClient, JsonClient, tls_context
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.server_under_test import MINIRAFT, Tls, running_server
 
 
 def test_a_certificate_is_optional_only_while_clients_have_to_log_in(tmp_path):
-    authority = Authority(tmp_path / "ca")
-    served, root = authority.issue("server"), authority.issue("root")
-    tls = Tls(served.cert_file, served.key_file, authority.cert_file)
-    anonymous = ssl.create_default_context(cafile=authority.cert_file)
-    stranger = tls_context(Authority(tmp_path / "other").issue("root"), authority.cert_file)
+    ca = CertificateAuthority(tmp_path / "ca")
+    served, root = ca.issue("server"), ca.issue("root")
+    tls = Tls(served.cert_file, served.key_file, ca.cert_file)
+    anonymous = ssl.create_default_context(cafile=ca.cert_file)
+    stranger = tls_context(CertificateAuthority(tmp_path / "other").issue("root"), ca.cert_file)
     flags = ("--bcrypt-cost=4", "--client-cert-optional")
 
     def read(context, headers=None):
@@ -28,7 +28,7 @@ def test_a_certificate_is_optional_only_while_clients_have_to_log_in(tmp_path):
     with running_server(tmp_path / "m", *flags, tls=tls, program=MINIRAFT) as address:
         with pytest.raises(OSError):  # noqa: PT011 (how a closed connection shows depends on the moment)
             read(anonymous)
-        files = (Path(file).read_bytes() for file in (authority.cert_file, root.key_file, root.cert_file))
+        files = (Path(file).read_bytes() for file in (ca.cert_file, root.key_file, root.cert_file))
         with closing(GrpcClient(address, grpc.ssl_channel_credentials(*files))) as client:
             client.call("UserAdd", rpc.AuthUserAddRequest(name="root", password="p"))
             client.call("UserGrantRole", rpc.AuthUserGrantRoleRequest(user="root", role="root"))

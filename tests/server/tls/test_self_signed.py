@@ -12,7 +12,7 @@ from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.server import StartError, start_server
 from miniraft.server.start.self_signed import SelfSignedError, with_self_signed
-from tests.support.certificates import Authority
+from tests.support.certificates import CertificateAuthority
 from tests.support.servers import single_config
 
 HTTPS = ("https://127.0.0.1:0", "https://[::1]:0", "https://localhost:0")
@@ -37,7 +37,7 @@ def test_the_certificate_names_the_hosts_listened_on(tmp_path):
 
 
 def test_given_certificates_take_precedence(tmp_path, logged):
-    issued = Authority(tmp_path / "ca").issue("given")
+    issued = CertificateAuthority(tmp_path / "ca").issue("given")
     files = {"cert_file": issued.cert_file, "key_file": issued.key_file}
     files |= {f"peer_{name}": file for name, file in files.items()}
     effective = with_self_signed(config(tmp_path, **files), tmp_path)
@@ -86,14 +86,14 @@ def test_invalid_files_are_reported_with_the_remedy(tmp_path):
 
 
 def test_an_expired_certificate_is_used_with_a_warning(tmp_path, logged):
-    folder = tmp_path / "fixtures" / "client"
-    issued = Authority(tmp_path / "ca").issue("old", valid_days=1, started_days_ago=3)
-    folder.mkdir(parents=True)
+    directory = tmp_path / "fixtures" / "client"
+    issued = CertificateAuthority(tmp_path / "ca").issue("old", valid_days=1, started_days_ago=3)
+    directory.mkdir(parents=True)
     for source, name in ((issued.cert_file, "cert.pem"), (issued.key_file, "key.pem")):
-        shutil.copyfile(source, folder / name)
+        shutil.copyfile(source, directory / name)
     with_self_signed(replace(config(tmp_path), peer_auto_tls=False), tmp_path)
     ((level, message, fields),) = logged
-    assert (level, "expired" in message, str(folder) in fields["fix"]) == ("warn", True, True)
+    assert (level, "expired" in message, str(directory) in fields["fix"]) == ("warn", True, True)
 
 
 def test_auto_tls_flags_are_validated(tmp_path, monkeypatch):

@@ -153,8 +153,8 @@ class NaiveKeyspace:
                 (actual > operand) - (actual < operand)
                 for actual in (getattr(pair, name) for pair in pairs or [KeyValue()])
             ]
-        wanted = {0: {0}, 1: {1}, 2: {-1}, 3: {1, -1}}.get(compare.result, {-1, 0, 1})
-        return wanted.issuperset(outcomes)
+        accepted = {0: {0}, 1: {1}, 2: {-1}, 3: {1, -1}}.get(compare.result, {-1, 0, 1})
+        return accepted.issuperset(outcomes)
 
     def check_key(self, request):
         if (request.ignore_value or request.ignore_lease) and request.key not in self.state(self.revision):

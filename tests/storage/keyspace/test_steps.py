@@ -215,17 +215,17 @@ def write(keyspace, action, key):
 )
 def test_a_read_sees_one_revision_whatever_is_written(steps_of_two, before, meanwhile, ago, options):
     keyspace = Keyspace(DictStore())
-    for one in before:
-        write(keyspace, *one)
+    for earlier in before:
+        write(keyspace, *earlier)
     revision = max(keyspace.revision - ago, keyspace.compact_revision, 1)
     request = rpc.RangeRequest(**EVERYTHING, revision=revision if ago else 0, **options)
     expected = keyspace.range(request)
     remaining = iter(meanwhile)
 
     def write_more():
-        for one in (next(remaining, None), next(remaining, None)):
-            if one is not None:
-                write(keyspace, *one)
+        for following in (next(remaining, None), next(remaining, None)):
+            if following is not None:
+                write(keyspace, *following)
         keyspace.compact_step(2)
 
     pairs, result = finish(keyspace.range_in_steps(request), write_more)
@@ -313,14 +313,14 @@ def test_a_write_becomes_visible_atomically(steps_of_two):
 def test_a_compaction_goes_on_during_a_write_and_does_not_change_it(steps_of_two, before):
     delete_all = rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(**EVERYTHING, prev_kv=True))
     keyspace, undisturbed = Keyspace(DictStore()), Keyspace(DictStore())
-    for one in keyspace, undisturbed:
+    for target in keyspace, undisturbed:
         for name in (b"a", b"b", b"c", b"d", b"e"):
-            put(one, b"first/" + name)
+            put(target, b"first/" + name)
         for change in before:
-            write(one, *change)
+            write(target, *change)
         for name in (b"a", b"b", b"c", b"d", b"e") * 2:
-            put(one, b"last/" + name)
-        compact(one, one.revision - 3, finish=False)
+            put(target, b"last/" + name)
+        compact(target, target.revision - 3, finish=False)
     oldest = range_operation(**EVERYTHING, revision=keyspace.compact_revision)
     request = rpc.TxnRequest(success=[delete_all, oldest])
     result = finish(keyspace.txn_in_steps(request), lambda: keyspace.compact_step(1000))[1]
@@ -389,7 +389,7 @@ def test_which_requests_need_no_steps():
 @pytest.mark.parametrize("options", [{}, {"sort_order": "DESCEND"}, {"min_mod_revision": 1}])
 def test_a_list_ends_although_keys_are_created_faster_than_a_step_reads(steps_of_two, options):
     keyspace = new_keyspace()
-    for key in (b"%s/%d" % (folder, number) for folder in (b"a", b"c", b"e") for number in range(5)):
+    for key in (b"%s/%d" % (directory, number) for directory in (b"a", b"c", b"e") for number in range(5)):
         put(keyspace, key)
     delete(keyspace, b"c/0")
     request = rpc.RangeRequest(**EVERYTHING, **options)
@@ -399,8 +399,8 @@ def test_a_list_ends_although_keys_are_created_faster_than_a_step_reads(steps_of
         steps.append(len(steps))
         assert len(steps) < 30
         delete(keyspace, b"c/3")
-        for folder in (b"b", b"d", b"f"):
+        for directory in (b"b", b"d", b"f"):
             for number in range(10):
-                put(keyspace, b"%s/%02d/%d" % (folder, len(steps), number))
+                put(keyspace, b"%s/%02d/%d" % (directory, len(steps), number))
 
     assert finish(keyspace.range_in_steps(request), write)[0] == expected

@@ -176,7 +176,7 @@ def test_nothing_synced_is_lost_and_nothing_is_invented():
     run_machine(LogMachine, 150)
 
 
-@pytest.mark.parametrize("bug", ["ignore_sync", "ignore_folder_sync"])
+@pytest.mark.parametrize("bug", ["ignore_sync", "ignore_directory_sync"])
 def test_a_disk_that_does_not_sync_is_detected(bug):
     """Shows that the test above fails if these syncs are skipped."""
 

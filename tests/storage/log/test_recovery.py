@@ -408,7 +408,7 @@ def test_purged_log_with_its_snapshot_in_the_head_only():
     log.purge(19, 1)
     for name in disk.list()[:-1]:
         disk.remove(name)
-    disk.sync_folder()
+    disk.sync_directory()
     _, recovered = open_log(disk)
     assert recovered.snapshot == SnapshotMetadata(19, 1, CONFIG)
     assert recovered.hard_state == HardState(1, 5, 19)

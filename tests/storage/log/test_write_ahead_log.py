@@ -52,13 +52,13 @@ def test_a_restored_log_begins_at_its_snapshot(disk):
     assert [entry.index for entry in recovered.entries] == [701, 702]
 
 
-def test_no_second_log_in_a_folder(disk):
+def test_no_second_log_in_a_directory(disk):
     small_log(disk)
     with pytest.raises(WalError, match="a log in this folder already"):
         small_log(disk)
 
 
-def test_no_log_in_an_empty_folder(disk):
+def test_no_log_in_an_empty_directory(disk):
     with pytest.raises(WalError, match="no log in this folder"):
         open_log(disk)
 

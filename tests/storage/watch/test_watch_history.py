@@ -338,7 +338,7 @@ def test_a_step_queues_a_bounded_number_of_events():
     assert all(len(events) == 900 for events in client.events.values())
 
 
-def test_a_watcher_whose_stream_is_full_is_skipped_until_there_is_room(monkeypatch):
+def test_a_watcher_whose_stream_is_full_is_skipped_until_it_has_capacity(monkeypatch):
     monkeypatch.setattr(stream_module, "MAX_BYTES", 1000)
     keyspace, hub = new_hub()
     client = Client(hub)

@@ -287,12 +287,12 @@ def test_events_sent_immediately_do_not_overtake_queued_messages():
     client.watch(b"k")
     client.watch(b"k", prev_kv=True)
     sent = []
-    has_room = True
+    has_capacity = True
 
     def send_at_once(message):
-        if has_room:
+        if has_capacity:
             sent.append((message.watch_id, message.revision))
-        return has_room
+        return has_capacity
 
     client.stream.send_at_once = send_at_once
     put(keyspace, b"k")
@@ -300,9 +300,9 @@ def test_events_sent_immediately_do_not_overtake_queued_messages():
     client.read()
     put(keyspace, b"k")
     assert (sent, hub.event_count, hub.pending_event_count) == ([(0, 3), (1, 3)], 4, 0)
-    has_room = False
+    has_capacity = False
     put(keyspace, b"k")
-    has_room = True
+    has_capacity = True
     put(keyspace, b"k")
     assert sent == [(0, 3), (1, 3)]
     assert [message.revision for message in client.read()] == [4, 4, 5, 5]

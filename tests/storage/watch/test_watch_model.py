@@ -90,19 +90,19 @@ class WatchMachine(RuleBasedStateMachine):
         assert self.hub.pending_event_count == 0
 
     def check(self, client, watch_id, expectation):
-        wanted = [event for event in self.history if expectation.sees(event[1], event[0], event[3])]
+        expected = [event for event in self.history if expectation.sees(event[1], event[0], event[3])]
         seen = client.seen(watch_id)
         compactions = [n for n in client.notices if n.watch_id == watch_id and n.compact_revision]
         if compactions:
-            assert seen == wanted[: len(seen)], "something was skipped before the compaction"
+            assert seen == expected[: len(seen)], "something was skipped before the compaction"
             assert len(compactions) == 1
             next_revision = seen[-1][3] + 1 if seen else expectation.first
             assert next_revision < compactions[0].compact_revision
         elif expectation.end is None:
-            assert seen == wanted
+            assert seen == expected
             assert watch_id in client.stream.watchers
         else:
-            assert seen == wanted[: len(seen)]  # events not queued before the cancellation are not sent
+            assert seen == expected[: len(seen)]  # events not queued before the cancellation are not sent
         if expectation.request["prev_kv"]:
             for event in client.events[watch_id]:
                 if event.previous is not None:

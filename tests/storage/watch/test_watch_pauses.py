@@ -27,9 +27,13 @@ def watching(hub, count=MANY, **options):
 
 def received(client, watch_id=0):
     """Reads the stream; returns the revisions in each message of one watch."""
-    messages = [one for one in client.read() if one.watch_id == watch_id and not isinstance(one, Notice)]
-    assert all(one.revision == one.events[-1].revision for one in messages)
-    return [[event.revision for event in one.events] for one in messages]
+    messages = [
+        message
+        for message in client.read()
+        if message.watch_id == watch_id and not isinstance(message, Notice)
+    ]
+    assert all(message.revision == message.events[-1].revision for message in messages)
+    return [[event.revision for event in message.events] for message in messages]
 
 
 def test_the_first_event_leaves_at_once_and_the_next_ones_together():
@@ -116,7 +120,7 @@ def test_a_progress_request_is_answered_at_once_after_the_gathered_events():
     _, _, _, client = paused_with_an_event()
     client.stream.request_progress()
     *events, progress = client.read()
-    assert ([one.revision for one in events], progress) == ([3] * MANY, Notice(-1, 3))
+    assert ([event.revision for event in events], progress) == ([3] * MANY, Notice(-1, 3))
 
 
 def test_periodic_progress_does_not_overtake_gathered_events():
@@ -152,7 +156,7 @@ def test_gathered_events_survive_a_compaction():
 
 
 @pytest.mark.usefixtures("small_streams")
-def test_gathered_events_that_find_no_room_are_replayed():
+def test_gathered_events_that_do_not_fit_are_replayed():
     keyspace, hub, timers = pausing_hub()
     client = watching(hub)
     for _ in range(3):

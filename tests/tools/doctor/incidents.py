@@ -57,9 +57,9 @@ def start(tmp_path, monkeypatch):
 
 @pytest.fixture
 def secured(start, tmp_path):
-    folder = tmp_path / "certificates"
-    make_certificates(f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
-    return start(3, certificates=folder), folder
+    directory = tmp_path / "certificates"
+    make_certificates(f"--out={directory}", "--member=n1", "--member=n2", "--member=n3")
+    return start(3, certificates=directory), directory
 
 
 def replace(patient, member, finding):
@@ -114,7 +114,7 @@ def test_a_member_has_formed_a_cluster_of_its_own_etcd_11562(start):
     shutil.rmtree(stray.data)
     stray.flags.append(f"--initial-cluster={stray.name}={stray.peer_url}")
     patient.restart(stray)
-    others = [one.url for one in patient.members if one is not stray]
+    others = [member.url for member in patient.members if member is not stray]
     found = patient.wait_for("unreachable", "no-spare", at=others)["unreachable"]
     assert "a member of another cluster" in found["evidence"][0]
     assert "formed a cluster of its own" in found["advice"]
@@ -151,34 +151,34 @@ def test_a_member_that_cannot_call_its_peers(start, kind):
     def has_both_links():
         found = patient.examine(timeout_seconds=1)["findings"]
         sentences = [found[name]["sentence"] for name in ("peer-url", "peer-link") if name in found]
-        for one in healthy:
-            assert not re.search(f"connect to {one.name}|{one.name} and its peers", str(sentences))
+        for member in healthy:
+            assert not re.search(f"connect to {member.name}|{member.name} and its peers", str(sentences))
         return f"between {sick.name} and its peers" in str(sentences)
 
     patient = start(3, "--pre-vote", program=PROGRAMS[kind](), links=True)
     *healthy, sick = patient.by_role()
     caller = b"X-Server-From: %x" % patient.status(sick).member_id
-    for one in healthy:
-        one.link.breaks = lambda first: caller in first
+    for witness in healthy:
+        witness.link.breaks = lambda first: caller in first
     until(has_both_links, "the finding")
     patient.restart(sick)
     until(has_both_links, "the finding after a restart")
-    for one in healthy:
-        one.link.breaks = lambda _: False
+    for witness in healthy:
+        witness.link.breaks = lambda _: False
     assert_recovers(patient)
 
 
 @pytest.mark.parametrize("kind", PROGRAMS)
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_asking_leaves_no_warning_but_for_a_peer_certificate(start, tmp_path, kind, has_tls):
-    folder = tmp_path / "certificates"
-    make_certificates(f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
-    patient = start(3, "--logger=zap", program=PROGRAMS[kind](), certificates=folder if has_tls else None)
+    directory = tmp_path / "certificates"
+    make_certificates(f"--out={directory}", "--member=n1", "--member=n2", "--member=n3")
+    patient = start(3, "--logger=zap", program=PROGRAMS[kind](), certificates=directory if has_tls else None)
     patient.wait_for()
-    before = {one: len(one.log_file.read_text()) for one in patient.members}
+    before = {member: len(member.log_file.read_text()) for member in patient.members}
     assert_clean(patient, "--sample=1s")
-    for one, length in before.items():
-        warnings = re.findall('"level":"(?:warn|error)".*', one.log_file.read_text()[length:])
+    for logging, length in before.items():
+        warnings = re.findall('"level":"(?:warn|error)".*', logging.log_file.read_text()[length:])
         ours = [line for line in warnings if not re.search("took too long|slow|clock", line)]
         assert [line for line in ours if not (has_tls and "rejected connection" in line)] == []
         assert len(ours) <= 2, "one for each examination; the line of the first may come late"
@@ -204,7 +204,7 @@ def test_a_removed_member_exits_at_each_start_apisix_12141(start):
 
 def test_a_member_is_added_with_the_client_port_etcd_8298(start):
     patient = start(3)
-    others = [one.url for one in patient.members]
+    others = [member.url for member in patient.members]
     new, wrong = patient.new_member("n4"), others[0].replace("127.0.0.1", "127.0.0.2")
     printed = patient.run_line(f"etcdctl-py --endpoints={others[0]} member add n4 --peer-urls={wrong}")
     patient.join(new, printed.replace(wrong, new.peer_url))
@@ -248,7 +248,7 @@ def test_two_of_five_members_are_lost(start):
     assert f"Adding it is refused until {second.name} can vote" in lost["advice"]
     patient.follow(lost)
     patient.members.append(second)
-    staying = [one.url for one in staying]
+    staying = [member.url for member in staying]
     patient.join(second, patient.follow(patient.examine(f"--lost={second.name}", at=staying)["lost"]))
     patient.follow(patient.wait_for("learner")["learner"])
     (add,) = re.findall("Then run `(.*?)`", lost["advice"])
@@ -272,8 +272,8 @@ def test_file_descriptors_run_out_etcd_12603(start):
 
 def test_members_that_are_far_apart_get_the_advised_timeouts(start):
     patient = start(3, "--heartbeat-interval=300", "--election-timeout=3000", links=True)
-    for one in patient.members:
-        one.link.delay_seconds = 0.15
+    for member in patient.members:
+        member.link.delay_seconds = 0.15
     patient.restart(*patient.members)
     term = patient.status(patient.members[0]).term
     patient.client.put("works", "1")
@@ -289,8 +289,8 @@ def test_nothing_compacts_shakenfist_127(start):
             patient.client.put("/sf/node/sf-3", incompressible(50_000))
     assert patient.run("du").out.decode().splitlines()[1].endswith("/sf/")
     patient.follow(patient.wait_for("alarm-nospace")["alarm-nospace"])
-    for one in patient.members:
-        one.flags.append("--auto-compaction-retention=1h")
+    for member in patient.members:
+        member.flags.append("--auto-compaction-retention=1h")
     patient.restart(*patient.members)
     assert_recovers(patient)
     patient.client.put("works", "again")
@@ -338,7 +338,7 @@ def test_an_alarm_on_an_empty_database_bitnami_charts_16615(start):
     assert patient.client.get("k", revision=past).text == "1"
 
 
-def test_the_disk_has_no_room_to_defragment_etcd_18810(start, tmp_path):
+def test_the_disk_has_no_space_to_defragment_etcd_18810(start, tmp_path):
     with mounted_disk(tmp_path / "n1", 160_000_000) as disk:
         patient = start(1, *SMALL)
         with pytest.raises(NoSpaceError):  # noqa: PT012
@@ -404,7 +404,7 @@ def test_clients_list_all_pods_again_and_again_kubernetes_34709(start):
         puts = [
             pb.PutRequest(key=b"/registry/pods/shop/%d-%d" % (batch, n), value=bytes(200)) for n in range(125)
         ]
-        patient.client.call(rpcs.TXN, pb.TxnRequest(success=[pb.RequestOp(request_put=one) for one in puts]))
+        patient.client.call(rpcs.TXN, pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
     request = pb.RangeRequest(key=b"/registry/pods/", range_end=b"/registry/pods0")
     stop, flags = threading.Event(), ["--sample=3s", "--command-timeout=30s"]
 
@@ -421,7 +421,7 @@ def test_clients_list_all_pods_again_and_again_kubernetes_34709(start):
         request.limit = 500
         assert patient.follow(found).splitlines()[1].endswith("/registry/pods/")
         patient.wait_for(flags=flags)
-        assert not any(one.done() for one in readers)
+        assert not any(reader.done() for reader in readers)
 
 
 @follows("overloaded")
@@ -491,67 +491,67 @@ def test_the_database_is_older_than_the_snapshot_etcd_12492(start):
 
 # Certificates -------------------------------------------------------------------------------
 def test_all_certificates_have_expired_etcd_15740(secured):
-    patient, folder = secured
-    for one in patient.members:
-        issue_again(folder, f"{one.name}-server", "ca", days_left=-1)
-        issue_again(folder, f"{one.name}-peer", "peer-ca", days_left=-1)
+    patient, directory = secured
+    for member in patient.members:
+        issue_again(directory, f"{member.name}-server", "ca", days_left=-1)
+        issue_again(directory, f"{member.name}-peer", "peer-ca", days_left=-1)
     found = patient.examine()["findings"]
     assert "expired" in found["certificate-expiry"]["evidence"][0]
-    make_certificates("--renew", f"--out={folder}", "--member=n1", "--member=n2", "--member=n3")
+    make_certificates("--renew", f"--out={directory}", "--member=n1", "--member=n2", "--member=n3")
     assert_recovers(patient)
 
 
 @follows("gateway-certificate")
 def test_a_server_certificate_lacks_client_auth_etcd_9785(secured):
-    patient, folder = secured
+    patient, directory = secured
     first = patient.members[0]
-    issue_again(folder, "n1-server", "ca", usages=[SERVER])
+    issue_again(directory, "n1-server", "ca", usages=[SERVER])
     patient.restart(first)
     (evidence,) = patient.wait_for("gateway-certificate")["gateway-certificate"]["evidence"]
     assert evidence.startswith(first.url)
     assert "incompatible key usage" in first.log_file.read_text()
-    issue_again(folder, "n1-server", "ca", usages=[SERVER, CLIENT])
+    issue_again(directory, "n1-server", "ca", usages=[SERVER, CLIENT])
     patient.restart(first)
     assert_recovers(patient)
 
 
-def test_an_authority_that_expires_is_renewed_with_its_key(secured):
-    patient, folder = secured
-    issue_again(folder, "ca", "ca", days_left=10)
+def test_a_ca_that_expires_is_renewed_with_its_key(secured):
+    patient, directory = secured
+    issue_again(directory, "ca", "ca", days_left=10)
     advice = patient.wait_for("certificate-expiry")["certificate-expiry"]["advice"]
     assert ("with its old key" in advice, "restart the members one at a time" in advice) == (True, True)
-    issue_again(folder, "ca", "ca")
+    issue_again(directory, "ca", "ca")
     patient.restart(*patient.members)
     assert_recovers(patient)
 
 
-def test_a_new_authority_is_trusted_only_after_a_restart_etcd_11555(secured, tmp_path):
+def test_a_new_ca_is_trusted_only_after_a_restart_etcd_11555(secured, tmp_path):
     """The steps are those of "Rotate the authority" in docs/operating/certificates.md."""
-    patient, folder = secured
+    patient, directory = secured
     new = tmp_path / "new"
     make_certificates(f"--out={new}", "--member=n1", "--member=n2", "--member=n3")
 
     def restart_each():
-        for one in patient.members:
-            one.kill()
-            one.start()
-            until(lambda one=one: patient.run("put", "a", "b", at=[one.url]).code == 0, "a write")
+        for member in patient.members:
+            member.kill()
+            member.start()
+            until(lambda writer=member: patient.run("put", "a", "b", at=[writer.url]).code == 0, "a write")
 
     for name in ("ca.crt", "peer-ca.crt"):
-        (folder / name).write_text((folder / name).read_text() + (new / name).read_text())
+        (directory / name).write_text((directory / name).read_text() + (new / name).read_text())
     flags, patient.flags = (
         patient.flags,
-        [flag.replace(f"{folder}/client", f"{new}/client") for flag in patient.flags],
+        [flag.replace(f"{directory}/client", f"{new}/client") for flag in patient.flags],
     )
     early = patient.run("doctor", "--sample=0s").out.decode()
     assert "only when it starts" in " ".join(early.split())
     patient.flags = flags
     restart_each()
     for file in (*new.glob("n?-*"), *new.glob("client.*")):
-        shutil.copy(file, folder)
+        shutil.copy(file, directory)
     assert_clean(patient)
     for file in new.glob("*ca.*"):
-        shutil.copy(file, folder)
+        shutil.copy(file, directory)
     restart_each()
     patient.wait_for()
 
@@ -570,14 +570,14 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
         line += " --bump-revision 1000000000 --mark-compacted"
     else:
         line = line.replace("etcdutl", str(real_binary("etcdctl", old=True)), 1)
-    for one in patient.members:
-        one.kill()
-        one.data.rename(f"{one.data}.old")
-    everyone = ",".join(f"{one.name}={one.peer_url}" for one in patient.members)
-    for one in patient.members:
-        own = {"BACKUP": backup, "DATA_DIR": one.data, "NAME": one.name, "PEER_URL": one.peer_url}
+    for member in patient.members:
+        member.kill()
+        member.data.rename(f"{member.data}.old")
+    everyone = ",".join(f"{member.name}={member.peer_url}" for member in patient.members)
+    for member in patient.members:
+        own = {"BACKUP": backup, "DATA_DIR": member.data, "NAME": member.name, "PEER_URL": member.peer_url}
         subprocess.run(["/bin/sh", "-c", line], env=own | {"ALL": everyone}, check=True, timeout=60)
-        one.start()
+        member.start()
     found = until(lambda: patient.run("get", "kept", "--print-value-only").out, "the restored cluster")
     assert (found, patient.client.put("next", "").revision > revision) == (b"1\n", True)
     patient.wait_for()

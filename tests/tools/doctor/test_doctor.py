@@ -71,10 +71,10 @@ def shared(program, tmp_path_factory):
 def three(shared):
     """Three members that every test leaves healthy. Restarts keep its elections from adding up."""
     yield shared
-    for one in shared.members:
-        one.kill()
-    for one in shared.members:
-        one.start()
+    for member in shared.members:
+        member.kill()
+    for member in shared.members:
+        member.start()
     shared.wait_serving()
 
 
@@ -144,7 +144,7 @@ def test_a_lost_member_is_replaced_step_by_step(three):
     assert found["unreachable"]["advice"].startswith("Start the member again")
     assert "member remove" not in text
     printed = three.follow(three.give_up(found["unreachable"]))
-    three.wait_for("never-started", at=[one.url for one in three.members if one is not lost])
+    three.wait_for("never-started", at=[member.url for member in three.members if member is not lost])
     three.join(lost, printed)
     learner = three.wait_for("learner")["learner"]
     assert learner["needs_action"]
@@ -172,8 +172,8 @@ def test_a_member_that_hangs(three):
 
 @follows("no-leader")
 def test_no_leader(three):
-    for one in three.members[1:]:
-        one.kill()
+    for member in three.members[1:]:
+        member.kill()
     found = three.wait_for("no-leader", "unreachable")
     assert found["no-leader"]["advice"].startswith("Start n2 and n3.")
     assert not found["unreachable"]["commands"], "without a majority they would fail"
@@ -181,14 +181,14 @@ def test_no_leader(three):
     three.members[0].start()
     alone = [three.members[0].url]
     until(lambda: "start the others too" in str(three.wait_for("bad-endpoint", at=alone)), "n1 to listen")
-    for one in three.members[1:]:
-        one.start()
+    for member in three.members[1:]:
+        member.start()
     assert_recovers(three)
 
 
 @follows("different-clusters", "bad-endpoint")
 def test_endpoints_of_another_cluster_and_of_none(three, single):
-    urls = [one.url for one in three.members]
+    urls = [member.url for member in three.members]
     for name, stranger in (
         ("different-clusters", single.members[0].url),
         ("bad-endpoint", f"http://127.0.0.1:{free_port()}"),
@@ -214,8 +214,8 @@ def test_two_leaders_under_one_cluster_id(name, tmp_path, monkeypatch):
         patient.follow(patient.wait_for("split")["split"])
         assert b"on the new side" in (tmp_path / "side-1.db").read_bytes()
         assert b"on the old side" in (tmp_path / "side-2.db").read_bytes()
-        for one in others:
-            one.kill()
+        for member in others:
+            member.kill()
         del forced.flags[-2:]
         patient.restart(forced)
         assert_clean(patient, at=[forced.url])
@@ -224,12 +224,12 @@ def test_two_leaders_under_one_cluster_id(name, tmp_path, monkeypatch):
 @follows("slow-peers", "lagging")
 def test_a_member_that_lags_and_slow_peers(program, tmp_path):
     with Patient(tmp_path, program, 3, "--election-timeout=3000", "--pre-vote", links=True) as patient:
-        for one in patient.members:
-            one.link.delay_seconds = 0.3
+        for member in patient.members:
+            member.link.delay_seconds = 0.3
         # etcd times its peers every 30 s.
         patient.wait_for("slow-peers", flags=["--sample=4s", "--command-timeout=20s"], patience_seconds=240)
-        for one in patient.members:
-            one.link.delay_seconds = 0
+        for member in patient.members:
+            member.link.delay_seconds = 0
         patient.restart(*patient.members)
         assert_recovers(patient)
 
@@ -253,14 +253,14 @@ def test_a_member_that_lags_although_it_has_a_leader(program, tmp_path):
 @contextmanager
 def held_back(patient, behind):
     """A follower misses a write. Afterwards the network is mended, and the report must become clean."""
-    other = next(one for one in patient.members if one is not behind)
+    other = next(member for member in patient.members if member is not behind)
     caller = b"X-Server-From: %x" % patient.status(behind).member_id  # etcd fetches its messages
-    for one in patient.members:
-        one.link.holds = lambda first, one=one: one is behind or caller in first
+    for peer in patient.members:
+        peer.link.holds = lambda first, end=peer: end is behind or caller in first
     patient.client.at(other.url).idempotent().put("missed", "it")
     yield
-    for one in patient.members:
-        one.link.holds = lambda _: False
+    for peer in patient.members:
+        peer.link.holds = lambda _: False
     patient.restart(*patient.members)  # the held round trips were slow
     assert_recovers(patient)
 
@@ -272,12 +272,12 @@ def test_frequent_elections(three):
     found = three.wait_for("frequent-elections")["frequent-elections"]
     assert found["needs_action"]
     assert "restart the members one by one with a longer --election-timeout" in found["advice"]
-    for one in three.members:
-        one.flags.append("--election-timeout=1500")
+    for member in three.members:
+        member.flags.append("--election-timeout=1500")
     three.restart(*three.members)
     assert_recovers(three)
-    for one in three.members:
-        one.flags.pop()
+    for member in three.members:
+        member.flags.pop()
 
 
 def move_to_a_quick_disk(patient, member, program):
@@ -353,7 +353,7 @@ def test_mixed_versions(program, tmp_path):
 # Data ---------------------------------------------------------------------------------------
 def fill(patient, share):
     """Rewrites one key until every member's file has this share of the quota."""
-    while min(patient.status(one).db_size for one in patient.members) < share * QUOTA_BYTES:
+    while min(patient.status(member).db_size for member in patient.members) < share * QUOTA_BYTES:
         patient.client.put("large", incompressible(50_000))
 
 
@@ -370,7 +370,7 @@ def test_fragmentation_a_nearly_full_quota_and_its_alarm(small):
 
     def all_have_free_space():  # the databases count pages as free only after further commits
         small.client.put("a", "b")
-        return all(one.db_size_in_use < QUOTA_BYTES / 10 for one in map(small.status, small.members))
+        return all(status.db_size_in_use < QUOTA_BYTES / 10 for status in map(small.status, small.members))
 
     until(all_have_free_space, "free space")
     found = small.wait_for("fragmentation")["fragmentation"]
@@ -445,7 +445,7 @@ def test_hashes_that_differ_and_their_alarm(three):
     odd.kill()
     three.wait_for("unreachable", "no-spare", "alarm-corrupt")
     printed = three.follow(three.give_up(found["hashes-differ"]))
-    others = [one.url for one in three.members if one is not odd]
+    others = [member.url for member in three.members if member is not odd]
     three.follow(three.wait_for("alarm-corrupt", "never-started", at=others)["alarm-corrupt"])
     three.join(odd, printed)
     three.follow(three.wait_for("learner")["learner"])
@@ -457,10 +457,10 @@ def test_hashes_that_differ_and_their_alarm(three):
 @pytest.fixture(scope="module")
 def secured(program, tmp_path_factory):
     """Three members with TLS and users, and the folder of their certificates."""
-    folder = tmp_path_factory.mktemp("secured")
-    certificates = folder / "my certificates"
+    directory = tmp_path_factory.mktemp("secured")
+    certificates = directory / "my certificates"
     make_certificates(f"--out={certificates}", "--member=n1", "--member=n2", "--member=n3")
-    with Patient(folder, program, 3, "--bcrypt-cost=4", certificates=certificates) as patient:
+    with Patient(directory, program, 3, "--bcrypt-cost=4", certificates=certificates) as patient:
         for user in ("root", "ada"):
             patient.client.auth.add_user(user, "secret")
         patient.client.auth.grant_role("root", "root")
@@ -472,41 +472,41 @@ def secured(program, tmp_path_factory):
 
 @follows("certificate-expiry", "certificate-mismatch")
 def test_certificates_that_expire_or_do_not_match(secured):
-    patient, folder = secured
+    patient, directory = secured
     assert_clean(patient)
-    issue_again(folder, "n1-peer", "peer-ca", days_left=10.5)
-    issue_again(folder, "n2-server", "ca", days_left=-3.5)
-    issue_again(folder, "client", "ca", days_left=20.5)
+    issue_again(directory, "n1-peer", "peer-ca", days_left=10.5)
+    issue_again(directory, "n2-server", "ca", days_left=-3.5)
+    issue_again(directory, "client", "ca", days_left=20.5)
     until(
         lambda: len(patient.wait_for("certificate-expiry")["certificate-expiry"]["evidence"]) == 3, "reloads"
     )
     found = patient.examine()["findings"]["certificate-expiry"]
     assert sorted(found["evidence"]) == [
-        f"the client certificate {folder}/client.crt expires in 20 days",
+        f"the client certificate {directory}/client.crt expires in 20 days",
         f"the peer certificate of n1 at {patient.members[0].peer_url} expires in 10 days",
         f"the server certificate of n2 at {patient.members[1].url} expired 3 days ago",
     ]
     patient.follow(found)
     assert_recovers(patient)
 
-    issue_again(folder, "n3-server", "ca", host="elsewhere.test")
+    issue_again(directory, "n3-server", "ca", host="elsewhere.test")
     found = patient.wait_for("certificate-mismatch")["certificate-mismatch"]
     assert "is for DNS:elsewhere.test" in found["evidence"][0]
     patient.follow(found)
     assert_recovers(patient)
 
 
-def test_a_member_with_another_authority(secured, tmp_path):
-    patient, folder = secured
+def test_a_member_with_another_ca(secured, tmp_path):
+    patient, directory = secured
     make_certificates(f"--out={tmp_path}", "--member=n3")
     names = ("n3-server.crt", "n3-server.key")
-    own = {name: (folder / name).read_bytes() for name in names}
+    own = {name: (directory / name).read_bytes() for name in names}
     for name in names:
-        (folder / name).write_bytes((tmp_path / name).read_bytes())
+        (directory / name).write_bytes((tmp_path / name).read_bytes())
     found = patient.wait_for("certificate-mismatch")["certificate-mismatch"]
     assert found["evidence"][0].startswith(patient.members[2].url)
     for name in names:
-        (folder / name).write_bytes(own[name])
+        (directory / name).write_bytes(own[name])
     assert_recovers(patient)
 
 
@@ -529,11 +529,11 @@ def test_users(secured):
     patient.follow(found)
     assert_recovers(patient)
 
-    for one in patient.members[1:]:
-        one.kill()
+    for member in patient.members[1:]:
+        member.kill()
     until(lambda: "no-leader" in patient.examine(timeout_seconds=1)["findings"], "no leader, and no login")
-    for one in patient.members[1:]:
-        one.start()
+    for member in patient.members[1:]:
+        member.start()
     assert_recovers(patient)
 
 

@@ -49,16 +49,16 @@ def member(number, before=None, now="", **more):
 
 
 def cluster(*answering, count=3, **more):
-    given = {one.id: one for one in answering}
+    given = {given_member.id: given_member for given_member in answering}
     listed = [pb.Member(ID=n, name=f"n{n}", peerURLs=[f"http://n{n}:2380"]) for n in range(1, count + 1)]
     return Facts(
-        NOW, members=listed, answering=[given.get(one.ID) or member(one.ID) for one in listed], **more
+        NOW, members=listed, answering=[given.get(entry.ID) or member(entry.ID) for entry in listed], **more
     )
 
 
 def found(facts):
     """Returns whether each finding needs action."""
-    return {one.name: one.needs_action for one in judge(facts).findings}
+    return {finding.name: finding.needs_action for finding in judge(facts).findings}
 
 
 def syncs(quick, slow=0, stalled=0, *, tardy=0):
@@ -125,7 +125,8 @@ def test_the_timings_of_a_start_are_no_rule():
 )
 def test_elections_are_counted_for_their_time(seen, uptime_seconds, expected):
     members = [
-        member(n, now=f"{ELECTIONS} {one}", uptime_seconds=uptime_seconds) for n, one in enumerate(seen, 1)
+        member(n, now=f"{ELECTIONS} {count}", uptime_seconds=uptime_seconds)
+        for n, count in enumerate(seen, 1)
     ]
     assert found(cluster(*members, count=5)) == expected
 
@@ -208,7 +209,7 @@ def linked(down=(), unanswered=(), uptimes=()):
     ],
 )
 def test_a_link_that_fails_in_one_direction(facts, named):
-    assert [named in one.sentence for one in judge(facts).findings] == [True] * bool(named)
+    assert [named in finding.sentence for finding in judge(facts).findings] == [True] * bool(named)
 
 
 def test_a_link_that_has_come_back_is_in_order():
@@ -222,7 +223,7 @@ def test_a_link_that_has_come_back_is_in_order():
 def test_the_only_survivor_is_never_to_be_removed(survivor, leader):
     facts = cluster(member(survivor, leader=leader), count=2)
     facts.answering = [facts.find(survivor)]
-    (even,) = (one for one in judge(facts).findings if one.name == "even-count")
+    (even,) = (finding for finding in judge(facts).findings if finding.name == "even-count")
     assert ("remove" in even.advice, even.commands) == (False, ())
 
 
@@ -285,16 +286,21 @@ def test_an_upgrade_names_its_prerequisites():
 def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
     errors = ["memberID:2 alarm:NOSPACE ", "memberID:2 alarm:CORRUPT "]
     facts = cluster(member(1, errors=errors, dbSize=2 << 30), count=2)
-    advice = " ".join(one.advice for one in judge(facts, lambda command: f"{command} --user=ann").findings)
+    advice = " ".join(
+        finding.advice for finding in judge(facts, lambda command: f"{command} --user=ann").findings
+    )
     quoted = re.findall("`(.*?)`", advice)
     assert len(quoted) == 3
-    assert all("--endpoints=http://n2:2379,http://n1:2379" in one and "--user=ann" in one for one in quoted)
+    assert all(
+        "--endpoints=http://n2:2379,http://n1:2379" in command and "--user=ann" in command
+        for command in quoted
+    )
 
 
 def test_hashes_are_compared_only_where_they_must_be_equal():
     facts = cluster()
-    for one, own in zip(facts.answering, (Hash(9, 1, 7), Hash(9, 1, 7), Hash(9, 5, 8)), strict=True):
-        one.hash = own
+    for answered, own in zip(facts.answering, (Hash(9, 1, 7), Hash(9, 1, 7), Hash(9, 5, 8)), strict=True):
+        answered.hash = own
     assert found(facts) == {}
     assert judge(facts).unchecked
     facts.answering[1].hash = Hash(9, 1, 6)
@@ -315,8 +321,8 @@ def test_a_member_that_has_missed_a_write_is_found_without_hashes():
 def test_a_full_database_does_not_disarm_the_alarm_of_a_damaged_member():
     errors = ["memberID:2 alarm:NOSPACE ", "memberID:3 alarm:CORRUPT "]
     report = judge(cluster(member(1, errors=errors)))
-    assert [one.name for one in report.findings] == ["alarm-nospace", "alarm-corrupt"]
-    assert "disarm" not in str([one.commands for one in report.findings])
+    assert [finding.name for finding in report.findings] == ["alarm-nospace", "alarm-corrupt"]
+    assert "disarm" not in str([finding.commands for finding in report.findings])
 
 
 def test_an_alarm_that_has_outlived_its_cause_costs_no_history():
@@ -357,8 +363,8 @@ def test_every_findings_advice_is_followed_on_the_real_etcd():
         if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "Finding"
         if isinstance(call.args[0], ast.Constant)
     }
-    tests = [one for module in (test_doctor, incidents) for one in vars(module).values()]
-    followed = {name for one in tests if inspect.isfunction(one) for name in getattr(one, "follows", ())}
+    tests = [value for module in (test_doctor, incidents) for value in vars(module).values()]
+    followed = {name for test in tests if inspect.isfunction(test) for name in getattr(test, "follows", ())}
     assert names == followed, "write a test with @follows that runs on etcd"
     page = (Path(__file__).parents[3] / "docs/operating/doctor.md").read_text()
     assert {name for name in names if f"`{name}`" not in page} == set()
@@ -368,7 +374,7 @@ def certificate(life_seconds, left_seconds, subject="CN=n1", issuer="CN=ca"):
     return Certificate(NOW + left_seconds - life_seconds, NOW + left_seconds, subject, issuer, "", bool)
 
 
-def test_short_lived_certificates_and_unused_authorities_are_in_order():
+def test_short_lived_certificates_and_unused_cas_are_in_order():
     server = Seen("server", "https://n1:2379", certificate(DAY, 10 * HOUR), "n1")
     old, unused = (
         Seen("authority", "ca.crt", certificate(DAY, -DAY, name)) for name in ("CN=ca", "CN=other")
@@ -439,12 +445,12 @@ def test_what_is_no_metric_is_passed_over():
 
 
 def test_checks_do_no_input_or_output():
-    folder = Path(miniraft.tools.doctor.__file__).parent
-    for path in set(folder.rglob("*.py")) - {
-        folder / "command.py",
-        folder / "gathering.py",
-        folder / "__init__.py",
-        folder / "logs/files.py",
+    directory = Path(miniraft.tools.doctor.__file__).parent
+    for path in set(directory.rglob("*.py")) - {
+        directory / "command.py",
+        directory / "gathering.py",
+        directory / "__init__.py",
+        directory / "logs/files.py",
     }:
         source = read(path)
         assert not {module.partition(".")[0] for module, *_ in source.imports} & IO_MODULES, path
@@ -497,6 +503,6 @@ def test_a_killed_container_is_to_be_started_although_only_its_name_is_missed():
     cause = Cause("the name 'n3' has no address", "Check the spelling.")
     facts = cluster(failures=[Failure("http://n3:2379", cause, Metrics(""), 3)])
     del facts.answering[2]
-    (finding,) = (one for one in judge(facts).findings if one.name == "unreachable")
+    (finding,) = (finding for finding in judge(facts).findings if finding.name == "unreachable")
     assert finding.advice.startswith("Start the member again")
     assert "Check the spelling." in finding.advice

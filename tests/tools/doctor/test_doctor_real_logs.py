@@ -95,8 +95,8 @@ def run(patient, *words, at=None):
     return outcome.out.decode()
 
 
-def ordinary_operations(folder, program):
-    patient = Patient(folder, program, 3, NO_WAIT_FOR_CHANGES)
+def ordinary_operations(directory, program):
+    patient = Patient(directory, program, 3, NO_WAIT_FOR_CHANGES)
     first, second, third = patient.members
     with contextlib.ExitStack() as stack:
         stack.push(patient)
@@ -108,7 +108,7 @@ def ordinary_operations(folder, program):
         wait_until_healthy(patient)
 
         run(patient, "defrag")
-        run(patient, "snapshot", "save", str(folder / "backup.db"), at=[first.url])
+        run(patient, "snapshot", "save", str(directory / "backup.db"), at=[first.url])
         run(patient, "move-leader", f"{patient.status(patient.by_role()[1]).member_id:x}")
         wait_until_healthy(patient)
 
@@ -133,8 +133,8 @@ def ordinary_operations(folder, program):
     return patient.members
 
 
-def lost_members(folder, program):
-    with Patient(folder, program, 3) as patient:
+def lost_members(directory, program):
+    with Patient(directory, program, 3) as patient:
         first, second, third = patient.members
         second.kill()
         third.kill()
@@ -157,11 +157,11 @@ def lost_members(folder, program):
     return patient.members
 
 
-def wrong_certificates(folder, program):
-    good, foreign = folder / "certificates", folder / "foreign"
+def wrong_certificates(directory, program):
+    good, foreign = directory / "certificates", directory / "foreign"
     for out in (good, foreign):
         make_certificates(f"--out={out}", "--member=n1", "--member=n2", "--member=n3")
-    with Patient(folder, program, 3, certificates=good) as patient:
+    with Patient(directory, program, 3, certificates=good) as patient:
         *others, victim = patient.members
         wait_until_healthy(patient)
         patient.examine()
@@ -184,8 +184,8 @@ def wrong_certificates(folder, program):
     return patient.members
 
 
-def one_member(folder, program):
-    with Patient(folder, program, 1, "--logger=zap", "--quota-backend-bytes=1000000") as patient:
+def one_member(directory, program):
+    with Patient(directory, program, 1, "--logger=zap", "--quota-backend-bytes=1000000") as patient:
         (member,) = patient.members
         for key in ("first key", "second key", "third key"):
             patient.client.put(key, "x")
@@ -198,7 +198,7 @@ def one_member(folder, program):
 
         assert failed_start(member, "--no-such-flag") == {"unknown-flag"}
         assert failed_start(member, "--election-timeout=1") == {"invalid-setting"}
-        assert failed_start(member, "--name=b", f"--data-dir={folder}/b") == {"initial-cluster"}
+        assert failed_start(member, "--name=b", f"--data-dir={directory}/b") == {"initial-cluster"}
         https = f"--listen-client-urls={member.url.replace('http', 'https')}"
         assert failed_start(member, https, "--cert-file=none.crt", "--key-file=none.key") == {"tls-files"}
         with socket.create_server(("127.0.0.1", member.spare_port)):

@@ -31,7 +31,7 @@ from miniraft.pb.kv_pb2 import Event
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import retry_until, until
-from tests.tools.migrate.takeover.etcds import Session, start_etcd, start_miniraft, stop
+from tests.tools.migrate.in_place.etcds import Session, start_etcd, start_miniraft, stop
 from tests.tools.open.opened import Opened, besides_keys, events_between, pairs_at, save_snapshot, watch
 
 SYSTEMS = ("3.5", "3.4", "miniraft")
@@ -271,7 +271,7 @@ class History:
         def find():
             leader = self.root("Maintenance/Status", pb.StatusRequest()).leader
             listed = self.root("Cluster/MemberList", pb.MemberListRequest()).members
-            urls = [one.peerURLs[0] for one in listed if leader == one.ID]
+            urls = [entry.peerURLs[0] for entry in listed if leader == entry.ID]
             return next((member for member in self.members if member.peer_url in urls), None)
 
         return retry_until(find, "a leader")
@@ -280,7 +280,7 @@ class History:
         leader = self._leader()
         target = target or self.random.choice([member for member in self.members if member is not leader])
         listed = self.root.soon("Cluster/MemberList", pb.MemberListRequest()).members
-        (target_id,) = (one.ID for one in listed if one.peerURLs[0] == target.peer_url)
+        (target_id,) = (entry.ID for entry in listed if entry.peerURLs[0] == target.peer_url)
         session = Session(leader, *(("root", "root") if self._has_auth else ()))
         self._try("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=target_id), session)
         self.revision()
@@ -339,12 +339,12 @@ def check(opened, events, last):
             assert pairs_at(opened.call, revision) == [pairs[key] for key in sorted(pairs)], revision
 
 
-def run_history(folder, system, seed):
+def run_history(directory, system, seed):
     """Returns a line about the history, and how often each step occurred. Raises AssertionError."""
     random = Random(seed)
     step_count = random.randint(60, 200)
-    backup_step, backup = random.randrange(step_count), folder / "backup.db"
-    with Processes(folder) as processes:
+    backup_step, backup = random.randrange(step_count), directory / "backup.db"
+    with Processes(directory) as processes:
         history = History(processes, system, random)
         for number in range(step_count):
             if number == backup_step:
@@ -355,8 +355,8 @@ def run_history(folder, system, seed):
         last, member = history.finish(), history.member
         others = besides_keys(history.root)
         ending = random.choice(["running", "killed", "stopped"])
-        for one in [member, *history.members[1:]] if ending != "running" else ():
-            (partial(stop, one) if ending == "stopped" and one is member else one.kill)()
+        for ended in [member, *history.members[1:]] if ending != "running" else ():
+            (partial(stop, ended) if ending == "stopped" and ended is member else ended.kill)()
 
         version = [] if system == "miniraft" else ["--etcd-version", etcd_version(system)]
         with Opened(backup, "--log", member.data, *version) as opened:
@@ -387,13 +387,13 @@ def run_history(folder, system, seed):
 
 
 def _run_seed(system, seed):
-    folder = Path(tempfile.mkdtemp(prefix="history-"))
+    directory = Path(tempfile.mkdtemp(prefix="history-"))
     try:
-        line, counts = run_history(folder, system, seed)
+        line, counts = run_history(directory, system, seed)
     except Exception:  # noqa: BLE001 (the other seeds go on)
-        print(f"seed {seed} FAILED; its files are in {folder}\n{traceback.format_exc()}", flush=True)
+        print(f"seed {seed} FAILED; its files are in {directory}\n{traceback.format_exc()}", flush=True)
         return Counter(failed=1)
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     print(f"seed {seed}: {line}", flush=True)
     return counts
 

@@ -14,7 +14,7 @@ from miniraft.pb import rpc_pb2 as pb
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT, start
 from tests.support.waiting import until
-from tests.tools.migrate.takeover.etcds import Session
+from tests.tools.migrate.in_place.etcds import Session
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
 
@@ -24,8 +24,8 @@ class Opened:
 
     def __init__(self, *words, url="http://127.0.0.1:0"):
         self._resources = contextlib.ExitStack()
-        folder = Path(self._resources.enter_context(tempfile.TemporaryDirectory()))
-        self.scratch, self._output = folder / "scratch", folder / "output"
+        directory = Path(self._resources.enter_context(tempfile.TemporaryDirectory()))
+        self.scratch, self._output = directory / "scratch", directory / "output"
         self.scratch.mkdir()
         flags = ("--listen-client-urls", url, "--scratch-dir", self.scratch)
         with self._output.open("wb") as output:
@@ -111,15 +111,18 @@ def events_between(channel, first, last):
 def besides_keys(call):
     """Returns leases, users, roles and alarms, in a form that can be compared."""
     leases = [lease.ID for lease in call("Lease/LeaseLeases", pb.LeaseLeasesRequest()).leases]
-    times = [call("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=one, keys=True)) for one in leases]
+    times = [
+        call("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+        for lease_id in leases
+    ]
     users = call("Auth/UserList", pb.AuthUserListRequest()).users
     roles = set(call("Auth/RoleList", pb.AuthRoleListRequest()).roles) - {"root"}  # 3.4 shows it otherwise
     return {
-        "leases": {one.ID: (one.grantedTTL, sorted(one.keys)) for one in times},
+        "leases": {answer.ID: (answer.grantedTTL, sorted(answer.keys)) for answer in times},
         "users": {name: list(call("Auth/UserGet", pb.AuthUserGetRequest(name=name)).roles) for name in users},
         "roles": {name: list(call("Auth/RoleGet", pb.AuthRoleGetRequest(role=name)).perm) for name in roles},
         "alarms": sorted(
-            (one.memberID, one.alarm) for one in call("Maintenance/Alarm", pb.AlarmRequest()).alarms
+            (alarm.memberID, alarm.alarm) for alarm in call("Maintenance/Alarm", pb.AlarmRequest()).alarms
         ),
     }
 

@@ -27,7 +27,7 @@ from miniraft.storage.steps import run
 from miniraft.storage.store import Bucket
 from miniraft.tools.open.evidence import first_difference
 from miniraft.tools.open.opening import OpenRequest, fill
-from tests.tools.migrate.takeover.test_etcd_formats import Wal
+from tests.tools.migrate.in_place.test_etcd_formats import Wal
 
 CONFIG = ConfigState((1,))
 
@@ -39,9 +39,9 @@ def put(index, term):
 class EtcdLog:
     """Entry 1 is empty; each later one puts "index/term"."""
 
-    def __init__(self, folder):
-        self._folder, self._wal, self._firsts, self._last = folder, Wal().entries(1, 1, 1, b""), [0], 1
-        folder.mkdir()
+    def __init__(self, directory):
+        self._directory, self._wal, self._firsts, self._last = directory, Wal().entries(1, 1, 1, b""), [0], 1
+        directory.mkdir()
 
     def write(self, term, first, last, commit):
         for index in range(first, last + 1):
@@ -50,7 +50,7 @@ class EtcdLog:
         self._wal.state(term, commit)
         self._last = last
         for sequence, (begin, data) in enumerate(zip(self._firsts, self._wal.segments, strict=True)):
-            (self._folder / f"{sequence:016x}-{begin:016x}.wal").write_bytes(data)
+            (self._directory / f"{sequence:016x}-{begin:016x}.wal").write_bytes(data)
         self._wal.cut()
         self._firsts.append(last + 1)
 
@@ -64,9 +64,12 @@ class EtcdLog:
 class OwnLog:
     """The same in miniraft's format. Each write gets a segment of its own."""
 
-    def __init__(self, folder, segment_bytes=200):
+    def __init__(self, directory, segment_bytes=200):
         self._wal = create_log(
-            RealDisk(folder), WalMetadata(9, 1), SnapshotMetadata(1, 1, CONFIG), segment_bytes=segment_bytes
+            RealDisk(directory),
+            WalMetadata(9, 1),
+            SnapshotMetadata(1, 1, CONFIG),
+            segment_bytes=segment_bytes,
         )
         self._snapshot = None
         self.close = self._wal.close
@@ -92,30 +95,30 @@ def log(request, tmp_path):
         yield built
 
 
-def backup(folder, index, term=2):
-    with closing(LmdbStore(folder / "source")) as store:
+def backup(directory, index, term=2):
+    with closing(LmdbStore(directory / "source")) as store:
         keyspace = Keyspace(store)
         for number in range(2, index + 1):
             keyspace.put(put(number, 2))
         store_position(store, index, term)
         store.commit_now()
-    with closing(StoreContents(folder / "source")) as contents:
-        write_snapshot(contents, folder / f"{index}.db")
-    (folder / "source").unlink()
-    return folder / f"{index}.db"
+    with closing(StoreContents(directory / "source")) as contents:
+        write_snapshot(contents, directory / f"{index}.db")
+    (directory / "source").unlink()
+    return directory / f"{index}.db"
 
 
-def replayed(folder, path=None, to_revision=None, release=None):
+def replayed(directory, path=None, to_revision=None, release=None):
     """Returns the values in the order of their revisions, and what the user is told."""
-    (folder / "store").unlink(missing_ok=True)
-    with closing(LmdbStore(folder / "store", unsafe_no_fsync=True)) as store:
-        opened = fill(store, OpenRequest(path, folder / "log", to_revision, release=release), folder)
+    (directory / "store").unlink(missing_ok=True)
+    with closing(LmdbStore(directory / "store", unsafe_no_fsync=True)) as store:
+        opened = fill(store, OpenRequest(path, directory / "log", to_revision, release=release), directory)
         values = [KeyValue.FromString(pair).value.decode("latin-1") for _, pair in store.scan(Bucket.KEY)]
         return " ".join(values), str(opened.lines)
 
 
-def segment_with(folder, text):
-    return next(path for path in sorted((folder / "log").glob("*.wal")) if text in path.read_bytes())
+def segment_with(directory, text):
+    return next(path for path in sorted((directory / "log").glob("*.wal")) if text in path.read_bytes())
 
 
 def test_overwritten_and_uncommitted_entries_are_left_out(log, tmp_path):
@@ -196,11 +199,13 @@ def test_a_cut_segment_is_an_end_only_if_it_is_the_last(log, tmp_path):
 
 @pytest.mark.parametrize("system", ["etcd", "miniraft"])
 def test_zeros_inside_the_last_segment_are_not_its_end(tmp_path, system):
-    folder = tmp_path / "log"
-    with closing(EtcdLog(folder) if system == "etcd" else OwnLog(folder, 1 << 16)) as log:
-        for first, last in [(2, 300)] if system == "etcd" else ((one, one) for one in range(2, 101)):
+    directory = tmp_path / "log"
+    with closing(EtcdLog(directory) if system == "etcd" else OwnLog(directory, 1 << 16)) as log:
+        for first, last in (
+            [(2, 300)] if system == "etcd" else ((revision, revision) for revision in range(2, 101))
+        ):
             log.write(2, first, last, commit=last)
-    (segment,) = folder.glob("*.wal")
+    (segment,) = directory.glob("*.wal")
     whole = segment.read_bytes()
     for start in range(1024, 1200, 8):
         segment.write_bytes(whole[:start] + bytes(4096) + whole[start + 4096 :])
@@ -208,7 +213,7 @@ def test_zeros_inside_the_last_segment_are_not_its_end(tmp_path, system):
             replayed(tmp_path)
         if system == "miniraft":  # as a member reads it at its start
             with pytest.raises(LogRefused, match="shows that it had been synced"):
-                read_log(RealDisk(folder))
+                read_log(RealDisk(directory))
 
 
 def keyspace_of(changes, compacted=0):

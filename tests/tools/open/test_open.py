@@ -25,7 +25,7 @@ from tests.support.processes import MINIRAFT
 from tests.support.real_etcd import real_binary
 from tests.support.small_disks import mounted_disk
 from tests.support.waiting import until
-from tests.tools.migrate.takeover.etcds import Session, files_in, real, start_etcd, start_miniraft, stop
+from tests.tools.migrate.in_place.etcds import Session, files_in, real, start_etcd, start_miniraft, stop
 from tests.tools.open.opened import Opened, besides_keys, events_between, pairs_at, save_snapshot, watch
 
 SYSTEMS = ["miniraft", pytest.param("3.5", marks=pytest.mark.programs)]
@@ -68,14 +68,14 @@ def enable_auth(call):
     call("Auth/AuthEnable", pb.AuthEnableRequest())
 
 
-def have_accident(folder, system):
+def have_accident(directory, system):
     """A backup at revision 3; keys up to 6; their deletion at 7, compacted; one more key at 8."""
-    with Processes(folder) as processes:
+    with Processes(directory) as processes:
         member = processes.new("n1")
         call = start(member, system)
         call.put(b"app/old", b"1")
         call.put(b"app/old", b"2")
-        backup = save_snapshot(member.channel, folder / "backup.db")
+        backup = save_snapshot(member.channel, directory / "backup.db")
         call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=LEASE, TTL=600))
         call.put(b"app/leased", lease=LEASE)
         enable_auth(call)
@@ -89,7 +89,7 @@ def have_accident(folder, system):
         call("KV/Compact", pb.CompactionRequest(revision=call.put(b"meanwhile"), physical=True))
         call("Maintenance/Defragment", pb.DefragmentRequest())
         stop(member)
-    return SimpleNamespace(system=system, folder=folder, backup=backup, data=member.data, before=before)
+    return SimpleNamespace(system=system, directory=directory, backup=backup, data=member.data, before=before)
 
 
 @pytest.fixture(scope="module")
@@ -113,8 +113,8 @@ def served(own):
 # What is served -------------------------------------------------------------------------------
 def test_keys_that_were_compacted_away_are_there_and_no_file_is_touched(accident):
     def state():
-        return files_in(accident.folder), {
-            path: path.stat().st_mtime_ns for path in accident.folder.rglob("*")
+        return files_in(accident.directory), {
+            path: path.stat().st_mtime_ns for path in accident.directory.rglob("*")
         }
 
     before = state()
@@ -198,7 +198,7 @@ def test_no_call_changes_anything(served):
         "Campaign",
         "Cut",
     )
-    writes = [one for one in OPERATIONS if one.command or one.method in others]
+    writes = [operation for operation in OPERATIONS if operation.command or operation.method in others]
     assert len(writes) > 20
     for operation in writes:
         request = requests.get(operation.method, operation.request())
@@ -233,9 +233,9 @@ def test_the_real_etcdctl_mirrors_it_even_with_a_user(served, tmp_path):
 @pytest.mark.parametrize("number", stored.FORMATS)
 @pytest.mark.parametrize("name", ["killed", "joined", "snapshot"])
 def test_the_data_of_every_release_opens(tmp_path, number, name):
-    folder, expected = stored.unpack(number, tmp_path), stored.expected(number, name)
+    directory, expected = stored.unpack(number, tmp_path), stored.expected(number, name)
     expected = expected.get("data", expected)
-    with Opened(folder / ("snapshot.db" if name == "snapshot" else name)) as opened:
+    with Opened(directory / ("snapshot.db" if name == "snapshot" else name)) as opened:
         assert opened.revisions()[1] == expected["revision"], opened.log()
         for revision, pairs in expected["history"].items():
             assert Caller(opened.url)("kv/range", revision=revision, **EVERYTHING).get("kvs") == pairs
@@ -303,7 +303,7 @@ def test_a_port_in_use_is_reported(own, served):
 def test_read_only_media(own, tmp_path):
     mount = 'mount --bind "$0" "$0" && mount -o remount,bind,ro "$0" && ! touch "$0/probe" && exec "$@"'
     words = ("open", own.backup, "--log", own.data, "--listen-client-urls=http://127.0.0.1:0")
-    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, own.folder, *MINIRAFT, *words]
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, own.directory, *MINIRAFT, *words]
     with subprocess.Popen(
         [*command, f"--scratch-dir={tmp_path}"], stdout=subprocess.PIPE, text=True
     ) as process:
@@ -501,7 +501,7 @@ def test_etcd_3_5_checks_no_permissions_during_an_alarm_until_it_restarts(tmp_pa
 
 @pytest.mark.programs
 @pytest.mark.slow
-def test_a_backup_of_etcd_and_the_logs_on_both_sides_of_a_takeover(tmp_path):
+def test_a_backup_of_etcd_and_the_logs_on_both_sides_of_an_in_place_migration(tmp_path):
     with Processes(tmp_path) as processes:
         member = processes.new("n1")
         call = start(member, "3.5")

@@ -15,8 +15,8 @@ from miniraft.storage.store import Bucket
 from miniraft.tools.open.partial import PartialHistory
 from tests.support.etcdctl import run_ours
 from tests.support.member_processes import Processes, initial_cluster
-from tests.tools.migrate.takeover.etcds import Session, start_miniraft
-from tests.tools.migrate.takeover.test_etcd_formats import Wal
+from tests.tools.migrate.in_place.etcds import Session, start_miniraft
+from tests.tools.migrate.in_place.test_etcd_formats import Wal
 from tests.tools.open.opened import Opened, save_snapshot
 
 
@@ -28,7 +28,7 @@ def update(then, otherwise=()):
     return pb.TxnRequest(
         compare=[{"key": then.key, "target": "MOD", "mod_revision": 7}],
         success=[{"request_put": then}],
-        failure=[{"request_put": one} for one in otherwise],
+        failure=[{"request_put": put} for put in otherwise],
     )
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from random import Random
 
 from miniraft.pb import rpc_pb2 as pb
-from tests.tools.migrate.takeover.etcds import Session, stop
+from tests.tools.migrate.in_place.etcds import Session, stop
 from tests.tools.open.histories import History
 from tests.tools.open.opened import besides_keys, pairs_at, save_snapshot
 
@@ -143,7 +143,7 @@ def database_of(data):
 
 def age(processes, system, seed, log=None, steps=None):
     """The seed chooses the steps; the timing is the machine's."""
-    random, folder = Random(seed), processes.folder
+    random, directory = Random(seed), processes.directory
     log = log or random.choice(["young", "whole", "two files", "purged", "purged", "purged"])
     # Like Kubernetes, some compact so often that nearly all records are older than the compaction.
     life = Life(processes, system, random, log, _STEPS | {"compact": 8} if seed % 3 == 1 else _STEPS)
@@ -160,9 +160,12 @@ def age(processes, system, seed, log=None, steps=None):
         if number == cut_step + 100:
             life.restart_all()
         if number == backup_step:
-            save_snapshot(life.member.channel, folder / "backup.db", life.root.metadata)
+            save_snapshot(life.member.channel, directory / "backup.db", life.root.metadata)
         if number == stale_step:
-            stale = {one: shutil.copy(database_of(one.data), folder / f"{one.name}.stale") for one in members}
+            stale = {
+                member: shutil.copy(database_of(member.data), directory / f"{member.name}.stale")
+                for member in members
+            }
         if number == count - 60 and lagging:
             lagging.kill()
             life.revision()
@@ -182,5 +185,5 @@ def age(processes, system, seed, log=None, steps=None):
     changes = defaultdict(list)
     for event in life.events:
         changes[event.kv.key].append(event.kv.mod_revision)
-    is_purged = not all(any(one.data.glob("member/wal/0000000000000000-*.wal")) for one in members)
-    return Aged(system, members, truth, changes, folder / "backup.db", stale, earlier, lagging, is_purged)
+    is_purged = not all(any(member.data.glob("member/wal/0000000000000000-*.wal")) for member in members)
+    return Aged(system, members, truth, changes, directory / "backup.db", stale, earlier, lagging, is_purged)

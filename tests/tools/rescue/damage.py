@@ -72,7 +72,7 @@ def _replace_root(path, random):
 def _mix_commits(file, earlier, original, kind, random):
     """Takes back pages of the last commit. If it is unfinished, its meta page is among them."""
     new = original.read_bytes()
-    old = next((one for one in reversed(earlier) if one[: 2 * PAGE] != new[: 2 * PAGE]), None)
+    old = next((copy for copy in reversed(earlier) if copy[: 2 * PAGE] != new[: 2 * PAGE]), None)
     if old is None or file.read_bytes() != new:
         return False
     old = old.ljust(len(new), b"\0")

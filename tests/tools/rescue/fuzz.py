@@ -26,8 +26,8 @@ from miniraft.etcd_files import FilesError
 from miniraft.etcd_files.log.entries import ApplySettings
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.storage.log.recovery import end_of_nonzero
-from miniraft.tools.migrate.takeover import TakeoverError
-from miniraft.tools.migrate.takeover.directory import take_over
+from miniraft.tools.migrate.in_place import MigrationError
+from miniraft.tools.migrate.in_place.directory import migrate_in_place
 from miniraft.tools.open.opening import OpenRequest, fill
 from miniraft.tools.rescue import RescueError
 from tests.support.member_processes import Processes
@@ -76,16 +76,16 @@ def fuzz(directories, scratch, seeds):
     """Returns how often `rescue` has found damage."""
     originals = [
         {
-            file.relative_to(one): (data := file.read_bytes())[: end_of_nonzero(data, 0) + 8192]
-            for file in one.glob("member/**/*")
+            file.relative_to(root): (data := file.read_bytes())[: end_of_nonzero(data, 0) + 8192]
+            for file in root.glob("member/**/*")
             if file.is_file() and file.suffix != ".tmp"
         }
-        for one in directories
+        for root in directories
     ]
     found = 0
     for seed in seeds:
-        random, folder = Random(seed), scratch / str(seed)
-        files, data = dict(random.choice(originals)), folder / "data"
+        random, directory = Random(seed), scratch / str(seed)
+        files, data = dict(random.choice(originals)), directory / "data"
         is_etcds = Path("member/format") not in files
         name = random.choice(
             [name for name in sorted(files) if name.name == "db" or name.suffix == ".wal"] * 9 + sorted(files)
@@ -96,14 +96,14 @@ def fuzz(directories, scratch, seeds):
             (data / name).parent.mkdir(parents=True, exist_ok=True)
             (data / name).write_bytes(content)
         with suppress(RescueError):
-            report = rescued(data, "--scratch-dir", folder, "--output", folder / "out.db")[1]
+            report = rescued(data, "--scratch-dir", directory, "--output", directory / "out.db")[1]
             found += bool(report["directories"][0]["findings"])
-        with suppress(FilesError), closing(LmdbStore(folder / "store", unsafe_no_fsync=True)) as store:
-            fill(store, random.choice([OpenRequest(data), OpenRequest(None, data)]), folder)
+        with suppress(FilesError), closing(LmdbStore(directory / "store", unsafe_no_fsync=True)) as store:
+            fill(store, random.choice([OpenRequest(data), OpenRequest(None, data)]), directory)
         if is_etcds:
-            with suppress(TakeoverError):
-                take_over(data, None, ApplySettings(bcrypt_cost=4))
-        shutil.rmtree(folder)
+            with suppress(MigrationError):
+                migrate_in_place(data, None, ApplySettings(bcrypt_cost=4))
+        shutil.rmtree(directory)
     return found
 
 

@@ -31,7 +31,7 @@ from miniraft.tools.rescue import RescueError
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
-from tests.tools.migrate.takeover.etcds import Session, start_etcd
+from tests.tools.migrate.in_place.etcds import Session, start_etcd
 from tests.tools.open.histories import SYSTEMS, etcd_version
 from tests.tools.rescue.ageing import Truth, age, database_of
 from tests.tools.rescue.damage import damage
@@ -83,18 +83,18 @@ def restored(member, snapshot, *flags, seconds=PATIENCE_SECONDS):
         member.kill()
 
 
-def without_rescue(aged, folders, spare):
+def without_rescue(aged, directories, spare):
     """Returns what the best of the databases gives in a restore, and what etcd serves on the files."""
     after_restore = None
-    for file in filter(Path.exists, map(database_of, folders.values())):
+    for file in filter(Path.exists, map(database_of, directories.values())):
         if after_restore != aged.truth:
             after_restore = (
                 restored(spare, file, "--skip-hash-check", seconds=_GIVE_UP_SECONDS) or after_restore
             )
     originals = [member.data for member in aged.members]
     try:
-        for member, folder in folders.items():
-            member.data = folder
+        for member, directory in directories.items():
+            member.data = directory
             start_etcd(member, aged.system, initial_cluster(*aged.members), "--unsafe-no-fsync")
         return after_restore, served_by(aged.members, _GIVE_UP_SECONDS)
     finally:
@@ -118,7 +118,7 @@ def is_covered(key, served, aged, doubt):
 def judge(aged, report, served, files):
     """Raises AssertionError; returns the number of values that are wrong, as the one exception allows."""
     truth, doubts = aged.truth, report["doubts"]
-    listed = {base64.b64decode(one["key"]) for one in report["keys_in_doubt"]}
+    listed = {base64.b64decode(entry["key"]) for entry in report["keys_in_doubt"]}
     is_complete, unseen = report["verdict"] == "complete", 0
     assert is_complete == (not doubts and not listed)
     for key in truth.pairs.keys() | served.pairs.keys():
@@ -156,44 +156,49 @@ def judge(aged, report, served, files):
     return unseen
 
 
-def run_seed(aged, spare, folder, seed, *, compare=False):
+def run_seed(aged, spare, directory, seed, *, compare=False):
     """Returns a line about the seed, and what to count. Raises AssertionError."""
     random = Random(seed)
-    folders = {member: copy(member.data, folder / member.name) for member in aged.members}
+    directories = {member: copy(member.data, directory / member.name) for member in aged.members}
     done = {member: [] for member in aged.members}
     for member in random.sample(aged.members, random.randint(1, len(aged.members))):
         count = random.choice([1, 1, 1, 2, 2, 3])
         for _ in range(20):
-            if len(done[member]) < count and (kind := damage(folders[member], aged, member, random)):
+            if len(done[member]) < count and (kind := damage(directories[member], aged, member, random)):
                 done[member].append(kind)
     backups = [aged.backup] * (random.random() < 0.25)
     line = f"{'purged' if aged.is_purged else 'whole'} log, {[*done.values()]}{', a backup' * len(backups)}"
-    files = [file for one in folders.values() for file in one.rglob("*") if file.is_file()]
+    files = [file for root in directories.values() for file in root.rglob("*") if file.is_file()]
     before = [file.stat().st_mtime_ns for file in files]
-    words = [*folders.values(), *(f"--backup={one}" for one in backups), "--output", folder / "rescued.db"]
+    words = [
+        *directories.values(),
+        *(f"--backup={backup}" for backup in backups),
+        "--output",
+        directory / "rescued.db",
+    ]
     words += [] if aged.system == "miniraft" else ["--etcd-version", etcd_version(aged.system)]
     try:
-        code, report = rescued(*words, "--scratch-dir", folder)
+        code, report = rescued(*words, "--scratch-dir", directory)
     except RescueError as error:
         raise AssertionError(f"{line}: {error}") from error
-    (folder / "report.json").write_text(json.dumps({"damage": line, **report}, indent=1))
+    (directory / "report.json").write_text(json.dumps({"damage": line, **report}, indent=1))
     assert before == [file.stat().st_mtime_ns for file in files]
     assert code == {"complete": 0, "incomplete": 3, "nothing": 1}[report["verdict"]]
-    for member, directory in zip(aged.members, report["directories"], strict=True):
-        assert done[member] or not directory["findings"], directory
+    for member, reported in zip(aged.members, report["directories"], strict=True):
+        assert done[member] or not reported["findings"], reported
     current = [kinds for member, kinds in done.items() if member is not aged.lagging]
     has_whole_log = not aged.is_purged and any("log" not in str(kinds) for kinds in current)
     assert code == 0 or (all(current) and not has_whole_log), f"{line}: not complete"
     counts = Counter({"seeds": 1, report["verdict"]: 1})
     if code != 1:
-        served = restored(spare, folder / "rescued.db")
+        served = restored(spare, directory / "rescued.db")
         assert served, f"{line}: etcd does not start: {spare.log()[-2000:]}"
         counts["with an unseen damaged value"] = bool(judge(aged, report, served, [*files, *backups]))
-        values = [{(key, pair.value) for key, pair in one.pairs.items()} for one in (served, aged.truth)]
+        values = [{(key, pair.value) for key, pair in state.pairs.items()} for state in (served, aged.truth)]
         counts |= Counter({"right values": len(values[0] & values[1]), "true values": len(values[1])})
         counts["whole"] = served == aged.truth
     if compare:
-        for name, found in zip(("restore", "etcd"), without_rescue(aged, folders, spare), strict=True):
+        for name, found in zip(("restore", "etcd"), without_rescue(aged, directories, spare), strict=True):
             counts |= Counter({f"{name} serves": found is not None, f"{name} is whole": found == aged.truth})
     return (
         f"{line}: {', '.join(name for name, count in counts.items() if count and name not in _SUMS)}",
@@ -206,17 +211,19 @@ def run_cluster(system, seeds, *, compare):
     with Processes(root) as processes:
         aged, spare = age(processes, system, seeds[0] // SEEDS_OF_A_CLUSTER), processes.new("spare")
         for seed in seeds:
-            folder = root / str(seed)
-            folder.mkdir()
+            directory = root / str(seed)
+            directory.mkdir()
             try:
-                line, counts = run_seed(aged, spare, folder, seed, compare=compare)
+                line, counts = run_seed(aged, spare, directory, seed, compare=compare)
             except Exception:  # noqa: BLE001 (the other seeds go on)
-                print(f"seed {seed} FAILED; its files are in {folder}\n{traceback.format_exc()}", flush=True)
-                for report in folder.glob("report.json"):  # the files of a CI run are gone afterwards
+                print(
+                    f"seed {seed} FAILED; its files are in {directory}\n{traceback.format_exc()}", flush=True
+                )
+                for report in directory.glob("report.json"):  # the files of a CI run are gone afterwards
                     print(report.read_text()[:_SHOWN_CHARACTERS], flush=True)
                 totals["failed"] += 1
                 continue
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
             print(f"seed {seed}: {line}", flush=True)
             totals += Counter(
                 {(len(aged.members), aged.is_purged, name): count for name, count in counts.items()}

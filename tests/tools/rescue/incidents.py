@@ -25,7 +25,7 @@ from miniraft.tools.rescue import RescueError
 from tests.support.etcdctl import run_ours
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.waiting import retry_until
-from tests.tools.migrate.takeover.etcds import Session, start_etcd
+from tests.tools.migrate.in_place.etcds import Session, start_etcd
 from tests.tools.rescue.ageing import database_of
 from tests.tools.rescue.damage import PAGE, overwrite
 from tests.tools.rescue.operating import copy, objection, paste, rescued, steps_of
@@ -99,15 +99,15 @@ class Incident:
 
     def _join(self, group):
         member = self._add(is_learner=group is self.learners)
-        for one in self.running:  # the new member asks any of them for the list
-            retry_until(lambda one=one: self._lists(one, member), "the addition")
+        for witness in self.running:  # the new member asks any of them for the list
+            retry_until(lambda asked=witness: self._lists(asked, member), "the addition")
         group.append(member)
         self.start(member, initial_cluster(*self.voters, *self.learners))
         return member.status()
 
     def _lists(self, member, other):
         listed = Session(member)("Cluster/MemberList", pb.MemberListRequest()).members
-        return any(self.ids[other] == one.ID for one in listed)
+        return any(self.ids[other] == entry.ID for entry in listed)
 
     def add_learner(self):
         return not self.learners and self.running == self.voters and self._join(self.learners)
@@ -125,7 +125,9 @@ class Incident:
     def remove(self):
         leader = wait_for_leader(self.running)
         member = self.random.choice(self.voters)
-        if member is leader or not self.is_majority([one for one in self.running if one is not member], -1):
+        if member is leader or not self.is_majority(
+            [other for other in self.running if other is not member], -1
+        ):
             return False
         self.ask("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=self.ids[member]))
         self.voters.remove(member)
@@ -136,14 +138,14 @@ class Incident:
     def strand_a_leader(self):
         """It is left with entries that nobody else has, and the others go on."""
         leader = wait_for_leader(self.running)
-        others = [one for one in self.running if one is not leader]
+        others = [member for member in self.running if member is not leader]
         if not self.is_majority(others):
             return False
         for member in others:
             self.stop(member)
         put = leader.channel.unary_unary("/etcdserverpb.KV/Put")
         requests = (pb.PutRequest(key=b"stranded %d" % n) for n in range(self.random.randint(1, 60)))
-        for call in [put.future(one.SerializeToString(), timeout=0.2) for one in requests]:
+        for call in [put.future(request.SerializeToString(), timeout=0.2) for request in requests]:
             call.exception()
         self.stop(leader)
         for member in others:
@@ -210,9 +212,9 @@ class Incident:
 
     # The operator -------------------------------------------------------------------------------
     def rescue(self, members, *flags):
-        folder = Path(tempfile.mkdtemp(dir=self.processes.folder))
-        copies = [copy(member.data, folder / member.name) for member in members]
-        words = [*copies, "--output", folder / "rescued.db", "--scratch-dir", folder, *flags]
+        directory = Path(tempfile.mkdtemp(dir=self.processes.directory))
+        copies = [copy(member.data, directory / member.name) for member in members]
+        words = [*copies, "--output", directory / "rescued.db", "--scratch-dir", directory, *flags]
         try:
             report = rescued(*words)[1]
         except RescueError as error:
@@ -220,12 +222,12 @@ class Incident:
                 raise
             self._choose_a_history(members, copies)
             report = rescued(*words)[1]
-        (folder / "report.json").write_text(json.dumps(report, indent=1))
+        (directory / "report.json").write_text(json.dumps(report, indent=1))
         for member, found in zip(members, report["directories"], strict=True):
             is_ordinary = member in self.voters and member not in self.victims
             assert not (is_ordinary and found["standing"] == "voter" and found["findings"]), found
-        is_sound = not set(members) & set(self.victims)
-        if is_sound and any(one["standing"] == "voter" for one in report["directories"]):
+        is_intact = not set(members) & set(self.victims)
+        if is_intact and any(entry["standing"] == "voter" for entry in report["directories"]):
             assert report["verdict"] == "complete", "a false doubt"
         for line in (line for step in report["steps"] for line in step["commands"]):
             assert not re.match("etcdctl|miniraft doctor", line), "it would go to the default port"
@@ -234,11 +236,11 @@ class Incident:
 
     def _choose_a_history(self, members, copies):
         """The first member, without its log, founds a cluster again. The operator gives that one up."""
-        for member, one in zip(members, copies, strict=True):
-            if re.search(f"{_NO_KEY}|The log ends with entry", str(rescued(one)[1])):
+        for member, copied in zip(members, copies, strict=True):
+            if re.search(f"{_NO_KEY}|The log ends with entry", str(rescued(copied)[1])):
                 assert member in self.victims
                 self.story.append(f"gives up {member.name}")
-                for data in (member.data, one):
+                for data in (member.data, copied):
                     shutil.rmtree(data / "member")
                     (data / "member").mkdir()
 
@@ -248,7 +250,7 @@ class Incident:
                 self.start(member)
         self.write()
         assert not steps_of(report, "restore")
-        endpoints = ",".join(f"http://{one.client}" for one in able)
+        endpoints = ",".join(f"http://{member.client}" for member in able)
         lost = [*self.unstarted, *self.victims]
         additions = {}
         for member in lost:
@@ -284,7 +286,7 @@ class Incident:
 
     def _paste_soon(self, line):
         """etcd refuses changes of members for a while after an election."""
-        return retry_until(lambda: paste({"commands": [line]}, self.processes.folder).stdout, line)
+        return retry_until(lambda: paste({"commands": [line]}, self.processes.directory).stdout, line)
 
     def _declare_all_lost(self, given):
         report = self.rescue(given, "--lost=all")
@@ -307,12 +309,12 @@ class Incident:
         def objecting():  # an old report may name members that have been removed since
             named = [by_name[step["member"]] for step in steps_of(report, "restore")]
             if not named:
-                return [one for one in members if one not in given]
-            return [one for one in dict.fromkeys([*members, *named]) if objection(report, one.data)]
+                return [member for member in members if member not in given]
+            return [member for member in dict.fromkeys([*members, *named]) if objection(report, member.data)]
 
         while more := objecting():
             assert not set(more) <= set(given), "the check objects to a directory that was read"
-            self.story.append(f"then also {[one.name for one in more]}")
+            self.story.append(f"then also {[member.name for member in more]}")
             report = self._declare_all_lost(given := [*dict.fromkeys([*given, *more])])
         restored = [by_name[step["member"]] for step in steps_of(report, "restore")]
         for step, member in zip(steps_of(report, "restore"), restored, strict=True):
@@ -326,13 +328,13 @@ class Incident:
 
     def recover(self):
         """Returns how it has ended."""
-        stopped = [one for one in (*self.voters, *self.learners, *self.removed) if not one.process]
+        stopped = [member for member in (*self.voters, *self.learners, *self.removed) if not member.process]
         if not stopped:
             self.stop((stopped := [self.random.choice([*self.learners, *self.voters[:1]])])[0])
         given = self.random.sample(stopped, self.random.choice([1, self.random.randint(1, len(stopped))]))
-        able = [one for one in self.voters if one not in self.victims]
+        able = [voter for voter in self.voters if voter not in self.victims]
         is_careful = self.random.random() < 0.5
-        self.story.append(f"{'careful' if is_careful else 'hasty'} with {[one.name for one in given]}")
+        self.story.append(f"{'careful' if is_careful else 'hasty'} with {[member.name for member in given]}")
         report = self.rescue(given)
         if is_careful and self.is_majority(able):
             assert self.acknowledged <= self.keep_the_majority(report, able)

@@ -31,14 +31,14 @@ def steps_of(report, action):
     return [step for step in report["steps"] if step["action"] == action]
 
 
-def paste(step, folder, system="3.5", **variables):
+def paste(step, directory, system="3.5", **variables):
     """As in a terminal, a failure does not end the shell."""
     programs = real_binary("etcdctl", old=system == "3.4").parent, Path(sys.executable).parent
     path = os.pathsep.join(map(str, (*programs, os.defpath)))
     words = ["bash", "-c", "\n".join(step["commands"])]
     environment = {"PATH": path, **variables}
     return subprocess.run(
-        words, cwd=folder, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS
+        words, cwd=directory, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS
     )
 
 

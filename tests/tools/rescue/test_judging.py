@@ -40,7 +40,7 @@ from miniraft.tools.rescue.evidence import (
     revision_at,
     span_with,
 )
-from miniraft.tools.rescue.judging.foreign_pages import widen_holes
+from miniraft.tools.rescue.judging.foreign_pages import widen_gaps
 from miniraft.tools.rescue.judging.histories import revision_before_log, sort_out
 from miniraft.tools.rescue.reading.buckets import record_of
 from miniraft.tools.rescue.reading.databases import read_database
@@ -59,7 +59,7 @@ def deletion(revision, key):
     return record_of(revision_key(revision) + b"t", KeyValue(key=key).SerializeToString(), 0)
 
 
-def state_of(file, records, compacted=0, holes=()):
+def state_of(file, records, compacted=0, gaps=()):
     return State(
         file=file,
         which="last commit",
@@ -68,7 +68,7 @@ def state_of(file, records, compacted=0, holes=()):
         compacted=compacted,
         finished=compacted,
         revision=max(compacted, revision_at(records[-1].place)),
-        holes=[*holes],
+        gaps=[*gaps],
         buckets={bucket: {} for bucket in Bucket if bucket},
         records=lambda _: iter(records),
         last_puts=records[-1:],
@@ -81,7 +81,7 @@ def database_of(states, unreached=()):
         return (record for record in unreached if span_with(spans, record.place))
 
     return Database(
-        states[0].file, states, [], loose, max([0, *(revision_at(one.place) for one in unreached)])
+        states[0].file, states, [], loose, max([0, *(revision_at(record.place) for record in unreached)])
     )
 
 
@@ -93,10 +93,10 @@ def member_with(state):
 
 @pytest.mark.parametrize("damaged_count", [1, 4])
 @pytest.mark.parametrize("is_last_commit", [True, False])
-def test_a_sound_member_wins_over_those_whose_hole_it_fills(tmp_path, damaged_count, is_last_commit):
+def test_an_intact_member_wins_over_those_whose_gap_it_fills(tmp_path, damaged_count, is_last_commit):
     """The hole has the deletion of `gone`, which the sound member has compacted away."""
     kept = [put(4, b"kept"), put(5, b"last")]
-    damaged = state_of("", [put(2, b"gone"), *kept], holes=[(first_place(3), first_place(4))])
+    damaged = state_of("", [put(2, b"gone"), *kept], gaps=[(first_place(3), first_place(4))])
     states = [
         replace(damaged, file=f"damaged {n}", is_last_commit=is_last_commit) for n in range(damaged_count)
     ]
@@ -106,14 +106,14 @@ def test_a_sound_member_wins_over_those_whose_hole_it_fills(tmp_path, damaged_co
 
 
 @pytest.mark.parametrize(
-    ("index", "holes"), [(LAST_INDEX, [(0, first_place(9)), (first_place(10), END)]), (LAST_INDEX + 1, [])]
+    ("index", "gaps"), [(LAST_INDEX, [(0, first_place(9)), (first_place(10), END)]), (LAST_INDEX + 1, [])]
 )
-def test_a_tree_that_lacks_its_last_write_cannot_speak_for_compacted_revisions(index, holes):
+def test_a_tree_that_lacks_its_last_write_cannot_speak_for_compacted_revisions(index, gaps):
     """It has a page of another commit, and may have more where no gap in the numbers shows them."""
     state, unreached = state_of("db", [put(3, b"old"), put(9, b"new")], compacted=8), put(10, b"newest")
     log = Log(lambda _: iter(()), runs=[(15, LAST_INDEX + 2)], puts={unreached.mark: index})
-    widen_holes(database_of([state], [unreached]), log)
-    assert state.holes == holes
+    widen_gaps(database_of([state], [unreached]), log)
+    assert state.gaps == gaps
 
 
 @pytest.mark.parametrize(
@@ -131,8 +131,8 @@ def test_a_tree_that_ends_before_its_compaction(unreached, kept_by_other_commit,
     old = put(3, b"old")
     states = [state_of("db", [old, *more], compacted=8) for more in ([], kept_by_other_commit)]
     log = Log(lambda _: iter(()), runs=[(15, LAST_INDEX + 1)] * has_log)
-    widen_holes(database_of(states, unreached), log)
-    assert states[0].holes == [(0, END)] * is_damaged
+    widen_gaps(database_of(states, unreached), log)
+    assert states[0].gaps == [(0, END)] * is_damaged
 
 
 @pytest.mark.parametrize(
@@ -149,40 +149,40 @@ def test_a_tree_that_ends_before_its_compaction(unreached, kept_by_other_commit,
 )
 def test_a_tree_that_a_compaction_cannot_have_left(records, unreached, other_commit, is_damaged):
     states = [state_of("db", records, compacted=8), state_of("db", other_commit or records)]
-    widen_holes(database_of(states, [*unreached, records[-1]]), Log(lambda _: iter(())))
-    assert states[0].holes == [(0, first_place(9))] * is_damaged
+    widen_gaps(database_of(states, [*unreached, records[-1]]), Log(lambda _: iter(())))
+    assert states[0].gaps == [(0, first_place(9))] * is_damaged
 
 
 @pytest.mark.parametrize(
-    ("revisions", "holes"),
+    ("revisions", "gaps"),
     [
         ([3, 7, 9, 10], []),
         ([11, 12], [(0, first_place(11))]),
         ([3, 11], [(first_place(3) + 1, first_place(11))]),
     ],
 )
-def test_a_gap_after_the_compaction_may_begin_before_it(tmp_path, revisions, holes):
+def test_a_gap_after_the_compaction_may_begin_before_it(tmp_path, revisions, gaps):
     """After a lost commit, the page of the root can hold an older last leaf."""
     records = [put(revision, b"%d" % revision) for revision in revisions]
-    keys = packed(([one.stored_key for one in records], [one.pair for one in records]))
+    keys = packed(([record.stored_key for record in records], [record.pair for record in records]))
     meta = packed(([FINISHED_COMPACTION_KEY], [revision_key(8)]))
     with (tmp_path / "db").open("wb") as file:
         write_database(file.write, [(b"key", [keys]), (b"meta", [meta])], page_count=8)
     with closing(File(tmp_path / "db", "db")) as file:
-        assert read_database(file, lambda *_: None).states[0].holes == holes
+        assert read_database(file, lambda *_: None).states[0].gaps == gaps
 
 
 @pytest.mark.parametrize(("is_put_again", "is_damaged"), [(False, True), (True, False)])
-def test_the_log_shows_a_lost_put_from_before_a_hole(is_put_again, is_damaged):
-    lost, hole = put(2, b"lost"), (first_place(7) + 1, first_place(9))
-    state = state_of("db", [put(7, b"a"), put(9, b"last")], compacted=8, holes=[hole])
+def test_the_log_shows_a_lost_put_from_before_a_gap(is_put_again, is_damaged):
+    lost, gap = put(2, b"lost"), (first_place(7) + 1, first_place(9))
+    state = state_of("db", [put(7, b"a"), put(9, b"last")], compacted=8, gaps=[gap])
     writes = [PutRequest(key=b"lost", value=value) for value in (b"v", b"again")[: 1 + is_put_again]]
-    proposals = [encode_proposal(0, RequestKind.PUT, one.SerializeToString()) for one in writes]
+    proposals = [encode_proposal(0, RequestKind.PUT, write.SerializeToString()) for write in writes]
     entries = [Entry(2, index, EntryKind.NORMAL, data) for index, data in enumerate(proposals, 15)]
     logged = [Logged(entry, is_committed=True, is_etcds=True) for entry in entries]
     log = Log(lambda _: iter(logged), runs=[(15, LAST_INDEX + 1)], puts={lost.mark: 15})
-    widen_holes(database_of([state], [lost]), log)
-    assert state.holes == [(0, first_place(9)) if is_damaged else hole]
+    widen_gaps(database_of([state], [lost]), log)
+    assert state.gaps == [(0, first_place(9)) if is_damaged else gap]
 
 
 def test_failed_writes_do_not_make_older_records_part_of_the_log():
@@ -215,13 +215,13 @@ def update(key, mod_revision, **write):
         (DeleteRangeRequest(key=b"never"), None, False),
     ],
 )
-@pytest.mark.parametrize("has_hole", [False, True])
-def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lacking, has_hole):
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_a_state_that_lacks_its_last_write_is_left_out(request_, user, is_lacking, has_gap):
     """After a lost commit, a tree can be whole and older than its index says."""
     last = put(4, b"last")
     state = state_of("db", [put(2, b"old"), put(3, b"gone"), last, deletion(5, b"gone")])
-    if has_hole:  # it hides no later change of `old`, but may have held `new`
-        state.holes, state.finished = [(first_place(2) + 1, first_place(3))], 3
+    if has_gap:  # it hides no later change of `old`, but may have held `new`
+        state.gaps, state.finished = [(first_place(2) + 1, first_place(3))], 3
         is_lacking &= request_ != update(b"new", 0)
     state.last_puts, header = [last], b""
     if user:
@@ -266,9 +266,9 @@ def test_a_lease_that_is_granted_again_is_in_doubt(tmp_path):
 )
 def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path, runs):
     records = [put(revision, b"key %d" % revision) for revision in range(2, 10)]
-    little = state_of("little", records[:1], holes=[(first_place(3), END)])
-    holes = [(first_place(2), first_place(3)), (first_place(10), END)]
-    members = [member_with(little), member_with(state_of("much", records[1:], holes=holes))]
+    little = state_of("little", records[:1], gaps=[(first_place(3), END)])
+    gaps = [(first_place(2), first_place(3)), (first_place(10), END)]
+    members = [member_with(little), member_with(state_of("much", records[1:], gaps=gaps))]
     saved = rescue(Evidence(members, [], Log(lambda _: iter(()), runs)), tmp_path).saved
     assert saved.plan.base.file == "much"
     assert saved.counts["keys"] == 8  # the other member fills its first hole
@@ -280,7 +280,7 @@ def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tm
     listed[3]["clientURLs"] = ["http://n4:2379"]
     listed.append({"id": 5, "peerURLs": ["http://n5"]})
     state = state_of("db", [put(2, b"key")])
-    state.buckets[Bucket.MEMBERS] = {b"%x" % one["id"]: json.dumps(one).encode() for one in listed}
+    state.buckets[Bucket.MEMBERS] = {b"%x" % member["id"]: json.dumps(member).encode() for member in listed}
     state.buckets[Bucket.MEMBERS_REMOVED] = {b"3": b"removed"}
     member = member_with(state)
     member.log = MemberLog("log", is_etcds=True, member_id=1, last_index=3, commit=3)

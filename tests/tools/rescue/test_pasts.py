@@ -14,7 +14,7 @@ from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.storage.keyspace.encoding import revision_key
 from tests.support.free_ports import free_port
 from tests.support.requirements import require
-from tests.tools.migrate.takeover.test_etcd_formats import Wal
+from tests.tools.migrate.in_place.test_etcd_formats import Wal
 from tests.tools.rescue.operating import objection, paste, rescued, steps_of
 
 SEGMENT = f"{0:016x}-{0:016x}.wal"
@@ -47,9 +47,9 @@ def directory(root, wal, broken=None):
     """It has no database, so only the log can give the keys."""
     for name in ("snap", "wal"):
         (root / "member" / name).mkdir(parents=True)
-    for name, one in ((SEGMENT, wal), (f"{SEGMENT}.broken", broken)):
-        if one:
-            (root / "member" / "wal" / name).write_bytes(one.segments[0] + bytes(8192))
+    for name, log in ((SEGMENT, wal), (f"{SEGMENT}.broken", broken)):
+        if log:
+            (root / "member" / "wal" / name).write_bytes(log.segments[0] + bytes(8192))
     return root
 
 
@@ -58,7 +58,7 @@ def write_keys(file, keys, term, index, members=()):
         KeyValue(key=key, value=b"v", create_revision=n, mod_revision=n, version=1)
         for n, key in enumerate(keys, 2)
     ]
-    stored = [revision_key(one.mod_revision) for one in pairs], [one.SerializeToString() for one in pairs]
+    stored = [revision_key(pair.mod_revision) for pair in pairs], [pair.SerializeToString() for pair in pairs]
     meta = [b"consistent_index", b"term"], [index.to_bytes(8, "big"), term.to_bytes(8, "big")]
     buckets = {b"key": stored, b"meta": meta}
     if members:
@@ -71,7 +71,7 @@ def write_keys(file, keys, term, index, members=()):
 
 
 def sentences(report):
-    return " ".join(one["sentence"] for found in report["directories"] for one in found["findings"])
+    return " ".join(finding["sentence"] for found in report["directories"] for finding in found["findings"])
 
 
 # etcd's repair --------------------------------------------------------------------------------

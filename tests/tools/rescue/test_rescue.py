@@ -21,7 +21,7 @@ from tests.promises import stored
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
-from tests.tools.migrate.takeover.etcds import Session, files_in, start_etcd, start_miniraft, stop
+from tests.tools.migrate.in_place.etcds import Session, files_in, start_etcd, start_miniraft, stop
 from tests.tools.open.opened import pairs_at, save_snapshot
 from tests.tools.rescue.ageing import database_of
 from tests.tools.rescue.damage import overwrite
@@ -43,15 +43,15 @@ def write(member, value, count=30):
 @pytest.fixture(scope="module")
 def lives(tmp_path_factory):
     """One member, and the same one after a restore with the same flags. Each has a backup beside it."""
-    folder = tmp_path_factory.mktemp("lives")
-    with Processes(folder) as processes:
+    directory = tmp_path_factory.mktemp("lives")
+    with Processes(directory) as processes:
         member = processes.new("first")
         backup = write(member, b"a")
-        member.data = folder / "second"
+        member.data = directory / "second"
         urls = {"initial_cluster": initial_cluster(member), "initial_advertise_peer_urls": member.peer_url}
         restore_snapshot(RestoreRequest(backup, member.data, name=member.name, **urls))
         write(member, b"b")
-    return folder
+    return directory
 
 
 def test_the_report_and_its_exit_codes(lives, tmp_path):
@@ -85,7 +85,7 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     assert "NOTHING can be saved" in run(1)
 
 
-def test_sound_files_in_an_archive(lives, tmp_path):
+def test_intact_files_in_an_archive(lives, tmp_path):
     with tarfile.open(tmp_path / "all.tar", "w") as archive:
         archive.add(lives / "second", "var/lib/etcd")
     code, report = rescued(tmp_path / "all.tar")
@@ -95,7 +95,7 @@ def test_sound_files_in_an_archive(lives, tmp_path):
     ]
 
 
-def test_sound_files_have_their_owner_named(lives):
+def test_intact_files_have_their_owner_named(lives):
     data = lives / "first"
     assert f"{data} belongs to the user {data.owner()};" in str(rescued(data)[1]["steps"])
 
@@ -116,7 +116,7 @@ def test_parts_of_a_directory_are_one_member(lives, tmp_path):
     def members(*paths):
         code, report = rescued(*paths)
         assert (code, report["revision"]) == (0, 32)
-        return [(one["member"], one["findings"]) for one in report["directories"]]
+        return [(entry["member"], entry["findings"]) for entry in report["directories"]]
 
     first, second = (copy(lives / "first", tmp_path / name) for name in "ab")
     assert members(first, first / "member" / "snap", *first.glob("member/wal/*.wal")) == [("first", [])]
@@ -124,7 +124,7 @@ def test_parts_of_a_directory_are_one_member(lives, tmp_path):
     assert members(first, logs[0], second, logs[1]) == [("first", [])] * 2
 
 
-def test_two_histories_are_never_merged(lives, tmp_path):
+def test_the_sides_of_a_split_brain_are_never_merged(lives, tmp_path):
     with pytest.raises(RescueError, match="divergent histories"):
         rescued(lives / "first", lives / "second")
     for name, other in (("first", "second"), ("second", "first")):
@@ -184,33 +184,35 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         for number in range(20):
             Session(members[0]).put(b"/registry/%d" % number)
         truth = [pairs_at(Session(member)) for member in members][0]  # noqa: RUF015 (all catch up)
-        folders = [member.data for member in members]
+        directories = [member.data for member in members]
         members[0].kill()
-        report = rescued(folders[0], "--lost=all", "--output", tmp_path / "refused.db")[1]
+        report = rescued(directories[0], "--lost=all", "--output", tmp_path / "refused.db")[1]
         assert "is running: a server answers" in steps_of(report, "refused")[0]["sentence"]
         assert not steps_of(report, "restore")
         wait_for_leader(members[1:])
-        report = rescued(folders[0], "--lost=n1")[1]
+        report = rescued(directories[0], "--lost=n1")[1]
         exported = {"ETCDCTL_ENDPOINTS": members[0].client, "ETCDCTL_COMMAND_TIMEOUT": "1m"}
         assert paste(*steps_of(report, "health"), tmp_path, **exported).returncode == 0
         assert "member remove" in paste(*steps_of(report, "doctor"), tmp_path, **exported).stdout
         for member in members:
             member.kill()
 
-        for sound in (folders, folders[:1]):
-            assert "do not restore" in str(rescued(*sound)[1]["steps"])
-        assert "version is 3.5: no earlier etcd" in str(rescued(*folders)[1]["steps"])
-        overwrite(database_of(folders[0]), 0, bytes(8192))
-        undeclared = rescued(*folders, "--output", tmp_path / "undeclared.db")[1]["steps"]
+        for intact in (directories, directories[:1]):
+            assert "do not restore" in str(rescued(*intact)[1]["steps"])
+        assert "version is 3.5: no earlier etcd" in str(rescued(*directories)[1]["steps"])
+        overwrite(database_of(directories[0]), 0, bytes(8192))
+        undeclared = rescued(*directories, "--output", tmp_path / "undeclared.db")[1]["steps"]
         assert [step["action"] for step in undeclared] == ["health", "doctor", "declare"]
         endpoints = shlex.split(*undeclared[0]["commands"])[0]
-        assert {*endpoints.partition("=")[2].split(",")} == {f"http://{one.client}" for one in members[1:]}
+        assert {*endpoints.partition("=")[2].split(",")} == {
+            f"http://{member.client}" for member in members[1:]
+        }
 
-        shutil.rmtree(folders[1] / "member" / "wal")
-        code, report = rescued(*folders, "--lost=n1,n2", "--output", tmp_path / "out.db")
+        shutil.rmtree(directories[1] / "member" / "wal")
+        code, report = rescued(*directories, "--lost=n1,n2", "--output", tmp_path / "out.db")
         assert (code, "do not restore" in str(report)) == (0, False)
         for member in members:
-            (step,) = (one for one in report["steps"] if one["sentence"].startswith(f"For {member.name},"))
+            (step,) = (step for step in report["steps"] if step["sentence"].startswith(f"For {member.name},"))
             assert follow(step, member) == 0
             start_etcd(member, "3.5", initial_cluster(*members))
         assert Session(members[1]).soon("KV/Range", pb.RangeRequest(key=b"k")).header.revision > 10**9
@@ -225,9 +227,9 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         removed_id = member.status().header.member_id
         Session(members[1]).soon("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=removed_id))
         member.process.wait(PATIENCE_SECONDS)
-        for one in members[:2]:
-            one.kill()
-        assert [one["standing"] for one in rescued(*folders)[1]["directories"]] == [
+        for victim in members[:2]:
+            victim.kill()
+        assert [entry["standing"] for entry in rescued(*directories)[1]["directories"]] == [
             "voter",
             "voter",
             "removed",

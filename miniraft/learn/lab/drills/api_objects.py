@@ -29,13 +29,13 @@ def timestamp(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def contains(found: Any, wanted: Any) -> bool:
+def contains(found: Any, expected: Any) -> bool:
     """Returns whether an object says all that another does. The API server adds fields of its own."""
-    if isinstance(wanted, dict):
-        return isinstance(found, dict) and all(contains(found.get(key), wanted[key]) for key in wanted)
-    if isinstance(wanted, list):
-        return isinstance(found, list) and len(found) == len(wanted) and all(map(contains, found, wanted))
-    return bool(found == wanted)
+    if isinstance(expected, dict):
+        return isinstance(found, dict) and all(contains(found.get(key), expected[key]) for key in expected)
+    if isinstance(expected, list):
+        return isinstance(found, list) and len(found) == len(expected) and all(map(contains, found, expected))
+    return bool(found == expected)
 
 
 def node(name: str) -> Object:
@@ -136,8 +136,8 @@ def _status(pod: Object, phase: str, fields: Object, *, is_ready: bool) -> Objec
         "startTime": pod["metadata"]["creationTimestamp"],
         "conditions": [{"type": kind, "status": str(holds)} for kind, holds in conditions.items()],
         "containerStatuses": [
-            {"name": one["name"], "image": one["image"], "ready": is_ready, **fields}
-            for one in pod["spec"]["containers"]
+            {"name": container["name"], "image": container["image"], "ready": is_ready, **fields}
+            for container in pod["spec"]["containers"]
         ],
     }
 

@@ -36,9 +36,9 @@ _STALE_VARIABLES = "ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ET
 _COMMAND = re.compile(r"`[^`]+`|(?<=: )miniraft drill .*")
 _data_dir = click.option(
     "--data-dir",
-    help=f"The drill's folder.  [default: ${sites.FOLDER_VARIABLE}, the drill that you are in, or "
-    f"{sites.DEFAULT_FOLDER}]",
-    envvar=sites.FOLDER_VARIABLE,
+    help=f"The drill's folder.  [default: ${sites.DIRECTORY_VARIABLE}, the drill that you are in, or "
+    f"{sites.DEFAULT_DIRECTORY}]",
+    envvar=sites.DIRECTORY_VARIABLE,
 )
 
 
@@ -82,12 +82,12 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
 
     for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
         signal.signal(number, signal.default_int_handler)
-    site = begin(name, sites.find_folder(data_dir), base_port, show_step, cause)
+    site = begin(name, sites.find_directory(data_dir), base_port, show_step, cause)
     click.echo()
     _show_task(site)
-    folder = shlex.quote(as_typed(site.folder))
-    where = "" if site.folder == sites.find_folder(None) else f" --data-dir {folder}"
-    go_there = "" if folder == "." else f"; cd {folder}"
+    directory = shlex.quote(as_typed(site.directory))
+    where = "" if site.directory == sites.find_directory(None) else f" --data-dir {directory}"
+    go_there = "" if directory == "." else f"; cd {directory}"
     click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"{go_there}')
     click.echo("To judge:  miniraft drill check")
     click.echo("Its other commands are hint, status, logs, restart, solution, task and stop.")
@@ -97,7 +97,7 @@ def _subcommand(function: Callable[..., None]) -> click.Command:
     """Declares a command that takes the folder's drill as its first argument."""
 
     def run(data_dir: str | None, **values: object) -> None:
-        site = sites.load(sites.find_folder(data_dir))
+        site = sites.load(sites.find_directory(data_dir))
         if not site.is_prepared and function.__name__ not in ("status", "logs"):
             raise ClusterError(
                 f"the drill is not ready; wait for its start, or repeat: miniraft drill start {site.drill}"
@@ -118,7 +118,7 @@ def env(site: Site) -> None:
     click.echo(f"unset {_STALE_VARIABLES} {NODE_VARIABLE}")
     click.echo(f'export PATH="$PATH":{shlex.quote(str(site.tools))}')
     for name, value in {
-        sites.FOLDER_VARIABLE: str(site.folder),
+        sites.DIRECTORY_VARIABLE: str(site.directory),
         **site.kubernetes.kubectl_environment,
     }.items():
         click.echo(f"export {name}={shlex.quote(value)}")
@@ -152,7 +152,7 @@ def hint(site: Site) -> None:
 def solution(site: Site) -> None:
     """Print one way to solve the task, as commands for bash or zsh. It runs nothing."""
     with _opened(site) as drill:
-        click.echo(f"cd {shlex.quote(str(site.folder))}\n{textwrap.dedent(drill.solution()).strip()}")
+        click.echo(f"cd {shlex.quote(str(site.directory))}\n{textwrap.dedent(drill.solution()).strip()}")
 
 
 @_subcommand
@@ -186,13 +186,15 @@ def status(site: Site) -> None:
     containers = control.ask(site)
     lost = [node.name for node in site.nodes if not node.root.exists()]
     click.echo(f"{'NAME':30}{'STATE':18}{'FAILURES':10}{'PID':9}MANIFEST")
-    for name, one in containers.items():
-        state = "NodeLost" if name in lost else one.reason or one.state
-        click.echo(f"{name:30}{state:18}{one.exits:<10}{one.pid or '-':<9}{one.manifest or '-'}")
-    for name, one in containers.items():
-        is_failing = one.state == control.FAILING
-        failure = [f"{one.error}. {last_words(site, name, of_failure=True)}"] if is_failing else []
-        for text in (*one.warnings, *failure):
+    for name, container in containers.items():
+        state = "NodeLost" if name in lost else container.reason or container.state
+        click.echo(
+            f"{name:30}{state:18}{container.exits:<10}{container.pid or '-':<9}{container.manifest or '-'}"
+        )
+    for name, container in containers.items():
+        is_failing = container.state == control.FAILING
+        failure = [f"{container.error}. {last_words(site, name, of_failure=True)}"] if is_failing else []
+        for text in (*container.warnings, *failure):
             click.echo(_wrapped(f"{name}: {text}"))
 
 
@@ -237,11 +239,11 @@ def join(site: Site, name: str) -> None:
 @_data_dir
 def stop(data_dir: str | None) -> None:
     """End the drill and all its processes. Its files stay until the next start."""
-    folder = sites.find_folder(data_dir)
-    was_running = control.is_running(folder)
-    control.stop_kubelet(folder)
-    click.echo("the drill has ended" if was_running else f"no drill runs in {folder}")
-    if str(folder / sites.PRIVATE / sites.STAND_INS) in os.get_exec_path():
+    directory = sites.find_directory(data_dir)
+    was_running = control.is_running(directory)
+    control.stop_kubelet(directory)
+    click.echo("the drill has ended" if was_running else f"no drill runs in {directory}")
+    if str(directory / sites.PRIVATE / sites.STAND_INS) in os.get_exec_path():
         click.echo("This terminal keeps the drill's sudo, ssh and paths: use it only for drills.")
 
 
@@ -254,7 +256,9 @@ def _opened(site: Site) -> AbstractContextManager[Drill]:
 def _show_task(site: Site) -> None:
     with _opened(site) as drill:
         paragraphs = textwrap.dedent(drill.task()).strip().split("\n\n")
-    note = f"Paths are relative to {site.folder}, in which each node has a folder that stands for its disk."
+    note = (
+        f"Paths are relative to {site.directory}, in which each node has a folder that stands for its disk."
+    )
     notes = [note, _what_stands_in(site)] if site.has_stand_ins else [note]
     click.echo(
         "\n\n".join(
@@ -279,9 +283,9 @@ def _what_stands_in(site: Site) -> str:
 def _container(site: Site, name: str) -> str:
     """Returns the container of a name. Its pod's name will do, and on cp1 its program's."""
     names = [*site.containers, *control.read_programs(site)]
-    for one in (name, f"{name}-cp1", name.removeprefix("etcd-"), f"{name}-cp1".removeprefix("etcd-")):
-        if one in names:
-            return one
+    for candidate in (name, f"{name}-cp1", name.removeprefix("etcd-"), f"{name}-cp1".removeprefix("etcd-")):
+        if candidate in names:
+            return candidate
     raise ClusterError(f"there is no container {name!r}; use one of {', '.join(names)}")
 
 

@@ -37,7 +37,7 @@ _REFUSED_FLAG = re.compile(
     r"|service-account-signing-endpoint"
 )
 # Where the programs write unless they are told otherwise
-_OWN_FOLDERS = {
+_OWN_DIRECTORIES = {
     API_SERVER: ("cert-dir", "var/run/kubernetes"),
     CONTROLLER_MANAGER: ("flex-volume-plugin-dir", "usr/libexec/kubernetes/kubelet-plugins/volume/exec"),
 }
@@ -51,9 +51,9 @@ def read_static_pod(content: bytes, site: Site, node: EtcdNode, program: str) ->
         return read_pod(content, site, node)
     manifest = read_manifest(content, node)
     arguments, flags, host_paths, unmounted, links = [], {}, {}, [], {}
-    if program in _OWN_FOLDERS:
-        flag, folder = _OWN_FOLDERS[program]
-        arguments.append(f"--{flag}={scratch / folder}")
+    if program in _OWN_DIRECTORIES:
+        flag, directory = _OWN_DIRECTORIES[program]
+        arguments.append(f"--{flag}={scratch / directory}")
     if program == API_SERVER and CAN_RESERVE_PORTS:
         arguments.append("--permit-port-sharing=true")  # with the kubelet, which reserves the port
     for word in _joined(manifest.command[1:]):
@@ -70,7 +70,7 @@ def read_static_pod(content: bytes, site: Site, node: EtcdNode, program: str) ->
         if mount := mount_of(inside, manifest.mounts):
             # Through a link, so that the log has the path in the container
             host = mount.host / inside.relative_to(mount.inside)
-            links[given] = host_paths[name] = confined(host, site.folder, word)
+            links[given] = host_paths[name] = confined(host, site.directory, word)
         else:
             unmounted.append(name)
         arguments.append(f"--{name}={given}")

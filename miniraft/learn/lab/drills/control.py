@@ -56,26 +56,28 @@ class ContainerStatus(NamedTuple):
 
 
 @contextlib.contextmanager
-def claim(folder: Path) -> Iterator[int]:
+def claim(directory: Path) -> Iterator[int]:
     """Locks a drill's folder, and yields the lock for `start_kubelet`. Raises ClusterError."""
-    with (folder / PRIVATE / LOCK_FILE).open("a") as lock:
+    with (directory / PRIVATE / LOCK_FILE).open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise ClusterError(f"a drill is running in {folder}; end it first: miniraft drill stop") from None
+            raise ClusterError(
+                f"a drill is running in {directory}; end it first: miniraft drill stop"
+            ) from None
         yield lock.fileno()
 
 
 def start_kubelet(site: Site, lock: int) -> None:
     """Starts the kubelet in the background. It keeps the lock until it ends."""
     main = "from miniraft.learn.lab.drills.kubelet import main; main(sys.argv[1])"
-    start_detached(python_command(main, str(site.folder)), site.log_file("kubelet"), site.private, lock)
+    start_detached(python_command(main, str(site.directory)), site.log_file("kubelet"), site.private, lock)
 
 
-def is_running(folder: Path) -> bool:
+def is_running(directory: Path) -> bool:
     """Returns whether a drill runs in a folder, or is being prepared."""
     try:
-        with (folder / PRIVATE / LOCK_FILE).open() as lock:
+        with (directory / PRIVATE / LOCK_FILE).open() as lock:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
@@ -84,15 +86,15 @@ def is_running(folder: Path) -> bool:
     return False
 
 
-def stop_kubelet(folder: Path) -> None:
+def stop_kubelet(directory: Path) -> None:
     """Ends the kubelet and all its processes, and waits for that. Raises ClusterError."""
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while is_running(folder):
+    while is_running(directory):
         for name in (ADDRESS_FILE, _EARLIER_REQUEST_FILE):
-            (folder / PRIVATE / name).unlink(missing_ok=True)
+            (directory / PRIVATE / name).unlink(missing_ok=True)
         if time.monotonic() > deadline:
             raise ClusterError(
-                f"the drill does not end; kill the process `miniraft drill: kubelet of {folder}`"
+                f"the drill does not end; kill the process `miniraft drill: kubelet of {directory}`"
             )
         time.sleep(POLL_SECONDS)
 
@@ -102,12 +104,12 @@ def ask(site: Site, *, restart: Sequence[str] = (), retry: bool = False) -> dict
 
     Before that, it stops the containers in `restart`, and with `retry` starts the failed ones at once.
     """
-    if (site.private / _EARLIER_REQUEST_FILE).exists() and is_running(site.folder):
-        stop_kubelet(site.folder)  # it has no socket; today's continues with the same files
-        with claim(site.folder) as lock:
+    if (site.private / _EARLIER_REQUEST_FILE).exists() and is_running(site.directory):
+        stop_kubelet(site.directory)  # it has no socket; today's continues with the same files
+        with claim(site.directory) as lock:
             start_kubelet(site, lock)
     deadline = time.monotonic() + PATIENCE_SECONDS
-    while is_running(site.folder):
+    while is_running(site.directory):
         if time.monotonic() > deadline:
             raise ClusterError(f"the drill's kubelet does not answer; see {site.log_file('kubelet')}")
         with contextlib.suppress(OSError):  # it is still starting, or just ending

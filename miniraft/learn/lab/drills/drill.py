@@ -125,12 +125,12 @@ class Drill(ABC):
         if "files" not in self.site.facts:
             return None
         differences = self.site.facts["files"].items() ^ self._digests().items()
-        return {self.site.folder / name for name, _ in differences}
+        return {self.site.directory / name for name, _ in differences}
 
     def _digests(self) -> dict[str, str]:
         own, digests = self.site.kubernetes, {}
         for pattern in ("*.conf", "manifests/[!.]*", "pki/**/[!.]*"):
-            for file in own.folder.glob(pattern):
+            for file in own.directory.glob(pattern):
                 with contextlib.suppress(OSError), file.open("rb") as content:
                     digests[self.site.short(file)] = hashlib.file_digest(content, "sha256").hexdigest()
         return digests

@@ -49,7 +49,7 @@ def join_node(drill: Drill, name: str) -> None:
         pki.write_etcd_certificates(node)
         drill.progress("adding its member to etcd as a learner")
         drill.judge.wait_for(lambda: add_learner(drill, node.peer_url))
-        members = [one for one in site.nodes if _member(drill, one.peer_url)]
+        members = [node for node in site.nodes if _member(drill, node.peer_url)]
         drill.write_manifest(node.manifest, node, members, {"initial-cluster-state": "existing"})
         drill.judge.expect_serving([node])
         drill.progress("promoting the learner")
@@ -70,7 +70,7 @@ def add_learner(drill: Drill, peer_url: str) -> None:
 
 
 def _member(drill: Drill, peer_url: str) -> pb.Member | None:
-    return next((one for one in drill.judge.members(drill.cp1) if peer_url in one.peerURLs), None)
+    return next((member for member in drill.judge.members(drill.cp1) if peer_url in member.peerURLs), None)
 
 
 def _promote(drill: Drill, node: EtcdNode) -> None:
@@ -82,7 +82,7 @@ def _promote(drill: Drill, node: EtcdNode) -> None:
 
 
 def _check_files(drill: Drill, node: EtcdNode) -> None:
-    site, folder = drill.site, node.pki.parent
+    site, directory = drill.site, node.pki.parent
     if all(node.manifest_of(program).exists() for program in COMPONENTS):
         raise Unsolved(f"{site.short(node.manifest.parent)} has manifests already; a node joins only once")
     if node.data.is_dir() and any(node.data.iterdir()) and not _member(drill, node.peer_url):
@@ -90,24 +90,26 @@ def _check_files(drill: Drill, node: EtcdNode) -> None:
             f"{site.short(node.data)} is not empty. Delete it and the node's etc/kubernetes/pki, as "
             "`kubeadm reset` does"
         )
-    if missing := [file for file in SHARED_FILES if not (folder / file).is_file()]:
-        raise Unsolved(f"{site.short(folder)} lacks {', '.join(missing)}; copy them from cp1")
+    if missing := [file for file in SHARED_FILES if not (directory / file).is_file()]:
+        raise Unsolved(f"{site.short(directory)} lacks {', '.join(missing)}; copy them from cp1")
     for file, original in (("ca.crt", site.api_credentials), ("etcd/ca.crt", site.etcd_credentials(node))):
-        if (folder / file).read_bytes() != (original / "ca.crt").read_bytes():
-            raise Unsolved(f"{site.short(folder / file)} is not this cluster's; copy it and its key from cp1")
-    for file, authority in _OWN_FILES.items():
+        if (directory / file).read_bytes() != (original / "ca.crt").read_bytes():
+            raise Unsolved(
+                f"{site.short(directory / file)} is not this cluster's; copy it and its key from cp1"
+            )
+    for file, ca in _OWN_FILES.items():
         try:
-            certificate = pki.read_certificates(folder / file)[0]
+            certificate = pki.read_certificates(directory / file)[0]
         except ValueError:
             continue  # it is issued anew
         if not CertificateNames(certificate).covers(node.name):
             problem = f"is not valid for {node.name}"
-        elif not pki.is_signed_by(certificate, folder / authority):
-            problem = f"was not signed by {authority}"
+        elif not pki.is_signed_by(certificate, directory / ca):
+            problem = f"was not signed by {ca}"
         else:
             continue
         raise Unsolved(
-            f"{site.short(folder / file)} {problem}. Delete all in that pki folder but "
+            f"{site.short(directory / file)} {problem}. Delete all in that pki folder but "
             f"{', '.join(SHARED_FILES)}"
         )
 

@@ -122,14 +122,14 @@ class Judge:
 
     def pod_of(self, node: EtcdNode, status: ContainerStatus, program: str = ETCD) -> Pod:
         """Returns the pod that belongs to a container's status. Raises Unsolved if there is none."""
-        folder = self._site.short(node.manifest.parent)
+        directory = self._site.short(node.manifest.parent)
         if not status.manifest:
-            reason = next(iter(status.warnings), f"{folder} has no manifest for it")
+            reason = next(iter(status.warnings), f"{directory} has no manifest for it")
             raise Unsolved(f"{program} does not run on {node.name}: {reason}.")
         if status.hidden:
             raise Unsolved(
                 f"On {node.name}, {status.manifest} is used in place of {status.hidden}. The kubelet reads "
-                f"every file in {folder}, so keep copies elsewhere."
+                f"every file in {directory}, so keep copies elsewhere."
             )
         try:
             content = node.manifest.with_name(status.manifest).read_bytes()
@@ -141,7 +141,7 @@ class Judge:
         """Waits until each member serves, and would after a restart. Raises Unsolved."""
         before = control.ask(self._site, retry=True)
         for node in nodes:
-            self._expect_sound(node, self.pod_of(node, before[node.name]))
+            self._expect_intact(node, self.pod_of(node, before[node.name]))
 
         def attempt() -> None:
             containers = self.containers()
@@ -152,7 +152,7 @@ class Judge:
 
         self.wait_for(attempt)
 
-    def _expect_sound(self, node: EtcdNode, pod: Pod) -> None:
+    def _expect_intact(self, node: EtcdNode, pod: Pod) -> None:
         if pod.unmounted:
             flag = pod.unmounted[0]
             effect = (
@@ -201,7 +201,9 @@ class Judge:
         self, node: EtcdNode, state: State, containers: Mapping[str, ContainerStatus]
     ) -> None:
         voters = [member for member in state.members if not member.is_learner]
-        stopped = {one.peer_url for one in self._site.nodes if containers[one.name].state == control.ABSENT}
+        stopped = {
+            node.peer_url for node in self._site.nodes if containers[node.name].state == control.ABSENT
+        }
         running = sum(stopped.isdisjoint(member.peer_urls) for member in voters)
         if voters and running < majority(len(voters)):
             raise Unsolved(

@@ -139,11 +139,11 @@ class Balancer(Container):
         check_balancer(Path(self._command[-1]).read_text(errors="replace"), self.site.ports)
 
 
-def read_manifests(folder: Path) -> Files:
+def read_manifests(directory: Path) -> Files:
     """Returns the files that a kubelet takes for manifests."""
     files: Files = {}
     with contextlib.suppress(OSError):  # no folder, no pods
-        paths = [path for path in folder.iterdir() if path.name[0] != "." and path.is_file()]
+        paths = [path for path in directory.iterdir() if path.name[0] != "." and path.is_file()]
         for path in sorted(paths)[:MAX_MANIFESTS]:
             try:
                 with path.open("rb") as file:
@@ -319,8 +319,8 @@ class Kubelet:
         while True:
             await self._round.wait()
             found = {name: container.status() for name, container in self._containers.items()}
-            if all(one.state != control.CHANGING for one in found.values()):
-                return {"containers": {name: one._asdict() for name, one in found.items()}}
+            if all(container.state != control.CHANGING for container in found.values()):
+                return {"containers": {name: container._asdict() for name, container in found.items()}}
 
 
 def _often_unused_ports(site: Site) -> list[int]:
@@ -342,8 +342,8 @@ def _reserved(port: int) -> Iterator[None]:
         yield
 
 
-def main(folder: str) -> None:
+def main(directory: str) -> None:
     """Runs the kubelet of the drill in a folder."""
-    system.set_title(("miniraft drill: kubelet of", folder))
+    system.set_title(("miniraft drill: kubelet of", directory))
     with contextlib.closing(ForkServer()) as forks:
-        asyncio.run(Kubelet(load(Path(folder)), forks).run())
+        asyncio.run(Kubelet(load(Path(directory)), forks).run())

@@ -41,11 +41,11 @@ _PASSING_FAILURE = re.compile(
 
 def api_context(site: Site) -> ssl.SSLContext:
     """Returns the context with which the drill itself uses API servers."""
-    folder = site.api_credentials
-    if not folder.exists():  # an earlier release has begun this drill
+    directory = site.api_credentials
+    if not directory.exists():  # an earlier release has begun this drill
         pki.write_api_credentials(site)
-    context = ssl.create_default_context(cafile=folder / "ca.crt")
-    context.load_cert_chain(folder / "client.crt", folder / "client.key")
+    context = ssl.create_default_context(cafile=directory / "ca.crt")
+    context.load_cert_chain(directory / "client.crt", directory / "client.key")
     return context
 
 
@@ -89,8 +89,10 @@ class DrillKubernetes:
         if on_control_plane:
             spec["tolerations"] = [{"key": CONTROL_PLANE, "effect": "NoSchedule"}]
         template = {"metadata": {"labels": labels}, "spec": spec}
-        wanted = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
-        self.change("POST", DEPLOYMENTS, {"metadata": {"name": "web", "labels": labels}, "spec": wanted})
+        specification = {"replicas": 1, "selector": {"matchLabels": labels}, "template": template}
+        self.change(
+            "POST", DEPLOYMENTS, {"metadata": {"name": "web", "labels": labels}, "spec": specification}
+        )
 
     def _call(self, method: str, path: str, body: Object | None) -> Object:
         status, text = _request(self._site.kubernetes.port, api_context(self._site), path, method, body)
@@ -105,7 +107,7 @@ class DrillKubernetes:
         ready = {
             pod["metadata"]["name"]
             for pod in self.pods("kube-system")
-            if any(one["ready"] for one in pod["status"].get("containerStatuses", ()))
+            if any(container["ready"] for container in pod["status"].get("containerStatuses", ()))
         }
         if not ready >= {f"{program}-{node.name}" for program in (ETCD, *COMPONENTS)}:
             raise NotYet(f"the kubelet has not yet reported the static pods of {node.name} as ready")
@@ -117,10 +119,10 @@ class DrillKubernetes:
             self._judge.wait_for(lambda: self.get("/version"), WAIT_SECONDS)
             return
         containers = control.ask(self._site, retry=True)
-        wanted = [(node, program) for program in programs for node in nodes]
+        targets = [(node, program) for program in programs for node in nodes]
         pods = {
             (node, program): self._judge.pod_of(node, containers[node.container(program)], program)
-            for node, program in wanted
+            for node, program in targets
         }
         for (node, program), pod in pods.items():
             port = str(self._site.port(node, program))
@@ -138,10 +140,10 @@ class DrillKubernetes:
 
         def attempt() -> None:
             now = self._judge.containers()
-            for node, program in wanted:
+            for node, program in targets:
                 name = node.container(program)
                 self._expect_no_fault(name, now[name], containers[name])
-            for node, program in wanted:
+            for node, program in targets:
                 self._expect_answer(node, program)
 
         self._judge.wait_for(attempt, WAIT_SECONDS)
@@ -195,7 +197,7 @@ class DrillKubernetes:
                 )
         if problems:
             return problems
-        authority, certificate, key = (pod.host_paths[f"etcd-{use}file"] for use in ("ca", "cert", "key"))
+        ca, certificate, key = (pod.host_paths[f"etcd-{use}file"] for use in ("ca", "cert", "key"))
         containers = self._judge.containers()
         for url, node in self.members_of(pod).items():
             if node is None or not containers[node.name].manifest:
@@ -205,8 +207,8 @@ class DrillKubernetes:
                 continue
             files = self._judge.pod_of(node, containers[node.name]).host_paths
             with contextlib.suppress(KeyError, ValueError):  # `expect_serving` judges the member's own files
-                if not pki.is_signed_by(pki.read_certificates(files["cert-file"])[0], authority):
-                    short = self._site.short(authority)
+                if not pki.is_signed_by(pki.read_certificates(files["cert-file"])[0], ca):
+                    short = self._site.short(ca)
                     problem = f"its --etcd-cafile, {short}, is not the CA of the member on {node.name}"
                     problems.setdefault("etcd-cafile", problem)
                 if problem := pki.client_certificate_problem(certificate, key, files["trusted-ca-file"]):

@@ -82,7 +82,7 @@ def component_text(site: Site, node: EtcdNode, program: str) -> str:
         flags = own.api_server_flags(Etcd([node.client_url], node.pki / "ca.crt", *pair))
         flags.append("--kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname")
     else:
-        kubeconfig = volumes["kubeconfig"] = own.folder / f"{program.removeprefix('kube-')}.conf"
+        kubeconfig = volumes["kubeconfig"] = own.directory / f"{program.removeprefix('kube-')}.conf"
         flags = [f"--{use}kubeconfig={kubeconfig}" for use in ("", "authentication-", "authorization-")]
         flags += [f"--bind-address={HOST}", "--leader-elect=true", f"--secure-port={port}"]
     if program == CONTROLLER_MANAGER:

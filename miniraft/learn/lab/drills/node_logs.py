@@ -61,8 +61,8 @@ class PodLogs:
         if pod_id != self.pod_id:
             self.pod_id, self.created_at, self.runs = pod_id, time.time(), []
             self._remove_link()
-            for folder in self._node.root.glob(f"var/log/pods/kube-system_{self._name}_*"):
-                shutil.rmtree(folder, ignore_errors=True)
+            for directory in self._node.root.glob(f"var/log/pods/kube-system_{self._name}_*"):
+                shutil.rmtree(directory, ignore_errors=True)
 
     def begin_run(self) -> None:
         """Lets all further output go to a new file."""

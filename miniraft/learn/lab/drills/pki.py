@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from miniraft.certs.chains import CLIENT, SERVER, allows
-from miniraft.certs.folder import Folder
+from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
-from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_authority, make_leaf, new_key
+from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_ca, make_leaf, new_key
 from miniraft.learn.lab.pki import write_certificates
 from miniraft.local.layout import HOST
 
@@ -29,43 +29,49 @@ _DAYS = 365
 
 def write_pki(site: Site) -> None:
     """Writes the certificates of all nodes, and a client's for the check. Raises CertificateError."""
-    new_etcd_authority(site.nodes, site.private / "pki")
+    new_etcd_ca(site.nodes, site.private / "pki")
     first = site.nodes[0]
     for node in site.nodes[: site.node_count - site.etcd_host_count]:
         # Without Kubernetes, they are there to be mistaken for etcd's.
         write_certificates(node.pki.parent, None if node == first else first.pki.parent, node.name)
 
 
-def new_etcd_authority(nodes: Sequence[EtcdNode], for_check: Path | None = None) -> None:
+def new_etcd_ca(nodes: Sequence[EtcdNode], for_check: Path | None = None) -> None:
     """Gives nodes a new authority for etcd, and all certificates from it. Raises CertificateError."""
     key = new_key()
-    issuer = Issuer(make_authority("etcd-ca", key, 10 * _DAYS), key)
+    issuer = Issuer(make_ca("etcd-ca", key, 10 * _DAYS), key)
     if for_check:
-        own = Folder(for_check)
+        own = CertificateDirectory(for_check)
         with own.locked():
             own.write_certificate("ca.crt", issuer.certificate)
             _issue(own, "client", "drill", (), issuer)
     for node in nodes:
-        folder = Folder(node.pki)
-        with folder.locked():
-            folder.write_certificate("ca.crt", issuer.certificate, replace=True)
-            folder.write_key("ca.key", key, replace=True)
+        directory = CertificateDirectory(node.pki)
+        with directory.locked():
+            directory.write_certificate("ca.crt", issuer.certificate, replace=True)
+            directory.write_key("ca.key", key, replace=True)
         write_etcd_certificates(node)
 
 
 def write_etcd_certificates(node: EtcdNode) -> None:
     """Issues a node's certificates from the authority for etcd that it has. Raises CertificateError."""
-    folder = Folder(node.pki)
-    issuer = Issuer(folder.certificate("ca.crt"), folder.key("ca.key"))
-    _issue(Folder(node.pki.parent), "apiserver-etcd-client", "kube-apiserver-etcd-client", (), issuer)
-    _issue(folder, "healthcheck-client", "kube-etcd-healthcheck-client", (), issuer)
+    directory = CertificateDirectory(node.pki)
+    issuer = Issuer(directory.certificate("ca.crt"), directory.key("ca.key"))
+    _issue(
+        CertificateDirectory(node.pki.parent),
+        "apiserver-etcd-client",
+        "kube-apiserver-etcd-client",
+        (),
+        issuer,
+    )
+    _issue(directory, "healthcheck-client", "kube-etcd-healthcheck-client", (), issuer)
     for file in ("server", "peer"):
-        _issue(folder, file, node.name, (node.name, *LOCAL_HOSTS), issuer)
+        _issue(directory, file, node.name, (node.name, *LOCAL_HOSTS), issuer)
 
 
 def write_api_credentials(site: Site) -> None:
     """Fills `site.api_credentials` from cp1's authority. Raises CertificateError."""
-    source, own = Folder(site.kubernetes.pki), Folder(site.api_credentials)
+    source, own = CertificateDirectory(site.kubernetes.pki), CertificateDirectory(site.api_credentials)
     issuer = Issuer(source.certificate("ca.crt"), source.key("ca.key"))
     with own.locked():
         _issue(own, "client", "drill", (), issuer, "system:masters")
@@ -74,13 +80,18 @@ def write_api_credentials(site: Site) -> None:
 
 
 def _issue(
-    folder: Folder, file: str, name: str, hosts: Sequence[str], issuer: Issuer, group: str = ""
+    directory: CertificateDirectory,
+    file: str,
+    name: str,
+    hosts: Sequence[str],
+    issuer: Issuer,
+    group: str = "",
 ) -> None:
     key = new_key()
     usages = MEMBER_USAGES if hosts else CLIENT_USAGES
     leaf = make_leaf(name, hosts, usages, key, issuer, _DAYS, organization=group)
-    folder.write_key(f"{file}.key", key, replace=True)
-    folder.write_certificate(f"{file}.crt", leaf, replace=True)
+    directory.write_key(f"{file}.key", key, replace=True)
+    directory.write_certificate(f"{file}.crt", leaf, replace=True)
 
 
 def expire(node: EtcdNode, path: Path) -> None:
@@ -88,25 +99,29 @@ def expire(node: EtcdNode, path: Path) -> None:
     _sign_again(path, node.pki / "ca.crt", datetime.now(UTC) - timedelta(days=1 + _DAYS))
 
 
-def renew(path: Path, authority: Path) -> None:
+def renew(path: Path, ca: Path) -> None:
     """Replaces a certificate with the same one, but valid for a year from now. Raises CertificateError."""
-    _sign_again(path, authority, datetime.now(UTC) - timedelta(minutes=5))
+    _sign_again(path, ca, datetime.now(UTC) - timedelta(minutes=5))
 
 
-def _sign_again(path: Path, authority: Path, start: datetime) -> None:
-    folder, file, signers = Folder(path.parent), path.name, Folder(authority.parent)
-    old, issuer = folder.certificate(file), signers.certificate(authority.name)
+def _sign_again(path: Path, ca: Path, start: datetime) -> None:
+    directory, file, signers = CertificateDirectory(path.parent), path.name, CertificateDirectory(ca.parent)
+    old, issuer = directory.certificate(file), signers.certificate(ca.name)
     # The old signer's key id would be wrong if that was another authority.
-    extensions = [one for one in old.extensions if not isinstance(one.value, x509.AuthorityKeyIdentifier)]
+    extensions = [
+        extension
+        for extension in old.extensions
+        if not isinstance(extension.value, x509.AuthorityKeyIdentifier)
+    ]
     builder = x509.CertificateBuilder(
         issuer.subject, old.subject, old.public_key(), x509.random_serial_number(), extensions=extensions
     )
-    key = signers.key(authority.with_suffix(".key").name)
+    key = signers.key(ca.with_suffix(".key").name)
     builder = builder.add_extension(
         x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()), False
     )
     builder = builder.not_valid_before(start).not_valid_after(start + timedelta(days=_DAYS))
-    folder.write_certificate(file, builder.sign(key, hashes.SHA256()), replace=True)
+    directory.write_certificate(file, builder.sign(key, hashes.SHA256()), replace=True)
 
 
 def read_certificates(file: Path) -> list[x509.Certificate]:
@@ -119,12 +134,12 @@ def read_certificates(file: Path) -> list[x509.Certificate]:
         raise ValueError("holds no certificate") from None
 
 
-def is_signed_by(certificate: x509.Certificate, authorities: Path) -> bool:
+def is_signed_by(certificate: x509.Certificate, ca_certificates: Path) -> bool:
     """Returns whether one of the authorities in a file has signed a certificate."""
     with contextlib.suppress(ValueError):
-        for authority in read_certificates(authorities):
+        for ca in read_certificates(ca_certificates):
             with contextlib.suppress(InvalidSignature, ValueError, TypeError):
-                certificate.verify_directly_issued_by(authority)
+                certificate.verify_directly_issued_by(ca)
                 return True
     return False
 

@@ -20,7 +20,7 @@ import yaml
 
 from miniraft.common.urls import Reach, parse_initial_cluster, parse_url, reach_of
 from miniraft.datadir.layout import format_file
-from miniraft.learn.lab.drills.site import ETCD, NODE_FOLDERS
+from miniraft.learn.lab.drills.site import ETCD, NODE_DIRECTORIES
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import read_command_line
 from miniraft.server.config.settings import FLAGS
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from miniraft.learn.lab.drills.site import EtcdNode, Site
-    from miniraft.server.config.load import Settings
+    from miniraft.server.config.load import FlagValues
 
 MAX_MANIFEST_BYTES = 1 << 16
 _PROGRAMS = ("etcd", "/usr/local/bin/etcd", "miniraft")
@@ -91,7 +91,7 @@ def program_of(file_name: str, content: bytes | str, components: tuple[str, ...]
         name = None
     if name == ETCD or name in components:
         return str(name)
-    return next((one for one in components if one in file_name), ETCD)
+    return next((component for component in components if component in file_name), ETCD)
 
 
 def read_manifest(content: bytes, node: EtcdNode) -> Manifest:
@@ -112,7 +112,7 @@ def read_manifest(content: bytes, node: EtcdNode) -> Manifest:
 
 def read_pod(content: bytes, site: Site, node: EtcdNode) -> Pod:
     """Parses etcd's manifest. Raises ManifestError."""
-    folder, scratch = site.folder, site.scratch(node.name)
+    directory, scratch = site.directory, site.scratch(node.name)
     spec, container, command, mounts = read_manifest(content, node)
     if not command or command[0] not in _PROGRAMS:
         raise ManifestError("this pod starts nothing but etcd: the first item of `command` must be `etcd`")
@@ -136,7 +136,7 @@ def read_pod(content: bytes, site: Site, node: EtcdNode) -> Pod:
             on_host = (
                 mount.host / inside.relative_to(mount.inside) if mount else scratch / inside.relative_to("/")
             )
-            host_paths[name] = confined(on_host, folder, f"--{name}={value}")
+            host_paths[name] = confined(on_host, directory, f"--{name}={value}")
     # Of two flags with one name, the later counts.
     arguments += [f"--{name}={path}" for name, path in host_paths.items() if str(path) != flags[name]]
     return Pod(spec, tuple(arguments), mounts, flags, host_paths, tuple(unmounted))
@@ -230,10 +230,10 @@ def _mounts(spec: dict[str, Any], container: dict[str, Any], node: EtcdNode) -> 
 
 
 def _on_host(host_path: str, node: EtcdNode) -> Path:
-    folder, path = node.root.parent, Path(posixpath.normpath(host_path))
-    if not path.is_relative_to(folder) and any(map(path.is_relative_to, NODE_FOLDERS)):
+    directory, path = node.root.parent, Path(posixpath.normpath(host_path))
+    if not path.is_relative_to(directory) and any(map(path.is_relative_to, NODE_DIRECTORIES)):
         path = node.root / path.relative_to("/")
-    return confined(path, folder, f"the hostPath {host_path}")
+    return confined(path, directory, f"the hostPath {host_path}")
 
 
 def absolute(path: str, node: EtcdNode) -> PurePosixPath:
@@ -242,15 +242,15 @@ def absolute(path: str, node: EtcdNode) -> PurePosixPath:
     return "/" / found.relative_to(node.root) if found.is_relative_to(node.root) else found
 
 
-def confined(path: Path, folder: Path, what: str) -> Path:
-    """Returns a path without links. Raises ManifestError if that is not in `folder`."""
+def confined(path: Path, directory: Path, what: str) -> Path:
+    """Returns a path without links. Raises ManifestError if that is not in `directory`."""
     try:
         resolved = path.resolve()
     except (OSError, RuntimeError) as error:  # a loop of links
         raise ManifestError(f"{what} cannot be followed: {error}") from None
-    if folder not in resolved.parents:
-        places = ", ".join(NODE_FOLDERS)
-        raise ManifestError(f"{what} is outside the drill; use a path below {places} or {folder}")
+    if directory not in resolved.parents:
+        places = ", ".join(NODE_DIRECTORIES)
+        raise ManifestError(f"{what} is outside the drill; use a path below {places} or {directory}")
     return resolved
 
 
@@ -258,7 +258,7 @@ def _is_path(flag: str) -> bool:
     return flag.endswith(("-file", "-dir"))
 
 
-def _check_flags(settings: Settings, ports: Collection[int]) -> None:
+def _check_flags(settings: FlagValues, ports: Collection[int]) -> None:
     refused = list(settings.retired)
     if settings.config_file:
         refused.append("config-file")

@@ -97,19 +97,21 @@ class Reporter:
         if server is None:
             return
         self._url = _url(server)
-        nodes = {one["metadata"]["name"]: one for one in (await self._call("GET", "/api/v1/nodes"))["items"]}
+        nodes = {
+            node["metadata"]["name"]: node for node in (await self._call("GET", "/api/v1/nodes"))["items"]
+        }
         for node in joined:
             nodes[node.name] = await self._report_node(node, nodes.get(node.name))
-        wanted = {
+        desired = {
             _pod_name(pod): objects.mirror_pod(pod.pod.spec, _pod_name(pod), nodes[pod.node.name])
             for pod in pods
             if pod.pod
         }
-        mirrors = await self._tidy({node.name for node in joined}, wanted)
+        mirrors = await self._tidy({node.name for node in joined}, desired)
         for pod in pods:
-            if (name := _pod_name(pod)) in wanted:
+            if (name := _pod_name(pod)) in desired:
                 try:
-                    found = mirrors.get(name) or await self._call("POST", f"{_SYSTEM}/pods", wanted[name])
+                    found = mirrors.get(name) or await self._call("POST", f"{_SYSTEM}/pods", desired[name])
                     await self._report_pod(pod, found, is_ready=pod in ready)
                 except Refused as error:
                     if self._refusals.get(name) != str(error):
@@ -138,7 +140,7 @@ class Reporter:
             self._heartbeats[name] = now
         return found
 
-    async def _tidy(self, nodes: set[str], wanted: dict[str, Object]) -> dict[str, Object]:
+    async def _tidy(self, nodes: set[str], desired: dict[str, Object]) -> dict[str, Object]:
         """Removes the pods that are deleted or outdated, and returns the mirror pods that are left."""
         mirrors = {}
         for pod in (await self._call("GET", "/api/v1/pods"))["items"]:
@@ -146,7 +148,9 @@ class Reporter:
                 continue
             metadata, name = pod["metadata"], pod["metadata"]["name"]
             digest = metadata.get("annotations", {}).get(objects.MIRROR)
-            is_current = name in wanted and digest == wanted[name]["metadata"]["annotations"][objects.MIRROR]
+            is_current = (
+                name in desired and digest == desired[name]["metadata"]["annotations"][objects.MIRROR]
+            )
             with contextlib.suppress(Refused):  # someone else was quicker
                 if "deletionTimestamp" in metadata or (digest and not is_current):
                     options = {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}}

@@ -28,9 +28,13 @@ def why_not_restored(drill: Drill) -> str:
             f"{site.short(used)} was replaced while etcd was running, and etcd still has the old files open. "
             f"Start it again: miniraft drill restart {node.name}"
         )
-    found = sorted(site.folder.rglob("member/snap"))
-    folders = [path.parent.parent for path in found if not path.is_relative_to(site.private)]
-    others = [one for one in folders if one not in (used, node.data) and keyspace_file(one).exists()]
+    found = sorted(site.directory.rglob("member/snap"))
+    directories = [path.parent.parent for path in found if not path.is_relative_to(site.private)]
+    others = [
+        directory
+        for directory in directories
+        if directory not in (used, node.data) and keyspace_file(directory).exists()
+    ]
     if others:
         return (
             f"etcd uses {site.short(used)}, not {site.short(others[0])}. What decides is the hostPath of the "

@@ -39,7 +39,11 @@ _TOOLS = ETCDS_TOOLS | {"etcdctl-py": "etcdctl_py", "miniraft": "miniraft"}
 
 
 def begin(
-    name: str, folder: Path, base_port: int | None, progress: Callable[[str], None], cause: str | None = None
+    name: str,
+    directory: Path,
+    base_port: int | None,
+    progress: Callable[[str], None],
+    cause: str | None = None,
 ) -> Site:
     """Prepares a drill in place of the folder's last one, and leaves it running. Raises ClusterError."""
     kind = find_drill(name)
@@ -49,24 +53,28 @@ def begin(
     programs = find_programs() if kind.needs_kubernetes else None
     if kind.needs_haproxy and not (programs and programs.haproxy):
         raise ClusterError("haproxy: not found on the PATH; install it, as with: sudo apt install haproxy")
-    if folder.exists() and not (folder / PRIVATE).is_dir() and (folder.is_file() or any(folder.iterdir())):
-        raise ClusterError(f"{folder} is in use for something else than drills; choose another --data-dir")
-    if control.is_running(folder):
-        raise ClusterError(f"a drill is running in {folder}; end it first: miniraft drill stop")
-    site = Site(folder, name, 0, kind.node_count, etcd_host_count=kind.etcd_host_count)
+    if (
+        directory.exists()
+        and not (directory / PRIVATE).is_dir()
+        and (directory.is_file() or any(directory.iterdir()))
+    ):
+        raise ClusterError(f"{directory} is in use for something else than drills; choose another --data-dir")
+    if control.is_running(directory):
+        raise ClusterError(f"a drill is running in {directory}; end it first: miniraft drill stop")
+    site = Site(directory, name, 0, kind.node_count, etcd_host_count=kind.etcd_host_count)
     site.cause = cause or random.choice(kind.causes or [""])
     site.version = _version(programs) if programs else ""
     site.base_port = choose_base_port(base_port, site.port_count)
     site.api_port = choose_api_port(base_port) if programs else 0
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     site.private.mkdir(mode=0o700, exist_ok=True)
     with contextlib.ExitStack() as on_failure:
-        with control.claim(folder) as lock:
+        with control.claim(directory) as lock:
             _clear(site)
             _write_tools(site, programs)
             install(site)
             site.save()
-            on_failure.push(lambda failed, *_: control.stop_kubelet(folder) if failed else None)
+            on_failure.push(lambda failed, *_: control.stop_kubelet(directory) if failed else None)
             control.start_kubelet(site, lock)
         try:
             progress("writing certificates")
@@ -92,7 +100,7 @@ def opened(site: Site, progress: Callable[[str], None]) -> Iterator[Drill]:
 
 def _clear(site: Site) -> None:
     """Deletes the last drill. The folder itself stays, because a shell may be in it."""
-    for path in (*site.folder.iterdir(), *site.private.iterdir()):
+    for path in (*site.directory.iterdir(), *site.private.iterdir()):
         if path.is_dir() and not path.is_symlink():
             if path != site.private:
                 shutil.rmtree(path)

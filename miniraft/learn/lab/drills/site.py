@@ -28,8 +28,8 @@ from miniraft.local.state import ClusterError
 if TYPE_CHECKING:
     from miniraft.learn.lab.node import Node
 
-DEFAULT_FOLDER = "drill-data"
-FOLDER_VARIABLE = "MINIRAFT_DRILL"  # overrides the default; set by `miniraft drill env`
+DEFAULT_DIRECTORY = "drill-data"
+DIRECTORY_VARIABLE = "MINIRAFT_DRILL"  # overrides the default; set by `miniraft drill env`
 PRIVATE = ".drill"
 STAND_INS = "terminal"
 PORTS_PER_NODE = 3  # for clients, peers and metrics
@@ -43,7 +43,7 @@ BALANCER = "haproxy"
 ETCD_IMAGE = "registry.k8s.io/etcd:3.6.5-0"
 FORMAT = 2  # of a drill's folder. In 1, manifests have the paths of this machine, and there is no terminal/.
 # In a manifest and in the drill's terminal, these mean the folders of a node, never this machine's.
-NODE_FOLDERS = ("/etc/kubernetes", "/var/lib", "/var/log", "/opt/backup")
+NODE_DIRECTORIES = ("/etc/kubernetes", "/var/lib", "/var/log", "/opt/backup")
 USUAL_ETCD_PORT, USUAL_API_PORT = 2379, 6443
 _DEFAULT_BASE_PORTS = (USUAL_ETCD_PORT, *range(13379, 14379, 100))
 
@@ -103,7 +103,7 @@ class EtcdNode(NamedTuple):
 class Site:
     """A drill that was started in a folder. `facts` is what its preparation noted, as JSON."""
 
-    folder: Path  # absolute, without links
+    directory: Path  # absolute, without links
     drill: str
     base_port: int
     node_count: int
@@ -122,7 +122,7 @@ class Site:
         names = [f"cp{number + 1}" for number in range(self.node_count - self.etcd_host_count)]
         names += [f"etcd{number + 1}" for number in range(self.etcd_host_count)]
         return [
-            EtcdNode(name, self.folder / name, self.base_port + PORTS_PER_NODE * number, self.format > 1)
+            EtcdNode(name, self.directory / name, self.base_port + PORTS_PER_NODE * number, self.format > 1)
             for number, name in enumerate(names)
         ]
 
@@ -197,7 +197,7 @@ class Site:
     @property
     def private(self) -> Path:
         """The folder for what a learner is not meant to change."""
-        return self.folder / PRIVATE
+        return self.directory / PRIVATE
 
     @property
     def tools(self) -> Path:
@@ -224,12 +224,12 @@ class Site:
 
     def short(self, path: Path) -> str:
         """Returns a path as it is typed in the drill's folder."""
-        return str(path.relative_to(self.folder) if path.is_relative_to(self.folder) else path)
+        return str(path.relative_to(self.directory) if path.is_relative_to(self.directory) else path)
 
     def save(self) -> None:
         """Writes drill.json."""
         fields = asdict(self)
-        del fields["folder"]
+        del fields["directory"]
         fields["drawn"] = fields.pop("cause").encode().hex()  # so that a `grep -r` does not show it
         write_json(self.private / "drill.json", fields)
 
@@ -246,50 +246,50 @@ def write_json(file: Path, content: Any) -> None:
     temporary.replace(file)
 
 
-def find_folder(given: str | None) -> Path:
+def find_directory(given: str | None) -> Path:
     """Returns the folder that was named, or the drill that contains the working directory, or the default."""
     if given:
         return Path(given).resolve()
     here = Path.cwd()
     return next(
-        (one for one in (here, *here.parents) if (one / PRIVATE).is_dir()), here / DEFAULT_FOLDER
+        (parent for parent in (here, *here.parents) if (parent / PRIVATE).is_dir()), here / DEFAULT_DIRECTORY
     ).resolve()
 
 
-def load(folder: Path) -> Site:
+def load(directory: Path) -> Site:
     """Reads the drill in a folder. Raises ClusterError."""
     try:
-        fields = {"format": 1} | json.loads((folder / PRIVATE / "drill.json").read_text())
+        fields = {"format": 1} | json.loads((directory / PRIVATE / "drill.json").read_text())
         if "drawn" in fields:
             fields["cause"] = bytes.fromhex(fields.pop("drawn")).decode()
-        return Site(folder, **fields)
+        return Site(directory, **fields)
     except (FileNotFoundError, NotADirectoryError):
         raise ClusterError(
-            f"there is no drill in {folder}; name its --data-dir, or begin one: miniraft drill start NAME"
+            f"there is no drill in {directory}; name its --data-dir, or begin one: miniraft drill start NAME"
         ) from None
     except (ValueError, TypeError):
         raise ClusterError(
-            f"the drill in {folder} is damaged; begin again: miniraft drill stop, miniraft drill start NAME"
+            f"the drill in {directory} is damaged; begin again: miniraft drill stop, miniraft drill start NAME"
         ) from None
 
 
-def choose_base_port(wanted: int | None, count: int) -> int:
+def choose_base_port(requested: int | None, count: int) -> int:
     """Returns the first of `count` free ports: `wanted`, or etcd's own if possible. Raises ClusterError."""
-    if wanted is not None and not 1 <= wanted <= MAX_PORT + 1 - count:
+    if requested is not None and not 1 <= requested <= MAX_PORT + 1 - count:
         raise ClusterError(
-            f"--base-port {wanted}: this drill needs {count} ports from there on; "
+            f"--base-port {requested}: this drill needs {count} ports from there on; "
             f"use a port from 1 to {MAX_PORT + 1 - count}"
         )
-    for base_port in _DEFAULT_BASE_PORTS if wanted is None else (wanted,):
+    for base_port in _DEFAULT_BASE_PORTS if requested is None else (requested,):
         problem = next(filter(None, map(_problem_with, range(base_port, base_port + count))), "")
         if not problem:
             return base_port
     raise ClusterError(f"{problem}; choose another --base-port, with {count} free ports from there on")
 
 
-def choose_api_port(wanted_base_port: int | None) -> int:
+def choose_api_port(requested_base_port: int | None) -> int:
     """Returns `Site.api_port`: kubeadm's, if that is free and the user has not chosen the ports."""
-    return 0 if wanted_base_port is not None or why_taken(USUAL_API_PORT) else USUAL_API_PORT
+    return 0 if requested_base_port is not None or why_taken(USUAL_API_PORT) else USUAL_API_PORT
 
 
 def _problem_with(port: int) -> str:

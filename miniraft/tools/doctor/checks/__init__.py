@@ -41,28 +41,28 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
         unchecked.append(Unchecked(f"How to replace {facts.lost}", f"--lost is refused: {loss.refusal}"))
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
-    checks = sorted(CHECKS, key=lambda one: _MODULES.index(one[0].__module__))
+    checks = sorted(CHECKS, key=lambda check: _MODULES.index(check[0].__module__))
     if len(facts.sides) > 1:  # the others would take one side for a sick part of the other, and discard it
         checks = [(members.split, False)]
     for function, on_backups in checks:
-        for one in function(facts) if on_backups or not facts.is_backup else ():
-            if isinstance(one, Unchecked):
-                unchecked.append(one)
+        for result in function(facts) if on_backups or not facts.is_backup else ():
+            if isinstance(result, Unchecked):
+                unchecked.append(result)
                 continue
-            evidence, commands = tuple(map(printable, one.evidence)), tuple(map(checked, one.commands))
-            sentence, advice = printable(one.sentence), printable(one.advice)
-            findings.append(Finding(one.name, one.needs_action, sentence, evidence, advice, commands))
+            evidence, commands = tuple(map(printable, result.evidence)), tuple(map(checked, result.commands))
+            sentence, advice = printable(result.sentence), printable(result.advice)
+            findings.append(Finding(result.name, result.needs_action, sentence, evidence, advice, commands))
     return Report(
         printable(_summary(facts)),
         tuple(sorted(findings, key=lambda finding: not finding.needs_action)),
-        tuple(Unchecked(*map(printable, one)) for one in unchecked),
+        tuple(Unchecked(*map(printable, item)) for item in unchecked),
     )
 
 
 def _summary(facts: Facts) -> str:
     if not facts.answering:
         return "No member gave its status."
-    statuses = [one.status for one in facts.answering]
+    statuses = [member.status for member in facts.answering]
     revision = max(status.header.revision for status in statuses)
     if facts.is_backup:
         return f"Opened files, at revision {revision}."

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.tools.doctor.checks.common import AUTHORITIES_NEED_RESTART, DAY_SECONDS, check, duration
+from miniraft.tools.doctor.checks.common import CAS_NEED_RESTART, DAY_SECONDS, check, duration
 from miniraft.tools.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 _SOON_SECONDS = 30 * DAY_SECONDS
 _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are renewed by a program
-_OUR_AUTHORITIES = ("CN=miniraft authority", "CN=miniraft peer authority")
+_OUR_CAS = ("CN=miniraft authority", "CN=miniraft peer authority")
 _RELOADED = "Members read new certificate files without a restart."
-_NEW_AUTHORITY = (
+_NEW_CA = (
     "Renew the CA with its old key, so that its certificates stay valid. A new key must be trusted"
     ' everywhere before any certificate of it is used: see "Rotate the authority"'
     " (docs/operating/certificates.md)."
@@ -37,7 +37,7 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
 
     It repeats every name, because a renewed certificate has only those of the command.
     """
-    if any(one.role == "authority" or one.certificate.issuer not in _OUR_AUTHORITIES for one in renewed):
+    if any(seen.role == "authority" or seen.certificate.issuer not in _OUR_CAS for seen in renewed):
         return ()
     hosts: dict[str, list[str]] = {}
     words = []
@@ -45,8 +45,8 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
         if seen.member_name:
             own = re.findall(r"(?:DNS|IP):([^,]+)", seen.certificate.hosts)
             hosts.setdefault(seen.member_name, []).extend(filter(None, (*own, seen.host)))
-        elif seen.role == "client" and (folder := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
-            words = [f"--out={folder[1]}", f"--client-cn={seen.certificate.subject.removeprefix('CN=')}"]
+        elif seen.role == "client" and (directory := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
+            words = [f"--out={directory[1]}", f"--client-cn={seen.certificate.subject.removeprefix('CN=')}"]
     members = [f"--member={name}={','.join(dict.fromkeys(own))}" for name, own in hosts.items()]
     return (Command(("miniraft", "certs", "--renew", *words, *members)),) if words and members else ()
 
@@ -56,8 +56,8 @@ def _advice(start: str, commands: tuple[Command, ...]) -> str:
     return f"{start} {_RELOADED}{where if commands else ''}"
 
 
-def _advice_on_authorities(facts: Facts, start: str) -> str:
-    return f"{start} {_RELOADED if facts.is_miniraft else AUTHORITIES_NEED_RESTART}"
+def _advice_on_cas(facts: Facts, start: str) -> str:
+    return f"{start} {_RELOADED if facts.is_miniraft else CAS_NEED_RESTART}"
 
 
 @check
@@ -65,11 +65,13 @@ def expiry(facts: Facts) -> Results:
     """A certificate is out of date, or soon will be. Of the trusted authorities, only those in use count."""
     now = facts.now_unix_seconds
     issuers = {seen.certificate.issuer for seen in facts.certificates if seen.role != "authority"}
-    authorities = [seen for seen in facts.certificates if seen.role == "authority"]
-    authorities.sort(key=lambda seen: seen.certificate.ends_unix_seconds)
-    latest = {seen.certificate.subject: seen for seen in authorities if seen.certificate.subject in issuers}
+    ca_certificates = [seen for seen in facts.certificates if seen.role == "authority"]
+    ca_certificates.sort(key=lambda seen: seen.certificate.ends_unix_seconds)
+    latest = {
+        seen.certificate.subject: seen for seen in ca_certificates if seen.certificate.subject in issuers
+    }
     found, evidence, is_invalid = [], [], False
-    for seen in (*(one for one in facts.certificates if one.role != "authority"), *latest.values()):
+    for seen in (*(seen for seen in facts.certificates if seen.role != "authority"), *latest.values()):
         begins, ends = seen.certificate[:2]
         if now > ends:
             state = f"expired {duration(now - ends)} ago"
@@ -91,7 +93,7 @@ def expiry(facts: Facts) -> Results:
         if any(seen.role == "authority" for seen in found):
             has_others = any(seen.role != "authority" for seen in found)
             others = " Renew the other certificates too." if has_others else ""
-            advice = _advice_on_authorities(facts, _NEW_AUTHORITY + others)
+            advice = _advice_on_cas(facts, _NEW_CA + others)
         yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
 
 
@@ -110,15 +112,17 @@ def mismatch(facts: Facts) -> Results:
         )
     # Without any answer, our own flags are the likelier cause, and the endpoints' findings say so.
     refused = [
-        one for one in facts.failures if re.search("authority unknown|rejects the client", one.cause.summary)
+        failure
+        for failure in facts.failures
+        if re.search("authority unknown|rejects the client", failure.cause.summary)
     ]
     if refused and facts.answering:
         yield Finding(
             "certificate-mismatch",
             True,
             "The members do not all use the same certificate authority for clients.",
-            tuple(f"{one.url}: {one.cause.summary}" for one in refused),
-            _advice_on_authorities(
+            tuple(f"{failure.url}: {failure.cause.summary}" for failure in refused),
+            _advice_on_cas(
                 facts, "Give all the same --trusted-ca-file, and certificates that it has signed."
             ),
         )
@@ -128,9 +132,9 @@ def mismatch(facts: Facts) -> Results:
 def gateway(facts: Facts) -> Results:
     """A member refuses its own JSON gateway. That needs no action where all clients use gRPC."""
     evidence = tuple(
-        f"{one.url}/v3/ answers: {alert[0]}"
-        for one in facts.answering
-        if (alert := re.search(r"remote error: tls: [a-z ]{1,40}", one.gateway_error))
+        f"{member.url}/v3/ answers: {alert[0]}"
+        for member in facts.answering
+        if (alert := re.search(r"remote error: tls: [a-z ]{1,40}", member.gateway_error))
     )
     if evidence:
         yield Finding(

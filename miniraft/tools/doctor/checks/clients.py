@@ -23,18 +23,18 @@ _LARGE_ANSWER_BYTES = 4_000_000  # a smaller one is slow only on a busy machine
 @check
 def watches(facts: Facts) -> Results:
     """A member has more watches than clients usually mean to have."""
-    for one in facts.answering:
-        count = int(one.metrics.value("etcd_debugging_mvcc_watcher_total") or 0)
+    for member in facts.answering:
+        count = int(member.metrics.value("etcd_debugging_mvcc_watcher_total") or 0)
         if count < _MANY_WATCHES:
             continue
-        streams = int(one.metrics.value("etcd_debugging_mvcc_watch_stream_total") or 0)
+        streams = int(member.metrics.value("etcd_debugging_mvcc_watch_stream_total") or 0)
         evidence = [f"it has {count:,} watches, on {counted(streams, 'stream')}"]
-        if memory_bytes := one.metrics.value("process_resident_memory_bytes"):
+        if memory_bytes := member.metrics.value("process_resident_memory_bytes"):
             evidence.append(f"it takes {humanize_bytes(int(memory_bytes))} of memory")
         yield Finding(
             "many-watches",
             count >= _TOO_MANY_WATCHES,
-            f"Member {one.name} has very many watches, and each takes memory.",
+            f"Member {member.name} has very many watches, and each takes memory.",
             tuple(evidence),
             "Look for a client that starts watches and never cancels them. Restart that client: its watches"
             " end with its connection. A restart of the member does not help, because clients watch again.",
@@ -67,18 +67,18 @@ def lease_backlog(facts: Facts) -> Results:
 @check
 def large_reads(facts: Facts) -> Results:
     """Requests are slow just now, and the member sends much for each read."""
-    for one in facts.answering:
-        slow = one.increase("etcd_server_slow_apply_total")
-        reads = one.increase("grpc_server_msg_sent_total", grpc_method="Range")
-        sent_bytes = one.increase("etcd_network_client_grpc_sent_bytes_total")
-        is_backed_up = one.increase("grpc_server_msg_sent_total", grpc_method="Snapshot") > 0
+    for member in facts.answering:
+        slow = member.increase("etcd_server_slow_apply_total")
+        reads = member.increase("grpc_server_msg_sent_total", grpc_method="Range")
+        sent_bytes = member.increase("etcd_network_client_grpc_sent_bytes_total")
+        is_backed_up = member.increase("grpc_server_msg_sent_total", grpc_method="Snapshot") > 0
         slow_reads = min(slow, reads)
         if is_backed_up or slow_reads < _MIN_SLOW_READS or sent_bytes < slow_reads * _LARGE_ANSWER_BYTES:
             continue
         yield Finding(
             "large-reads",
             True,
-            f"Clients read large ranges from {one.name}, which takes its memory and delays other requests.",
+            f"Clients read large ranges from {member.name}, which takes its memory and delays other requests.",
             (
                 f"{slow} requests were slow just now",
                 f"meanwhile it answered {counted(reads, 'read')}, and sent {humanize_bytes(sent_bytes)}",

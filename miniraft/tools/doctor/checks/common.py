@@ -18,7 +18,7 @@ Check = Callable[[Facts], Results]
 CHECKS: list[tuple[Check, bool]] = []  # and whether each applies to an opened backup
 HOUR_SECONDS = 3600
 DAY_SECONDS = 24 * HOUR_SECONDS
-AUTHORITIES_NEED_RESTART = (
+CAS_NEED_RESTART = (
     "etcd reads --trusted-ca-file and --peer-trusted-ca-file only when it starts: after changing these files,"
     " restart the members one at a time."
 )
@@ -74,9 +74,10 @@ def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]
     start = f"move its data directory and any --wal-dir away, and {joining(facts)}"
     # etcd takes one learner at a time, and adds no member while a voter is out.
     obstacles = [
-        facts.name_of(one.ID)
-        for one in facts.members
-        if member_id != one.ID and (one.isLearner or not (facts.find(one.ID) or facts.is_connected(one.ID)))
+        facts.name_of(member.ID)
+        for member in facts.members
+        if member_id != member.ID
+        and (member.isLearner or not (facts.find(member.ID) or facts.is_connected(member.ID)))
     ]
     if obstacles:
         later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from miniraft.tools.doctor.facts import Answering, Facts
 
 _NEARLY_FULL = 0.8  # of the quota
-_ROOMY = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
+_FAR_BELOW_QUOTA = 0.5  # of the quota: so far below it that no request has raised the alarm at this size
 _LONG_HISTORY_REVISIONS = 10_000
 _WORTH_FREEING_BYTES = 100_000_000  # or a tenth of the quota, if that is less
 _DEFRAG_COST = (
@@ -35,9 +35,9 @@ _DEFRAG_COST = (
 
 def _alarms(facts: Facts, kind: str) -> list[int]:
     """Returns the members with an alarm, from the statuses: etcd answers `alarm list` by a log entry."""
-    current = [one for one in facts.answering if not facts.is_behind(one)] or facts.answering
+    current = [member for member in facts.answering if not facts.is_behind(member)] or facts.answering
     errors = [
-        error for one in current for error in one.status.errors if re.search(rf"alarm:\s*{kind}", error)
+        error for member in current for error in member.status.errors if re.search(rf"alarm:\s*{kind}", error)
     ]
     return sorted({int("".join(re.findall(r"memberID:\s*(\d+)", error)[:1]) or 0) for error in errors})
 
@@ -80,16 +80,16 @@ def _history_revisions(member: Answering) -> int | None:
 
 def _freeing(facts: Facts) -> tuple[Command, ...]:
     """Returns the commands that compact, unless that is done, and defragment."""
-    revision = max(one.status.header.revision for one in facts.answering)
+    revision = max(member.status.header.revision for member in facts.answering)
     defrag = facts.command("defrag", LONG_TIMEOUT)
-    if any((_compact_revision(one) or 0) >= revision for one in facts.answering):
+    if any((_compact_revision(member) or 0) >= revision for member in facts.answering):
         return defrag
     return (*facts.command("compaction", "--physical", str(revision), LONG_TIMEOUT), *defrag)
 
 
 def _by_themselves(members: list[Answering]) -> str:
     """Returns a sentence on --auto-defragment, for members of a release that has it."""
-    flags = {one.name: one.metrics.value("miniraft_auto_defragment") for one in members}
+    flags = {member.name: member.metrics.value("miniraft_auto_defragment") for member in members}
     if off := [name for name, is_on in flags.items() if is_on == 0]:
         return f" With --auto-defragment, {listed(off)} would defragment without an operator."
     if flags and all(flags.values()):
@@ -100,37 +100,39 @@ def _by_themselves(members: list[Answering]) -> str:
 
 
 def _nearly_full(facts: Facts) -> list[Answering]:
-    return [one for one in facts.answering if _quota_share(one) >= _NEARLY_FULL]
+    return [member for member in facts.answering if _quota_share(member) >= _NEARLY_FULL]
 
 
-def _has_room(facts: Facts) -> bool:
+def _is_far_below_quota(facts: Facts) -> bool:
     """Whether every member is known to be far below its quota."""
-    is_known = len(facts.answering) == len(facts.members) and all(one.quota_bytes for one in facts.answering)
-    return is_known and all(_quota_share(one) < _ROOMY for one in facts.answering)
+    is_known = len(facts.answering) == len(facts.members) and all(
+        member.quota_bytes for member in facts.answering
+    )
+    return is_known and all(_quota_share(member) < _FAR_BELOW_QUOTA for member in facts.answering)
 
 
-def _needs_room(facts: Facts) -> bool:
+def _is_near_quota(facts: Facts) -> bool:
     return bool(_alarms(facts, "NOSPACE") or _nearly_full(facts))
 
 
 @check
 def room(facts: Facts) -> Results:
     """The database has reached its quota, or nearly."""
-    is_uncompressed = any(_uncompressed_share(one) >= _NEARLY_FULL for one in facts.answering)
+    is_uncompressed = any(_uncompressed_share(member) >= _NEARLY_FULL for member in facts.answering)
     flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
         f"Run {facts.quoted('du')} first: it names the keys that have filled it, by the history that the next"
         f" step discards. Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys,"
         f" or raise {flag} on every member."
     )
-    if learners := [one.name for one in _nearly_full(facts) if one.status.isLearner]:
+    if learners := [member.name for member in _nearly_full(facts) if member.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
     advice += _by_themselves(facts.answering)
     if alarmed := _alarms(facts, "NOSPACE"):
         # `alarm disarm` clears all alarms, and a damaged member must not serve again.
         disarm = () if _alarms(facts, "CORRUPT") else facts.command("alarm", "disarm")
         sentence, commands = "The database has reached its quota", (*_freeing(facts), *disarm)
-        if _has_room(facts):
+        if _is_far_below_quota(facts):
             sentence, commands = "The database once reached its quota", disarm
             advice = "Every member has free space now, so only disarm the alarm."
         yield Finding(
@@ -145,14 +147,16 @@ def room(facts: Facts) -> Results:
         share = max(map(_quota_share, full))
         sentence = f"The database takes {share:.0%} of its quota; at 100% the cluster refuses writes."
         yield Finding("quota", True, sentence, tuple(map(_sizes, full)), advice, _freeing(facts))
-    if unknown := [one.name for one in facts.answering if not one.status.dbSizeQuota and not one.metrics]:
+    if unknown := [
+        member.name for member in facts.answering if not member.status.dbSizeQuota and not member.metrics
+    ]:
         yield Unchecked(f"The quota of {listed(unknown)}", "this version has it only in its metrics")
 
 
 @check_also_of_backups
 def compaction(facts: Facts) -> Results:
     """History is long, and no compaction was made: never, or not for a day. No request shows the flags."""
-    member = max(facts.answering, key=lambda one: _history_revisions(one) or 0, default=None)
+    member = max(facts.answering, key=lambda candidate: _history_revisions(candidate) or 0, default=None)
     history = _history_revisions(member) if member else None
     if member is None or history is None or history < _LONG_HISTORY_REVISIONS:
         return
@@ -166,7 +170,7 @@ def compaction(facts: Facts) -> Results:
             return
         evidence = f"the last compaction was at revision {compacted}, at least {duration(quiet_seconds)} ago"
     advice = "Start every member with --auto-compaction-retention=1h, unless Kubernetes or a job compacts."
-    commands = () if facts.is_backup or _needs_room(facts) else _freeing(facts)
+    commands = () if facts.is_backup or _is_near_quota(facts) else _freeing(facts)
     if commands:
         advice += f" These commands discard all history so far, and free its space. {_DEFRAG_COST}"
     yield Finding(
@@ -188,12 +192,12 @@ def fragmentation(facts: Facts) -> Results:
         worth_bytes = min(member.quota_bytes / 10 or _WORTH_FREEING_BYTES, _WORTH_FREEING_BYTES)
         return free_bytes >= max(worth_bytes, member.status.dbSizeInUse) and not member.status.isLearner
 
-    if (members := list(filter(is_fragmented, facts.answering))) and not _needs_room(facts):
-        urls = {one.url for one in members}
+    if (members := list(filter(is_fragmented, facts.answering))) and not _is_near_quota(facts):
+        urls = {member.url for member in members}
         yield Finding(
             "fragmentation",
             False,
-            f"Most of the database file of {listed(one.name for one in members)} is free space.",
+            f"Most of the database file of {listed(member.name for member in members)} is free space.",
             tuple(map(_sizes, members)),
             f"New writes use it. To return it to the disk, defragment. {_DEFRAG_COST}"
             + _by_themselves(members),
@@ -209,24 +213,25 @@ def fragmentation(facts: Facts) -> Results:
 def hashes(facts: Facts) -> Results:
     """Members have different keys at the same revision. Versions of etcd differ in what they hash."""
     groups: dict[tuple[int, int, str], dict[int, int]] = {}
-    for one in facts.answering:
-        if one.hash:
-            groups.setdefault((*one.hash[:2], one.status.version), {})[one.id] = one.hash.value
+    for hashed in facts.answering:
+        if hashed.hash:
+            groups.setdefault((*hashed.hash[:2], hashed.status.version), {})[hashed.id] = hashed.hash.value
     if len(groups) > 1:
         why = "only those with the same version and the same last compaction could be compared"
         yield Unchecked("Whether all members have the same data", why)
     for (revision, *_), values in groups.items():
         if len(set(values.values())) > 1:
             evidence = [
-                f"{facts.name_of(one)}: hash {value} at revision {revision}" for one, value in values.items()
+                f"{facts.name_of(member_id)}: hash {value} at revision {revision}"
+                for member_id, value in values.items()
             ]
             yield _different_data(facts, values, evidence)
             return
     # Equal hashes at the lowest revision do not show that a member has missed the last writes.
     idle = list(filter(_is_idle, facts.answering))
-    for one, other in combinations(idle if facts.leader_id else (), 2):
-        index = one.status.raftAppliedIndex
-        if index == other.status.raftAppliedIndex and _position(one.status) != _position(other.status):
+    for hashed, other in combinations(idle if facts.leader_id else (), 2):
+        index = hashed.status.raftAppliedIndex
+        if index == other.status.raftAppliedIndex and _position(hashed.status) != _position(other.status):
             same = [member for member in idle if member.status.raftAppliedIndex == index]
             values = {member.id: member.status.header.revision for member in same}
             evidence = [
@@ -254,9 +259,9 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
         " member's data, stop the others, and run doctor with their names in --lost."
     )
     commands = tuple(
-        Command(("snapshot", "save", f"member-{one.id:x}.db"), (one.url,))
-        for one in facts.answering
-        if one.id in values
+        Command(("snapshot", "save", f"member-{member.id:x}.db"), (member.url,))
+        for member in facts.answering
+        if member.id in values
     )
     if facts.voters and 2 * count > len(facts.voters):
         odd = next(member_id for member_id, value in values.items() if value != usual)
@@ -275,7 +280,7 @@ def corruption(facts: Facts) -> Results:
     if not (alarmed := _alarms(facts, "CORRUPT")):
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
-    agree = len({one.hash for one in facts.answering}) == 1 and facts.answering[0].hash is not None
+    agree = len({member.hash for member in facts.answering}) == 1 and facts.answering[0].hash is not None
     advice = (
         f"Compare the members with {facts.quoted('doctor', '--hashes')}; disarm the alarm once they agree."
     )
@@ -288,7 +293,7 @@ def corruption(facts: Facts) -> Results:
         commands = facts.command("alarm", "disarm")
     elif len(facts.members) == 1:
         advice = "Stop the member, and check its files with 'miniraft rescue DATA-DIR'."
-    about = listed(facts.name_of(one) if one else "an unknown member" for one in alarmed)
+    about = listed(facts.name_of(member_id) if member_id else "an unknown member" for member_id in alarmed)
     sentence = "The alarm CORRUPT is raised, and the cluster refuses writes until it is disarmed."
     yield Finding("alarm-corrupt", True, sentence, (f"it is about {about}",), advice, commands)
 
@@ -302,6 +307,6 @@ def alarms_in_a_backup(facts: Facts) -> Results:
                 f"alarm-{kind.lower()}",
                 False,
                 f"When these files were saved, the cluster {meaning}.",
-                (f"{kind} is raised for member {listed(f'{one:x}' for one in alarmed)}",),
+                (f"{kind} is raised for member {listed(f'{member_id:x}' for member_id in alarmed)}",),
                 "Run doctor on the live cluster, and on any cluster that you restore from them.",
             )

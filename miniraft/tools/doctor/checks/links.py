@@ -24,33 +24,34 @@ _PROBING_SECONDS = 30  # etcd probes a peer that fails every 4 s, and records th
 _ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 
 
-def _fault(facts: Facts, one: Answering, peer: Answering) -> str:
+def _fault(facts: Facts, observer: Answering, peer: Answering) -> str:
     """Returns what a member's metrics have against its link to a peer."""
     peer_id = f"{peer.id:x}"
-    seconds = min(facts.uptime_seconds(member) or 0 for member in (one, peer))
-    count, total = (one.metrics.value(f"{_ROUND_TRIPS}_{part}", To=peer_id) for part in ("count", "sum"))
+    seconds = min(facts.uptime_seconds(member) or 0 for member in (observer, peer))
+    count, total = (observer.metrics.value(f"{_ROUND_TRIPS}_{part}", To=peer_id) for part in ("count", "sum"))
     if seconds >= _PROBING_SECONDS and count and total == 0:
-        return f"{peer.name} has answered none of {one.name}'s probes since {one.name} started"
+        return f"{peer.name} has answered none of {observer.name}'s probes since {observer.name} started"
     active = [
-        look.metrics.value("etcd_network_active_peers", Remote=peer_id) for look in (one.first, one.last)
+        look.metrics.value("etcd_network_active_peers", Remote=peer_id)
+        for look in (observer.first, observer.last)
     ]
     if seconds >= _CONNECTING_SECONDS and active == [0, 0]:
-        return f"{one.name} reports no connection with {peer.name}"
+        return f"{observer.name} reports no connection with {peer.name}"
     return ""
 
 
 @check
 def links(facts: Facts) -> Results:
     """Members keep up, although connections between them fail."""
-    working = [one for one in facts.answering if not facts.is_behind(one)]
+    working = [member for member in facts.answering if not facts.is_behind(member)]
     faults = {
-        (one.id, peer.id): fault
-        for one, peer in permutations(working, 2)
-        if (fault := _fault(facts, one, peer))
+        (observer.id, peer.id): fault
+        for observer, peer in permutations(working, 2)
+        if (fault := _fault(facts, observer, peer))
     }
     for member in facts.members:
-        witnesses = [one.id for one in working if one.id != member.ID]
-        if len(witnesses) > 1 and all((one, member.ID) in faults for one in witnesses):
+        witnesses = [witness.id for witness in working if witness.id != member.ID]
+        if len(witnesses) > 1 and all((witness, member.ID) in faults for witness in witnesses):
             yield Finding(
                 "peer-url",
                 True,
@@ -67,15 +68,15 @@ def links(facts: Facts) -> Results:
 def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
     """etcd's metric follows the last event of either direction, so it does not say which end is at fault."""
     ends = dict.fromkeys(member_id for pair in faults for member_id in pair)
-    common = [one for one in ends if all(one in pair for pair in faults)]
+    common = [member_id for member_id in ends if all(member_id in pair for pair in faults)]
     between = listed(sorted(map(facts.name_of, ends)))
     if len(common) == 1:
-        others = sorted(facts.name_of(one) for one in ends if one not in common)
+        others = sorted(facts.name_of(member_id) for member_id in ends if member_id not in common)
         between = f"{facts.name_of(common[0])} and its peers {listed(others)}"
     places = (
-        f"the member list has {one.name}, {one.ID:x}, at {', '.join(one.peerURLs)}"
-        for one in facts.members
-        if one.ID in ends
+        f"the member list has {member.name}, {member.ID:x}, at {', '.join(member.peerURLs)}"
+        for member in facts.members
+        if member.ID in ends
     )
     return Finding(
         "peer-link",

@@ -8,7 +8,7 @@ from miniraft.cli.keys.selection import counted
 from miniraft.common.loss import Loss, Observed, Permission, declare
 from miniraft.common.urls import Reach, reach_of
 from miniraft.tools.doctor.checks.common import (
-    AUTHORITIES_NEED_RESTART,
+    CAS_NEED_RESTART,
     check,
     joining,
     listed,
@@ -36,12 +36,12 @@ _OF_ANOTHER_CLUSTER = (
 
 
 def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
-    return [one for one in facts.failures if one.member_id == member.ID]
+    return [failure for failure in facts.failures if failure.member_id == member.ID]
 
 
 def _is_hidden(facts: Facts, member: pb.Member) -> bool:
     """Whether a member works for the others, and only we do not get through to it."""
-    if any(one.is_silent for one in _failures(facts, member)):
+    if any(failure.is_silent for failure in _failures(facts, member)):
         return False  # a process that hangs keeps its connections
     return facts.find(member.ID) is None and facts.is_connected(member.ID)
 
@@ -91,7 +91,7 @@ def _may_remove(facts: Facts, member: pb.Member) -> bool:
 
 
 def _causes(failures: list[Failure]) -> tuple[str, ...]:
-    return tuple(f"{one.url}: {one.cause.summary}" for one in failures)
+    return tuple(f"{failure.url}: {failure.cause.summary}" for failure in failures)
 
 
 def _is_leaderless(failure: Failure) -> bool:
@@ -111,9 +111,9 @@ def split(facts: Facts) -> Results:
         return
     evidence = []
     for number, side in enumerate(facts.sides, 1):
-        names = listed(one.name or f"{one.ID:x}" for one in side[0].members)
-        revision = max(one.status.header.revision for one in side)
-        urls = ", ".join(one.url for one in side)
+        names = listed(member.name or f"{member.ID:x}" for member in side[0].members)
+        revision = max(standpoint.status.header.revision for standpoint in side)
+        urls = ", ".join(standpoint.url for standpoint in side)
         evidence.append(f"side {number} answers at {urls}; it is at revision {revision}, and lists {names}")
     yield Finding(
         "split",
@@ -143,7 +143,7 @@ def different_clusters(facts: Facts) -> Results:
             "different-clusters",
             True,
             f"The endpoints belong to {len(facts.clusters)} clusters, so clients see different data.",
-            tuple(f"cluster {one:x}: {', '.join(own)}" for one, own in facts.clusters.items()),
+            tuple(f"cluster {cluster_id:x}: {', '.join(own)}" for cluster_id, own in facts.clusters.items()),
             f"Give every client the endpoints of one cluster. The rest of this report is about {first:x}.",
             (Command(("doctor",), tuple(urls)),),
         )
@@ -152,8 +152,8 @@ def different_clusters(facts: Facts) -> Results:
 @check
 def no_leader(facts: Facts) -> Results:
     """Members run, and none follows a leader."""
-    without = [one.name for one in facts.answering] + [
-        one.url for one in facts.failures if _is_leaderless(one)
+    without = [member.name for member in facts.answering] + [
+        failure.url for failure in facts.failures if _is_leaderless(failure)
     ]
     if facts.leader_id or not without:
         return
@@ -212,7 +212,7 @@ def unreachable_members(facts: Facts) -> Results:
             yield Unchecked(f"Member {facts.name_of(member.ID)}", f"{why}. {advice}".removesuffix("."))
             continue
         sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
-        if not any(one.metrics for one in facts.answering):
+        if not any(member.metrics for member in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
         if _may_remove(facts, member):
             steps, commands = replacement(facts, member.ID)
@@ -226,7 +226,7 @@ def unreachable_members(facts: Facts) -> Results:
             # Whatever the cause seems to be: the name of a stopped container or pod has no address.
             start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
             advice = f"{start} Only if its data is lost for good, this command shows how to replace it:"
-            if any(one.other_cluster_id for one in failures):
+            if any(failure.other_cluster_id for failure in failures):
                 advice = (
                     f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
                 )
@@ -237,14 +237,14 @@ def unreachable_members(facts: Facts) -> Results:
 @check
 def unreachable_endpoints(facts: Facts) -> Results:
     """A given endpoint fails, and is no address of a member that is missing."""
-    for one in facts.failures:
-        if not one.member_id and (facts.leader_id or not _is_leaderless(one)):
-            sentence = f"The endpoint {one.url} does not answer."
-            advice = one.cause.advice
-            evidence: tuple[str, ...] = (one.cause.summary,)
-            if "unknown ca" in one.cause.summary and not facts.is_miniraft:
-                advice += f" {AUTHORITIES_NEED_RESTART}"
-            if _may_be_removed(facts, one):
+    for failure in facts.failures:
+        if not failure.member_id and (facts.leader_id or not _is_leaderless(failure)):
+            sentence = f"The endpoint {failure.url} does not answer."
+            advice = failure.cause.advice
+            evidence: tuple[str, ...] = (failure.cause.summary,)
+            if "unknown ca" in failure.cause.summary and not facts.is_miniraft:
+                advice += f" {CAS_NEED_RESTART}"
+            if _may_be_removed(facts, failure):
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
                 add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
                 advice = (
@@ -254,11 +254,11 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 )
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
-            if one.is_silent and not facts.answering:
+            if failure.is_silent and not facts.answering:
                 advice += (
                     " A member that has started without a majority answers nobody: start the others too."
                 )
-            if not (facts.answering or one.cause.is_permanent):
+            if not (facts.answering or failure.cause.is_permanent):
                 advice += (
                     " If a member does not start, 'miniraft doctor --from-log FILE' reads its log, and"
                     " 'miniraft rescue DATA-DIR' its files."
@@ -362,25 +362,25 @@ def no_spare(facts: Facts) -> Results:
 @check
 def lagging(facts: Facts) -> Results:
     """A member answers, but has not caught up in the time of the examination."""
-    for one in facts.answering:
-        if not (facts.leader_id and one.answered_twice and facts.is_behind(one)):
+    for lagging in facts.answering:
+        if not (facts.leader_id and lagging.answered_twice and facts.is_behind(lagging)):
             continue
-        if facts.members and all(one.id != member.ID for member in facts.members):
+        if facts.members and all(lagging.id != member.ID for member in facts.members):
             yield Finding(
                 "former-member",
                 True,
-                f"The member at {one.url} is no longer in the cluster, but still runs on old data.",
-                (f"the member list lacks its id, {one.id:x}",),
+                f"The member at {lagging.url} is no longer in the cluster, but still runs on old data.",
+                (f"the member list lacks its id, {lagging.id:x}",),
                 "Stop it and keep it from restarting, and do the same with any other former member."
                 " Together they could elect a second leader. Leave it out of the endpoints.",
             )
             continue
-        before, now = one.first.status.raftAppliedIndex, one.status.raftAppliedIndex
-        state = "lags behind the others" if one.status.leader else "is cut off from the leader"
+        before, now = lagging.first.status.raftAppliedIndex, lagging.status.raftAppliedIndex
+        state = "lags behind the others" if lagging.status.leader else "is cut off from the leader"
         yield Finding(
             "lagging",
             True,
-            f"Member {one.name} {state}, so its clients wait or read old data.",
+            f"Member {lagging.name} {state}, so its clients wait or read old data.",
             (
                 f"it has applied entry {now}, {now - before} more than when the examination began",
                 f"by then the cluster had committed entry {facts.first_commit_index}",
@@ -393,16 +393,16 @@ def lagging(facts: Facts) -> Results:
 @check
 def learners(facts: Facts) -> Results:
     """A learner has caught up. With an odd number of voters it may be meant as a copy without a vote."""
-    for one in facts.answering:
-        if one.status.isLearner and not facts.is_behind(one):
+    for member in facts.answering:
+        if member.status.isLearner and not facts.is_behind(member):
             is_even = len(facts.voters) % 2 == 0
             yield Finding(
                 "learner",
                 bool(facts.voters) and is_even,
-                f"Member {one.name} is still a learner: it has no vote, and serves almost no requests.",
-                (f"it has caught up, to entry {one.status.raftAppliedIndex}",),
+                f"Member {member.name} is still a learner: it has no vote, and serves almost no requests.",
+                (f"it has caught up, to entry {member.status.raftAppliedIndex}",),
                 "Promote it." if is_even else "Promote it, and then add one more member for an odd number.",
-                facts.command("member", "promote", f"{one.id:x}"),
+                facts.command("member", "promote", f"{member.id:x}"),
             )
 
 
@@ -410,7 +410,12 @@ def learners(facts: Facts) -> Results:
 def even_count(facts: Facts) -> Results:
     """An even number of voters, unless a member is on its way in or out."""
     count = len(facts.voters)
-    if not count or count % 2 or count < len(facts.members) or not all(one.name for one in facts.members):
+    if (
+        not count
+        or count % 2
+        or count < len(facts.members)
+        or not all(member.name for member in facts.members)
+    ):
         return
     survives = counted(count // 2 - 1, "failure")
     add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
@@ -435,9 +440,9 @@ def _version(member: Answering) -> str:
 def mixed_versions(facts: Facts) -> Results:
     """The members run different versions. Only a metric tells the releases of miniraft apart."""
     members = facts.answering
-    if len({one.status.version for one in members}) <= 1:
-        members = [one for one in members if one.metrics]
-    versions = sorted({_version(one) for one in members})
+    if len({member.status.version for member in members}) <= 1:
+        members = [member for member in members if member.metrics]
+    versions = sorted({_version(member) for member in members})
     if len(versions) > 1:
         oldest, *newer = sorted({version.rpartition(".")[0] for version in versions})
         advice = "Finish the upgrade: restart the older members with the newest version, one at a time."
@@ -447,6 +452,6 @@ def mixed_versions(facts: Facts) -> Results:
             "mixed-versions",
             bool(newer),
             "The members run different versions, which is meant only for the time of an upgrade.",
-            tuple(f"{one.name}: {_version(one)}" for one in members),
+            tuple(f"{member.name}: {_version(member)}" for member in members),
             advice,
         )

@@ -71,8 +71,8 @@ def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> 
     if not _exceeds(total, _FREQUENT, least):
         return ""
     # It is mended if so many were quick just now that, at the old rate, several would have been slow.
-    is_mended = not recent.slow and recent.total * total.slow >= _MIN_IF_MOST * total.total
-    return "" if is_mended else limit.evidence(member, total, "since its start")
+    is_fixed = not recent.slow and recent.total * total.slow >= _MIN_IF_MOST * total.total
+    return "" if is_fixed else limit.evidence(member, total, "since its start")
 
 
 def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
@@ -89,10 +89,10 @@ def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[
 def slow_disks(facts: Facts) -> Results:
     """A disk is slow, stalls at times, or is only slower than etcd asks."""
     slow = {
-        one.id: tuple(filter(None, (_slowness(facts, one, limit) for limit in _SLOW)))
-        for one in facts.answering
+        member.id: tuple(filter(None, (_slowness(facts, member, limit) for limit in _SLOW)))
+        for member in facts.answering
     }
-    stalls = {one.id: _beyond(one, _ALERTS, _MIN_SINCE_START) for one in facts.answering}
+    stalls = {member.id: _beyond(member, _ALERTS, _MIN_SINCE_START) for member in facts.answering}
     # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
     advice = (
         "Stop what else keeps that disk or the CPUs busy: waiting for a CPU counts in these times"
@@ -100,24 +100,27 @@ def slow_disks(facts: Facts) -> Results:
         " --data-dir; one member at a time. A restart also resets these counts."
     )
     quick = [
-        one
-        for one in facts.answering
-        if one.metrics and one.url in facts.working_urls() and not slow[one.id] and not stalls[one.id]
+        member
+        for member in facts.answering
+        if member.metrics
+        and member.url in facts.working_urls()
+        and not slow[member.id]
+        and not stalls[member.id]
     ]
-    for one in facts.answering:
-        moves = one.id == facts.leader_id and bool(quick)
+    for slow_member in facts.answering:
+        moves = slow_member.id == facts.leader_id and bool(quick)
         urgent = f"{advice} Until then, let another member lead." if moves else advice
-        commands = (Command(("move-leader", f"{quick[0].id:x}"), (one.url,)),) if moves else ()
-        if slow[one.id]:
-            sentence = f"The disk of {one.name} is slow, which delays writes and can cause elections."
-            evidence = tuple(dict.fromkeys((*slow[one.id], *stalls[one.id])))
+        commands = (Command(("move-leader", f"{quick[0].id:x}"), (slow_member.url,)),) if moves else ()
+        if slow[slow_member.id]:
+            sentence = f"The disk of {slow_member.name} is slow, which delays writes and can cause elections."
+            evidence = tuple(dict.fromkeys((*slow[slow_member.id], *stalls[slow_member.id])))
             yield Finding("slow-disk", True, sentence, evidence, urgent, commands)
-        elif stalls[one.id]:
-            sentence = f"The disk of {one.name} stalls at times, often enough for etcd's own alert."
-            yield Finding("disk-stalls", True, sentence, stalls[one.id], urgent, commands)
-        elif evidence := _beyond(one, _ASKED, _MIN_FOR_A_NOTE):
+        elif stalls[slow_member.id]:
+            sentence = f"The disk of {slow_member.name} stalls at times, often enough for etcd's own alert."
+            yield Finding("disk-stalls", True, sentence, stalls[slow_member.id], urgent, commands)
+        elif evidence := _beyond(slow_member, _ASKED, _MIN_FOR_A_NOTE):
             sentence = (
-                f"The disk of {one.name} has been slower than etcd asks: 10 ms for 99% of the syncs, and"
+                f"The disk of {slow_member.name} has been slower than etcd asks: 10 ms for 99% of the syncs, and"
                 " 25 ms for 99% of the commits."
             )
             yield Finding("slow-disk", False, sentence, evidence, advice)
@@ -129,10 +132,10 @@ def slow_peers(facts: Facts) -> Results:
     name = "etcd_network_peer_round_trip_time_seconds"
     evidence = tuple(
         line
-        for one in facts.answering
+        for member in facts.answering
         for peer in facts.answering
         for limit in [_Limit(f"round trips to {peer.name}", name, _ROUND_TRIP_SECONDS)]
-        if (line := _slowness(facts, one, limit, To=f"{peer.id:x}"))
+        if (line := _slowness(facts, member, limit, To=f"{peer.id:x}"))
     )
     if evidence:
         yield Finding(
@@ -150,17 +153,20 @@ def slow_peers(facts: Facts) -> Results:
 def frequent_elections(facts: Facts) -> Results:
     """Most members have seen many leaders for their time: one member alone counts its own absences too."""
     rates, evidence, just_now = [], [], []
-    for one in facts.answering:
-        before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (one.first, one.last))
+    for member in facts.answering:
+        before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (member.first, member.last))
         if before and seen - before >= max(2, _ELECTIONS_PER_HOUR * facts.sample_seconds / HOUR_SECONDS):
-            just_now.append(one.name)
-        changes, uptime_seconds = int(seen) - 1, facts.uptime_seconds(one)  # the first leader is counted too
+            just_now.append(member.name)
+        changes, uptime_seconds = (
+            int(seen) - 1,
+            facts.uptime_seconds(member),
+        )  # the first leader is counted too
         if uptime_seconds and changes >= _MIN_ELECTIONS and changes * HOUR_SECONDS > uptime_seconds:
             rates.append(changes * HOUR_SECONDS / uptime_seconds)
             evidence.append(
-                f"{one.name} has seen {changes} changes in its {duration(uptime_seconds)} of running"
+                f"{member.name} has seen {changes} changes in its {duration(uptime_seconds)} of running"
             )
-    is_usual = 2 * len(rates) > sum(bool(one.metrics) for one in facts.answering)
+    is_usual = 2 * len(rates) > sum(bool(member.metrics) for member in facts.answering)
     if is_usual or just_now:
         recent = [f"{listed(just_now)} saw several changes during the examination"] if just_now else []
         yield Finding(
@@ -199,13 +205,13 @@ def overloaded(facts: Facts) -> Results:
 @check
 def open_files(facts: Facts) -> Results:
     """A member has nearly as many files and connections open as it may."""
-    for one in facts.answering:
-        used, allowed = (int(one.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
+    for member in facts.answering:
+        used, allowed = (int(member.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
         if used >= _MANY_FILES * allowed > 0:
             yield Finding(
                 "open-files",
                 True,
-                f"Member {one.name} is running out of file descriptors, and will then take no connections.",
+                f"Member {member.name} is running out of file descriptors, and will then take no connections.",
                 (f"it has {used} open, and may have {allowed}",),
                 "Each connection takes one: look for a client that does not close its connections. Or restart"
                 " the member with a higher limit, such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in"

@@ -12,7 +12,7 @@ from miniraft.tools.doctor.logs.clock import Clock
 from miniraft.tools.doctor.logs.table import MESSAGES, UNKNOWN_ERROR, UNKNOWN_FATAL, Message
 
 if TYPE_CHECKING:
-    from miniraft.tools.doctor.logs.lines import Kind
+    from miniraft.tools.doctor.logs.lines import LineKind
 
 RECENT_SECONDS = 300  # warnings count within this time before the end of the log
 SHORT_RUN_SECONDS = 600
@@ -50,7 +50,7 @@ class Sighting:
     version: str = ""  # of etcd in that run
     count: int = 0
     is_fatal: bool = False
-    is_lasting: bool = False  # see `Kind`
+    is_lasting: bool = False  # see `LineKind`
     since_seconds: int = 0  # when its lines began to come without a long pause
     latest_seconds: deque[int] = field(default_factory=deque)  # of as many lines as it takes to matter
     crashes_seconds: deque[int] = field(default_factory=lambda: deque(maxlen=2))  # while the member served
@@ -77,14 +77,14 @@ class Member:
         self._unread = ""  # the latest routine line; reading the time of each would be slow
         self._returned_seconds: dict[str, int] = {}  # by peer
 
-    def add_routine(self, kind: Kind, text: str) -> None:
+    def add_routine(self, kind: LineKind, text: str) -> None:
         """Takes a line that only shows that time has passed."""
         self.has_info_lines |= kind.is_info
         self._unread = text
         if not self.clock.is_running:
             self.clock.advance(text)
 
-    def add(self, kind: Kind, line: Line) -> None:
+    def add(self, kind: LineKind, line: Line) -> None:
         """Takes the member's next line."""
         self._read_time(line.text)
         self.has_info_lines |= kind.is_info
@@ -163,7 +163,7 @@ class Member:
         self._note(_STOPPED, line)
         self.is_stopping = True
 
-    def _warned(self, kind: Kind, line: Line, peer: str) -> None:
+    def _warned(self, kind: LineKind, line: Line, peer: str) -> None:
         message = kind.message or UNKNOWN_ERROR
         if self.is_stopping and message.is_symptom and message.name != "exited":
             return

@@ -56,7 +56,7 @@ _STARTS = (
 _READY = ("ready to serve client requests", "published local member")  # 3.4 has only the second in JSON
 
 
-class Kind(NamedTuple):
+class LineKind(NamedTuple):
     """What a line says."""
 
     is_etcds: bool = False  # it shows that this is a log of etcd or miniraft
@@ -76,7 +76,7 @@ class Kind(NamedTuple):
     is_late: bool = False  # it may still be logged when its peer is back
 
 
-def classify(line: str) -> Kind:
+def classify(line: str) -> LineKind:
     """Returns what a line says."""
     return _classify(_shape(line))
 
@@ -144,7 +144,7 @@ def _by_cause(cause: str, text: str) -> Message | None:
 
 
 @lru_cache(_CACHED_LINES)
-def _classify(shape: bytes) -> Kind:
+def _classify(shape: bytes) -> LineKind:
     text = REMEDY.sub("", _CLIENT_TEXT.sub("", COLOUR.sub("", shape.decode())))
     is_miniraft = bool(_MINIRAFTS.search(text))
     cause = _CAUSE.search(text) if is_miniraft else None
@@ -167,7 +167,7 @@ def _classify(shape: bytes) -> Kind:
     if is_stall and message and _INFO.search(text):
         clears = (message,)
         message = None
-    kind = Kind(
+    kind = LineKind(
         is_fatal=is_fatal,
         is_error=is_members and bool(_ERROR.search(text)),
         is_start=is_start,
@@ -178,7 +178,7 @@ def _classify(shape: bytes) -> Kind:
         clears=clears,
     )
     return kind._replace(
-        is_routine=kind == Kind(),
+        is_routine=kind == LineKind(),
         is_etcds=is_specific or is_start or is_ready or is_formatted,
         is_servers=is_servers or is_start or is_ready or (is_specific and bool(_NAMED_ETCD.search(text))),
         is_miniraft=is_miniraft,

@@ -7,7 +7,7 @@ from collections import deque
 from typing import NamedTuple
 
 from miniraft.tools.doctor.logs.history import Line, Member
-from miniraft.tools.doctor.logs.lines import COLOUR, Kind, classify
+from miniraft.tools.doctor.logs.lines import COLOUR, LineKind, classify
 
 MAX_MEMBERS = 100  # further ones are followed as one
 _MAX_WRITERS = 1000
@@ -40,7 +40,7 @@ class Timeline:
         self.etcd_files: set[str] = set()  # those with a line of etcd or miniraft
         self._current: dict[tuple[str, str], Member] = {}
         self._servers: set[_Writer] = set()
-        self._doubtful: dict[_Writer, deque[tuple[Kind, Line]]] = {}
+        self._doubtful: dict[_Writer, deque[tuple[LineKind, Line]]] = {}
 
     def add(self, file: str, number: int, text: str) -> None:
         """Takes the next line. It counts once its writer has turned out to be a member."""
@@ -69,7 +69,7 @@ class Timeline:
                 kind, Line(file, number, text[:_KEPT_LETTERS])
             )
 
-    def _keep_in_doubt(self, writer: _Writer, kind: Kind, line: Line) -> None:
+    def _keep_in_doubt(self, writer: _Writer, kind: LineKind, line: Line) -> None:
         if kind.is_routine or writer.program in _SUPERVISORS:
             return
         self._doubtful.setdefault(writer, deque(maxlen=_DOUBTFUL_LINES)).append((kind, line))

@@ -219,19 +219,19 @@ def _warn_of_etcds_quota(call: Invocation, size_bytes: int) -> None:
         )
 
 
-def _entries_not_applied(folder: Path, contents: Contents) -> int:
+def _entries_not_applied(directory: Path, contents: Contents) -> int:
     """Returns the number of log entries that are not in the store yet, as can happen after a crash."""
-    from miniraft.datadir.layout import default_log_folder
+    from miniraft.datadir.layout import default_log_directory
     from miniraft.datadir.upgrade import read_log_as_it_is
     from miniraft.etcd_files.snapshot.contents import value_of
     from miniraft.member.position import APPLIED_INDEX_KEY
     from miniraft.storage.log.records import WalError
 
-    log = default_log_folder(folder)
+    log = default_log_directory(directory)
     if not log.is_dir():
         return 0
     try:
-        recovered = read_log_as_it_is(folder, log)
+        recovered = read_log_as_it_is(directory, log)
     except WalError:
         return 0  # a member could not start with this log either
     applied = int.from_bytes(value_of(contents, b"meta", APPLIED_INDEX_KEY) or b"", "big")
@@ -379,12 +379,12 @@ def _defragment(root: Path, log: Callable[..., None]) -> tuple[int, int]:
     before_bytes = database.stat().st_size
     if not is_own_data_directory(root):
         raise DataDirectoryError("the database was written by etcd: use etcd's etcdutl")
-    folder = DataDirectory(root, log=log)
+    directory = DataDirectory(root, log=log)
     try:
-        with closing(folder.open_keyspace()) as store:
-            folder.defragment(store)
+        with closing(directory.open_keyspace()) as store:
+            directory.defragment(store)
     finally:
-        folder.release()
+        directory.release()
     return before_bytes, database.stat().st_size
 
 

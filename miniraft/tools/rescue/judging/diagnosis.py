@@ -111,8 +111,11 @@ def _of_log(log: MemberLog) -> Iterator[Finding]:
 
 
 def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
-    index = max((state.index for one in member.databases for state in one.states[:1]), default=-1)
-    snapshot = max((one for one in log.snapshots if one <= max(log.commit, index)), default=0)
+    index = max((state.index for database in member.databases for state in database.states[:1]), default=-1)
+    snapshot = max(
+        (snapshot_index for snapshot_index in log.snapshots if snapshot_index <= max(log.commit, index)),
+        default=0,
+    )
     if 0 <= index < snapshot and member.has_database:
         sentence = f"The database is too old: it ends with entry {index:,}, but the log needs {snapshot:,}."
         yield Finding(sentence, _NEEDS_NEWER)
@@ -127,8 +130,10 @@ def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
         sentence = f"The newest .snap file lists the member {member_id:x} without a peer URL."
         yield Finding(sentence, "Up to 3.6, etcd stops at that, with 'failed to nodeToMember'.")
     effect = "Up to 3.6, etcd needs one that its log continues, and stops without it."
-    for name in (name for name, one in member.snap_files.items() if one < 0):
+    for name in (name for name, index in member.snap_files.items() if index < 0):
         yield Finding(f"{name} is damaged.", effect)
     is_needed = log.is_etcds and (log.first_index > 1 or log.is_restored)
-    if is_needed and not any(one + 1 >= log.first_index and one > 0 for one in member.snap_files.values()):
+    if is_needed and not any(
+        index + 1 >= log.first_index and index > 0 for index in member.snap_files.values()
+    ):
         yield Finding("There is no usable .snap file.", effect)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from miniraft.tools.rescue.evidence import Database, Log, Record, State
 
 
-def widen_holes(database: Database, log: Log) -> None:
+def widen_gaps(database: Database, log: Log) -> None:
     """Adds a hole to each state that lacks a record: for all compacted revisions, or at its end."""
     for state in database.states if database.loose_revision else ():
         lost = []
@@ -39,7 +39,7 @@ def widen_holes(database: Database, log: Log) -> None:
             lost.append((0, first_place(state.compacted + 1)))
         if lacks_its_end:
             lost.append((first_place(state.revision + 1), END))
-        state.holes = without([(0, END)], without(without([(0, END)], state.holes), lost))
+        state.gaps = without([(0, END)], without(without([(0, END)], state.gaps), lost))
         if lost and state is database.states[0] and not database.damage:
             database.damage.append("has pages of different commits in its tree")
 
@@ -75,10 +75,10 @@ def _lacks_its_beginning(state: State, database: Database) -> bool:
     """Whether another commit has a key that exists at the compacted revision, before this one's first."""
     end = first_place(state.compacted + 1)
     first = min(
-        [end, *(start for start, _ in state.holes), *(one.place for one in islice(state.records(0), 1))]
+        [end, *(start for start, _ in state.gaps), *(record.place for record in islice(state.records(0), 1))]
     )
     for other in database.states:
-        if other.holes and other.holes[0][0] < end:
+        if other.gaps and other.gaps[0][0] < end:
             continue
         existing, revision = set[bytes](), 0
         for record in _records_before(end, other):
@@ -102,7 +102,7 @@ def _is_not_as_compacted(state: State, database: Database, log: Log) -> bool:
             return True
         kept[hash(record.key)] = record.place
     suspects: SortedDict[bytes, Record] = SortedDict()
-    for record in database.loose(without([(0, end)], state.holes)):
+    for record in database.loose(without([(0, end)], state.gaps)):
         place = kept.get(hash(record.key))
         if place is not None and place < record.place and record.key:  # the older one is dropped first
             return True

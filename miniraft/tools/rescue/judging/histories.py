@@ -46,7 +46,7 @@ def sort_out(evidence: Evidence) -> Sorted:
     """Raises RescueError if the members are of different histories: only the user can choose one."""
     _check_members(evidence)
     log, result = evidence.log, Sorted([], {})
-    for database in (one for member in evidence.members for one in member.databases):
+    for database in (database for member in evidence.members for database in member.databases):
         misfits = {state: why for state in database.states if (why := _misfit(state, log))}
         misfits |= _out_of_order([state for state in database.states if state not in misfits], log)
         result.left_out.update(misfits)
@@ -64,11 +64,11 @@ def _check_members(evidence: Evidence) -> None:
     for one, other in combinations(evidence.members, 2):
         ids = [member.log.cluster_id for member in (one, other) if member.log and member.log.cluster_id]
         if len(set(ids)) > 1:
-            raise _two_histories(f"{one.name} is of cluster {ids[0]:x}, and {other.name} of {ids[1]:x}")
+            raise _split_brain(f"{one.name} is of cluster {ids[0]:x}, and {other.name} of {ids[1]:x}")
         if _relation_of_members(one, other) is Relation.DIFFERENT:
-            raise _two_histories(f"{one.name} and {other.name} have different writes at the same revisions")
+            raise _split_brain(f"{one.name} and {other.name} have different writes at the same revisions")
     if evidence.log.conflict_index:
-        raise _two_histories(f"the members' logs differ at entry {evidence.log.conflict_index}")
+        raise _split_brain(f"the members' logs differ at entry {evidence.log.conflict_index}")
 
 
 def _relation_of_members(one: Remains, other: Remains) -> Relation:
@@ -78,7 +78,7 @@ def _relation_of_members(one: Remains, other: Remains) -> Relation:
     )
 
 
-def _two_histories(finding: str) -> RescueError:
+def _split_brain(finding: str) -> RescueError:
     return RescueError(
         f"{finding}. These are divergent histories, as of two clusters, or after a restore or "
         "--force-new-cluster, and they are never merged. Run this for each directory alone, and choose"
@@ -87,7 +87,7 @@ def _two_histories(finding: str) -> RescueError:
 
 def best_state(database: Database) -> State | None:
     """Returns the state of which most can be read."""
-    return min(database.states, key=lambda state: (len(state.holes), -state.index), default=None)
+    return min(database.states, key=lambda state: (len(state.gaps), -state.index), default=None)
 
 
 def relation(one: State, other: State) -> Relation:
@@ -153,7 +153,7 @@ def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> st
     run, last = span_with(log.runs, index), state.last_puts[-1] if state.last_puts else None
     if run is None or last is None or last.key in log.kept_values:
         return ""
-    if revision_at(last.place) < state.compacted or (state.holes and state.holes[-1][1] > last.place):
+    if revision_at(last.place) < state.compacted or (state.gaps and state.gaps[-1][1] > last.place):
         return ""  # a later put may be gone
     put_count = count_between(log.any_puts, run[0] - 1, index)
     if put_count and abs(log.puts.get(last.mark, 0)) > index:

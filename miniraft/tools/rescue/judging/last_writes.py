@@ -115,6 +115,8 @@ def _known_pairs(keys: set[bytes], state: State) -> dict[bytes, KeyValue]:
     """Returns the pairs that no hole can have changed, and an empty one for a key that does not exist."""
     last = {record.key: record for record in (state.records(0) if keys else ()) if record.key in keys}
     # Where a compaction is complete, a hole cannot hide a later change of a key that has a record.
-    sure_from = max((end for _, end in state.holes if revision_at(end - 1) >= state.finished), default=0)
-    known = {key: KeyValue.FromString(one.pair) for key, one in last.items() if one.place >= sure_from}
-    return known if state.holes else dict.fromkeys(keys, KeyValue()) | known
+    sure_from = max((end for _, end in state.gaps if revision_at(end - 1) >= state.finished), default=0)
+    known = {
+        key: KeyValue.FromString(record.pair) for key, record in last.items() if record.place >= sure_from
+    }
+    return known if state.gaps else dict.fromkeys(keys, KeyValue()) | known

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
     """Returns the last put of each key that was written in a hole. The key may exist all the same."""
-    windows = _entries_of_holes(plan, log)
+    windows = _entries_of_gaps(plan, log)
     puts: SortedDict[bytes, PutRequest] = SortedDict()
     for entry, _, _ in log.entries(windows[0][0]) if windows else ():
         is_request = entry.kind == EntryKind.NORMAL and entry.data
@@ -39,17 +39,17 @@ def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
     return [put for put in puts.values() if not (put.ignore_value or put.ignore_lease)]
 
 
-def _entries_of_holes(plan: Plan, log: Log) -> list[Span]:
+def _entries_of_gaps(plan: Plan, log: Log) -> list[Span]:
     """Returns the indexes around each hole, from the last record before it that the log has to the next."""
-    base, holes, windows = plan.base, deque(plan.holes), []
+    base, gaps, windows = plan.base, deque(plan.gaps), []
     before = 0
-    for record in base.records(revision_before_log(base, log)) if holes and log.puts else ():
+    for record in base.records(revision_before_log(base, log)) if gaps and log.puts else ():
         index = index_of(record, log)
         if not before < index <= base.index:
             continue
-        if holes and holes[0][0] < record.place:
+        if gaps and gaps[0][0] < record.place:
             windows.append((before, index + 1))
-        while holes and holes[0][0] < record.place:
-            holes.popleft()
+        while gaps and gaps[0][0] < record.place:
+            gaps.popleft()
         before = index
-    return [*windows, (before, base.index + 1)] if holes and log.puts else windows
+    return [*windows, (before, base.index + 1)] if gaps and log.puts else windows

@@ -51,7 +51,7 @@ class Merge:
         self._plan, self._log = plan, log
         self._spans = {base: base.covered} | plan.fillers
         self._end = END if base.has_lost_end else first_place(base.revision + 1)
-        witnesses = [] if base.has_checksums else [one for one in plan.others if one.file != base.file]
+        witnesses = [] if base.has_checksums else [state for state in plan.others if state.file != base.file]
         self._sources = [*dict.fromkeys((base, *plan.fillers, *witnesses))]
         self._may_lack_deletions = {state for state in self._spans if not self._has_deletions_since(state)}
         self._suspects: dict[bytes, Record] = {}
@@ -69,7 +69,7 @@ class Merge:
         """Yields the records in order."""
         streams: list[Iterator[Copy]] = [zip(state.records(0), repeat(state)) for state in self._sources]
         if database := self._plan.loose:
-            streams.append(zip(database.loose(self._plan.holes), repeat(None)))
+            streams.append(zip(database.loose(self._plan.gaps), repeat(None)))
         for place, group in groupby(heapq.merge(*streams, key=_place), _place):
             if place >= self._end:
                 break

@@ -21,7 +21,7 @@ from miniraft.tools.replay.writes import request_in
 from miniraft.tools.rescue.evidence import (
     END,
     Doubt,
-    Kind,
+    DoubtKind,
     State,
     count_between,
     first_place,
@@ -49,7 +49,7 @@ class Plan(NamedTuple):
 
     base: State
     fillers: dict[State, list[Span]]  # each with the holes of `base` that it fills
-    holes: list[Span]  # that remain
+    gaps: list[Span]  # that remain
     others: list[State]  # to compare with: the best of each other file, and the later commit of this one
     loose: Database | None  # whose unreached pages may have records for the holes
     buckets: dict[Bucket, dict[bytes, bytes]]
@@ -91,7 +91,7 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
         return bool(base.rewound_from), not base.has_checksums, not base.is_reached, base.is_last_commit
 
     def loss(plan: Plan) -> tuple[object, ...]:
-        lost_end = bool(plan.holes) and plan.holes[-1][1] == END
+        lost_end = bool(plan.gaps) and plan.gaps[-1][1] == END
         return lost_end, _lost_revisions(plan, states), len(plan.doubts), *trust(plan), -plan.base.index
 
     reaching = [*filter(reaches_end, plans)]
@@ -109,7 +109,7 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
 def _lost_revisions(plan: Plan, states: list[State]) -> int:
     """A hole without an end counts up to the newest revision that any state has."""
     newest = max((state.revision for state in states), default=0)
-    return sum(max(0, min(revision_at(end), newest) - revision_at(start) + 1) for start, end in plan.holes)
+    return sum(max(0, min(revision_at(end), newest) - revision_at(start) + 1) for start, end in plan.gaps)
 
 
 def _worth_trying(ranked: list[Plan]) -> list[Plan]:
@@ -132,7 +132,7 @@ def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[P
     if misfits and not revision:
         state = max(misfits, key=lambda state: state.revision)
         plan = _plan(state, [], evidence)
-        doubt = Doubt(Kind.ANYTHING, f"{state.file} does not fit the log, which was therefore not used.")
+        doubt = Doubt(DoubtKind.ANYTHING, f"{state.file} does not fit the log, which was therefore not used.")
         return [plan._replace(doubts=[doubt, *plan.doubts], uses_log=False)]
     scattered = max(databases, key=lambda database: database.loose_revision, default=None)
     if scattered and scattered.loose_revision > revision:
@@ -140,12 +140,12 @@ def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[P
         pages = State(scattered.file, "pages", 0, 0, last, 0, last, [(0, END)], {}, lambda _: iter(()))
         plan = _plan(pages, found.states, evidence)
         doubt = Doubt(
-            Kind.ANYTHING, f"No commit of {scattered.file} can be read; its pages were pieced together."
+            DoubtKind.ANYTHING, f"No commit of {scattered.file} can be read; its pages were pieced together."
         )
         return [plan._replace(doubts=[doubt, *plan.doubts])]
     if newest is None and evidence.log.any_puts:
         doubt = Doubt(
-            Kind.ANYTHING, "There is no database: only keys that the remaining log writes were saved."
+            DoubtKind.ANYTHING, "There is no database: only keys that the remaining log writes were saved."
         )
         return [_plan(_empty(0), [], evidence)._replace(doubts=[doubt])]
     return [newest] if newest else []
@@ -158,29 +158,32 @@ def _empty(index: int) -> State:
 def _beginning(evidence: Evidence) -> State | None:
     """Returns the state before the first entry, if a log goes back to it."""
     logs = [member.log for member in evidence.members if member.log]
-    if evidence.log.is_taken_over or any(log.is_restored for log in logs):
+    if evidence.log.is_migrated or any(log.is_restored for log in logs):
         return None  # it may have begun with a snapshot
     return next((_empty(0 if log.is_etcds else FIRST_INDEX) for log in logs if log.is_from_start), None)
 
 
 def _plan(base: State, states: list[State], evidence: Evidence) -> Plan:
     origin = base.rewound_from or base
-    holes, fillers = base.holes, {}
+    gaps, fillers = base.gaps, {}
     for state in sorted(states, key=lambda state: (-state.compacted, not state.has_checksums)):
-        if not holes or state is origin or not _may_fill(state, base):
+        if not gaps or state is origin or not _may_fill(state, base):
             continue
-        rest = without(holes, state.covered)
-        if rest != holes:
-            holes, fillers[state] = rest, without(holes, rest)
+        rest = without(gaps, state.covered)
+        if rest != gaps:
+            gaps, fillers[state] = rest, without(gaps, rest)
     best: dict[str, State] = {}
-    for state in sorted(states, key=lambda state: (-len(state.holes), state.index)):
+    for state in sorted(states, key=lambda state: (-len(state.gaps), state.index)):
         if state is not base and (state.file != base.file or state.index >= base.index):
             best[state.file] = state
-    databases = (*evidence.backups, *(one for member in evidence.members for one in member.databases))
-    loose = next((database for database in databases if holes and database.file == base.file), None)
+    databases = (
+        *evidence.backups,
+        *(database for member in evidence.members for database in member.databases),
+    )
+    loose = next((database for database in databases if gaps and database.file == base.file), None)
     buckets, doubts = _buckets(base, states)
-    doubts = [*_doubts_about(holes, base), *doubts]
-    return Plan(base, fillers, holes, [*best.values()], loose, buckets, doubts)
+    doubts = [*_doubts_about(gaps, base), *doubts]
+    return Plan(base, fillers, gaps, [*best.values()], loose, buckets, doubts)
 
 
 def _may_fill(state: State, base: State) -> bool:
@@ -202,20 +205,20 @@ def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes,
             unsure.add(bucket)
     doubts = []
     if Bucket.LEASE in unsure:
-        doubts.append(Doubt(Kind.LEASES, "Leases may be missing, or may have ended."))
+        doubts.append(Doubt(DoubtKind.LEASES, "Leases may be missing, or may have ended."))
     if not unsure.isdisjoint(_USERS):
         sentence = "Users, roles and whether a login is required may be out of date or missing."
         if b"root" not in buckets[Bucket.AUTH_USERS]:
             buckets[Bucket.AUTH] = {}
             sentence = "Users and roles may be missing. The snapshot requires NO login."
-        doubts.append(Doubt(Kind.USERS, sentence))
+        doubts.append(Doubt(DoubtKind.USERS, sentence))
     return buckets, doubts
 
 
-def _doubts_about(holes: list[Span], base: State) -> Iterator[Doubt]:
+def _doubts_about(gaps: list[Span], base: State) -> Iterator[Doubt]:
     """Where a compaction is complete, a key has only its last put, so no other key can be affected."""
     joined: list[Span] = []
-    for start, end in holes:
+    for start, end in gaps:
         is_adjacent = bool(joined) and revision_at(start) <= revision_at(joined[-1][1]) + 1
         joined.append((joined.pop()[0] if is_adjacent else start, end))
     for start, end in joined:
@@ -223,13 +226,13 @@ def _doubts_about(holes: list[Span], base: State) -> Iterator[Doubt]:
         damaged = _damaged(first, last)
         if last and last < base.finished:
             sentence = f"{damaged}: keys that were last written then may be missing."
-            yield Doubt(Kind.LOST_KEYS, sentence, first, last)
+            yield Doubt(DoubtKind.LOST_KEYS, sentence, first, last)
         else:
             sentence = (
                 f"{damaged}: a key that was created, changed or deleted then, and "
                 "not since, may be missing, out of date, or back."
             )
-            yield Doubt(Kind.LOST_CHANGES, sentence, first, last)
+            yield Doubt(DoubtKind.LOST_CHANGES, sentence, first, last)
 
 
 def _damaged(first: int, last: int) -> str:
@@ -248,9 +251,9 @@ def _rewound(plan: Plan, log: Log) -> Iterator[State]:
     whether the replay is right.
     """
     base = plan.base
-    if not plan.holes or any(bucket not in base.buckets for bucket in _NEEDED):
+    if not plan.gaps or any(bucket not in base.buckets for bucket in _NEEDED):
         return
-    before = revision_at(plan.holes[0][0])
+    before = revision_at(plan.gaps[0][0])
     revision = index = 0
     for record in base.records(before - _ANCHOR_REVISIONS):
         if revision_at(record.place) >= before:
@@ -261,11 +264,9 @@ def _rewound(plan: Plan, log: Log) -> Iterator[State]:
         return
     if count_between(log.rule_changes, index, base.index):  # users and alarms have no history
         return
-    holes = without(base.holes, [(first_place(revision + 1), END)])
+    gaps = without(base.gaps, [(first_place(revision + 1), END)])
     buckets = base.buckets | {Bucket.LEASE: _leases_at(index, base, log)}
-    yield replace(
-        base, index=index, term=0, revision=revision, holes=holes, buckets=buckets, rewound_from=base
-    )
+    yield replace(base, index=index, term=0, revision=revision, gaps=gaps, buckets=buckets, rewound_from=base)
 
 
 def _leases_at(index: int, later: State, log: Log) -> dict[bytes, bytes]:

@@ -32,7 +32,9 @@ class Seen(NamedTuple):
     marks: tuple[int, ...]  # one for each directory; the report has said what they have lost
 
     def __str__(self) -> str:
-        return "-".join(f"{one:x}" for one in (self.cluster_id, self.term, self.last_index, *self.marks))
+        return "-".join(
+            f"{number:x}" for number in (self.cluster_id, self.term, self.last_index, *self.marks)
+        )
 
     @classmethod
     def parse(cls, text: str) -> Seen:
@@ -43,8 +45,8 @@ class Seen(NamedTuple):
 
 def seen_in(evidence: Evidence) -> Seen:
     """Returns what the check needs to know of the directories."""
-    members = [one for one in evidence.members if not one.is_blank]
-    cluster_id = max((one.log.cluster_id for one in members if one.log), default=0)
+    members = [member for member in evidence.members if not member.is_blank]
+    cluster_id = max((member.log.cluster_id for member in members if member.log), default=0)
     term, index = max(map(_newest_entry, members), default=(0, 0))
     return Seen(cluster_id, term, max([index, *map(_committed, members)]), tuple(map(_mark, members)))
 
@@ -96,7 +98,7 @@ def _committed(member: Remains) -> int:
 
 
 def _revision(member: Remains) -> int:
-    loose = (one.loose_revision for one in member.databases)
+    loose = (database.loose_revision for database in member.databases)
     return max([0, *loose, *(state.revision for state in member.states)])
 
 

@@ -61,7 +61,7 @@ class Roster(NamedTuple):
             return Standing.BLANK
         if member.id in self.removed:
             return Standing.REMOVED
-        if listed := next((one for one in self.members if one.id == member.id), None):
+        if listed := next((listed for listed in self.members if listed.id == member.id), None):
             return Standing.LEARNER if listed.is_learner else Standing.VOTER
         return Standing.JOINING if member.id and self.is_current else Standing.VOTER
 
@@ -83,7 +83,7 @@ def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
     """`states`: those of the members' history."""
     log, starts = evidence.log, sorted(_starts(evidence, states), key=lambda start: start.after_index)
     end = max([log.last_index, *(start.after_index for start in starts)])
-    known = {one.id: one for start in starts for one in start.membership.members}
+    known = {member.id: member for start in starts for member in start.membership.members}
     named = {member.id: member for start in starts for member in start.membership.members if member.name}
     reaching = [start for start in starts if log.has(start.after_index, end)]
     best = max(reaching, key=lambda start: start[:2], default=starts[-1] if starts else None)
@@ -108,9 +108,15 @@ def _starts(evidence: Evidence, states: Sequence[State]) -> Iterator[_Start]:
     for member in evidence.members:
         if member.log and member.log.is_from_start and member.log.is_etcds:
             yield _Start(True, 0, Membership())
-        yield from (_Start(True, index, one) for index, one in member.memberships.items() if one.members)
+        yield from (
+            _Start(True, index, membership)
+            for index, membership in member.memberships.items()
+            if membership.members
+        )
     for state in states:
-        listed, removed = (state.buckets.get(one, {}) for one in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED))
+        listed, removed = (
+            state.buckets.get(bucket, {}) for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED)
+        )
         with suppress(UnusableError):
             yield from [_Start(False, state.index, from_buckets(listed.values(), removed))] if listed else ()
 
@@ -128,7 +134,7 @@ def _after(start: _Start, changes: Sequence[Entry], known: dict[int, MemberInfo]
                 cluster.apply(store, decode_change(entry.data, sys.maxsize))
             else:
                 cluster.publish(store, PublishMember.FromString(split_proposal(entry.data)[3]))
-            known.update((one.id, one) for one in cluster.members())
-    known.update((one.id, one) for one in cluster.members())
+            known.update((member.id, member) for member in cluster.members())
+    known.update((member.id, member) for member in cluster.members())
     removed = (int(key, 16) for key, _ in store.scan(Bucket.MEMBERS_REMOVED))
     return Membership(tuple(cluster.members()), tuple(removed))

@@ -62,7 +62,7 @@ class _Sequence:
         self.revision = 0
         self.last_puts: deque[Record] = deque(maxlen=_LAST_PUTS)
         self._uncompacted = first_place(max(1, compacted) + 1)
-        self._holes: list[Span] = []
+        self._gaps: list[Span] = []
         self._last, self._lost_from = -1, END
         self._keys: set[int] = set()  # their hashes
 
@@ -76,7 +76,7 @@ class _Sequence:
         if not is_next and min(self._lost_from, record.place) > self._uncompacted:
             self._lost_from = self._last + 1
         if self._lost_from < record.place:
-            self._holes.append((self._lost_from, record.place))
+            self._gaps.append((self._lost_from, record.place))
         self._last, self._lost_from, self.revision = record.place, END, revision_at(record.place)
         if record.mark:
             self._keys.add(hash(record.key))
@@ -87,10 +87,10 @@ class _Sequence:
         """Whether it deletes a key that was never put, so that the key itself must be damaged."""
         if record.mark or not record.key or record.place < self._uncompacted:
             return False
-        return not self._holes and self._lost_from == END and hash(record.key) not in self._keys
+        return not self._gaps and self._lost_from == END and hash(record.key) not in self._keys
 
-    def holes(self) -> list[Span]:
-        return [*self._holes, (self._lost_from, END)] if self._lost_from < END else self._holes
+    def gaps(self) -> list[Span]:
+        return [*self._gaps, (self._lost_from, END)] if self._lost_from < END else self._gaps
 
 
 def read_database(file: File, progress: OnProgress) -> Database:
@@ -128,7 +128,7 @@ class _Reader:
             if states[0].has_checksums:
                 return Database(file.name, states[:1], [], self._loose, 0)
             damage.append("does not match the hash at its end")
-        is_mixed = len(states) < len(roots) or any(state.holes for state in states) or _disagree(states)
+        is_mixed = len(states) < len(roots) or any(state.gaps for state in states) or _disagree(states)
         if damage or is_mixed or self._ends_early:
             states += self._unreached_states(states)
         if file.bad_blocks:
@@ -149,8 +149,8 @@ class _Reader:
     def _describe(self, state: State | None) -> list[str]:
         if state is None:
             return ["has lost the root of its last commit"]
-        names = [BUCKET_NAMES[one].decode() for one in Bucket if one and one not in state.buckets]
-        if state.holes:
+        names = [BUCKET_NAMES[bucket].decode() for bucket in Bucket if bucket and bucket not in state.buckets]
+        if state.gaps:
             names.append("key")
         numbers = [*map(str, sorted(self._lost_pages))]
         more = f" and {len(numbers) - _NAMED_PAGES} more" if len(numbers) > _NAMED_PAGES else ""
@@ -256,7 +256,7 @@ class _Reader:
             return None
         with suppress(ValueError):  # damage, which is no reason to save nothing
             check_storage_version(meta.get(STORAGE_VERSION_KEY), self._file.name)
-        buckets = {one: self._bucket(one, roots[BUCKET_NAMES[one]]) for one in Bucket if one}
+        buckets = {bucket: self._bucket(bucket, roots[BUCKET_NAMES[bucket]]) for bucket in Bucket if bucket}
         finished = main_of(meta.get(FINISHED_COMPACTION_KEY, b""))
         state = State(
             file=self._file.name,
@@ -266,7 +266,7 @@ class _Reader:
             compacted=max(finished, main_of(meta.get(SCHEDULED_COMPACTION_KEY, b""))),
             finished=finished,
             revision=1,
-            holes=[],
+            gaps=[],
             buckets={bucket: pairs for bucket, pairs in buckets.items() if pairs is not None},
             records=lambda _: iter(()),
             has_checksums=self._pages.has_checksums,
@@ -292,11 +292,11 @@ class _Reader:
             for number in numbers[bisect_left(revisions, revision) :]:
                 node = root if isinstance(root, Node) else self._pages.node(number)
                 for record in self._records(node, part):
-                    if record and record.place > last and not span_with(state.holes, record.place):
+                    if record and record.place > last and not span_with(state.gaps, record.place):
                         last = record.place
                         yield record
 
-        state.holes, state.last_puts, state.records = sequence.holes(), [*sequence.last_puts], records
+        state.gaps, state.last_puts, state.records = sequence.gaps(), [*sequence.last_puts], records
         state.revision = max(1, state.compacted, sequence.revision)
         self._ends_early |= sequence.revision < state.compacted
         if state.has_lost_end and sequence.revision < state.compacted:  # it may be a tree from before
@@ -356,7 +356,9 @@ class _Reader:
 def _disagree(states: list[State]) -> bool:
     """Whether a root may be that of another tree: commits begin alike but for a compaction, and only grow."""
     beginnings = {next(state.records(0), None) for state in states}
-    return len(beginnings) > 1 or any(later.revision < one.revision for later, one in pairwise(states))
+    return len(beginnings) > 1 or any(
+        later.revision < earlier.revision for later, earlier in pairwise(states)
+    )
 
 
 def _no_part(_bucket: bytes, _key: bytes) -> bytes:

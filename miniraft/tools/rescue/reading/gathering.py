@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from miniraft.etcd_files.directory import (
     is_locked,
-    is_member_folder,
-    member_folder,
+    is_member_directory,
+    member_directory,
     received_keyspaces,
     segments_of,
     snap_files,
@@ -41,10 +41,12 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar:
     """Yields the evidence, with its files open. Raises RescueError, SnapshotError, FilesError, OSError."""
     with ExitStack() as opened:
         gatherer = _Gatherer(scratch, opened, bar)
-        places = [one for path in paths for one in gatherer.inputs(path, "directory")]
+        places = [place for path in paths for place in gatherer.inputs(path, "directory")]
         gatherer.input_count = len(places) + len(backups)
         members = _with_wal_dirs({place: gatherer.member(place) for place in places})
-        databases = [gatherer.database(one) for path in backups for one in gatherer.inputs(path, "backup")]
+        databases = [
+            gatherer.database(place) for path in backups for place in gatherer.inputs(path, "backup")
+        ]
         log = read_logs(gatherer.logs, bar.stage("reading the log", _LOG_SHARE))
         yield Evidence(members, databases, log)
         if changed := next((file for file in gatherer.files if file.has_changed()), None):
@@ -73,7 +75,7 @@ def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
 
 def _identity(place: Path) -> Path:
     """Returns the same path for a data directory and for the folders in it."""
-    return (member_folder(place) if place.is_dir() else None) or place.resolve()
+    return (member_directory(place) if place.is_dir() else None) or place.resolve()
 
 
 class _Gatherer:
@@ -95,24 +97,33 @@ class _Gatherer:
         if place != path:
             self._names[str(place)] = self._name(path)
         found = inputs_in(place) if place.is_dir() else [place]
-        folders = [one for one in found if one.is_dir()]
-        found = folders if folders and kind == "directory" else [one for one in found if one not in folders]
+        directories = [entry for entry in found if entry.is_dir()]
+        found = (
+            directories
+            if directories and kind == "directory"
+            else [entry for entry in found if entry not in directories]
+        )
         if not found and kind == "directory" and place.is_dir() and _is_emptied(place):
             found = [place]
         if not found:
-            wanted = "member/snap, member/wal or a db file" if kind == "directory" else "a snapshot"
-            raise RescueError(f"{path} has no data of etcd or miniraft: name a folder with {wanted}")
-        for one in found:
-            if one != place and one.is_file():  # it may be packed itself
-                yield from self.inputs(one, kind)
-            elif (whole := _identity(one)) not in self._seen:  # a second name is no second copy
+            expected = "member/snap, member/wal or a db file" if kind == "directory" else "a snapshot"
+            raise RescueError(f"{path} has no data of etcd or miniraft: name a folder with {expected}")
+        for path_inside in found:
+            if path_inside != place and path_inside.is_file():  # it may be packed itself
+                yield from self.inputs(path_inside, kind)
+            elif (whole := _identity(path_inside)) not in self._seen:  # a second name is no second copy
                 self._seen.add(whole)
-                yield one
+                yield path_inside
 
     def _name(self, path: Path) -> str:
         text = str(path)
         return next(
-            (name + text[len(one) :] for one, name in self._names.items() if text.startswith(one)), text
+            (
+                name + text[len(original) :]
+                for original, name in self._names.items()
+                if text.startswith(original)
+            ),
+            text,
         )
 
     def _open(self, path: Path) -> File:
@@ -127,14 +138,19 @@ class _Gatherer:
         """`path`: a data directory, a folder in it, a copy of such a folder, or a db file."""
         if not path.is_dir():
             return Remains(self._name(path), True, [self.database(path)], True, None, {})
-        member = member_folder(path)  # refuses a newer format
+        member = member_directory(path)  # refuses a newer format
         snap = wal = path
-        if member is not None and is_member_folder(member):
+        if member is not None and is_member_directory(member):
             shown = next(
-                (one for one in (path / "member", path, path.parent) if one.resolve() == member), member
+                (
+                    candidate
+                    for candidate in (path / "member", path, path.parent)
+                    if candidate.resolve() == member
+                ),
+                member,
             )
             snap, wal = shown / "snap", shown / "wal"
-        segments = [wal / one.name for one in segments_of(wal)]
+        segments = [wal / segment.name for segment in segments_of(wal)]
         is_in_use = any(map(is_locked, (snap / "db", *segments[-1:], snap.parent.absolute().parent / "lock")))
         log, received = self._log(wal), received_keyspaces(snap)[-1:]
         snaps = {self._name(file): _snap_file(file) for file in snap_files(snap)}
@@ -145,7 +161,7 @@ class _Gatherer:
             has_database=(snap / "db").is_file(),
             log=log.facts if log else None,
             snap_files={name: index for name, (index, _) in snaps.items()},
-            memberships={index: one.membership for index, one in snaps.values()},
+            memberships={index: snapshot.membership for index, snapshot in snaps.values()},
             unplaced_ids=max(snaps.values())[1].unplaced_ids if snaps else (),
             has_v2_keys=bool(snaps) and max(snaps.values())[1].has_v2_keys,
             is_in_use=is_in_use,
@@ -159,7 +175,11 @@ class _Gatherer:
         return found
 
     def _log(self, wal: Path) -> LogFiles | None:
-        files = {one: self._open(wal / one.name) for one in segments_of(wal) if (wal / one.name).is_file()}
+        files = {
+            segment: self._open(wal / segment.name)
+            for segment in segments_of(wal)
+            if (wal / segment.name).is_file()
+        }
         for segment in reversed(files):
             if (broken := wal / f"{segment.name}.broken").is_file():
                 return repaired_log(self._name(wal), files, segment, self._open(broken))
@@ -167,14 +187,17 @@ class _Gatherer:
 
 
 def _has_no_data(member: Remains) -> bool:
-    is_empty = all(one.states and not one.damage and one.loose_revision <= 1 for one in member.databases)
+    is_empty = all(
+        database.states and not database.damage and database.loose_revision <= 1
+        for database in member.databases
+    )
     has_more = any(state.revision > 1 or state.buckets.get(Bucket.AUTH_USERS) for state in member.states)
     return is_empty and not (has_more or member.snap_files)
 
 
-def _is_emptied(folder: Path) -> bool:
+def _is_emptied(directory: Path) -> bool:
     """Whether a folder has nothing but what a new volume has, or a member's first moments leave."""
-    return all(one.name in _OF_A_NEW_VOLUME for one in folder.iterdir())
+    return all(entry.name in _OF_A_NEW_VOLUME for entry in directory.iterdir())
 
 
 def _owner(path: Path) -> str:

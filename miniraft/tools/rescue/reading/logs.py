@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from miniraft.etcd_files import UnusableError
 from miniraft.etcd_files.log.entries import ApplySettings, translate, writes_v2_key
-from miniraft.etcd_files.log.wal import Hole, RecordReader
+from miniraft.etcd_files.log.wal import Gap, RecordReader
 from miniraft.member.commands import RequestKind
 from miniraft.member.position import FIRST_TERM
 from miniraft.member.proposals import split_proposal
@@ -51,7 +51,7 @@ _SETS_VERSION = re.compile(rb"\x12\x03PUT\x1a\x0a/0/version\x22.(3\.[0-9])\.")  
 _MAX_VERSION_ENTRY_BYTES = 100
 
 
-class Found(NamedTuple):
+class LogCandidate(NamedTuple):
     """An entry in one member's log."""
 
     entry: Entry
@@ -62,42 +62,42 @@ class Found(NamedTuple):
 class LogFiles:
     """The segments of one member."""
 
-    def __init__(self, folder: str, files: dict[Segment, File], *, is_repaired: bool = False) -> None:
+    def __init__(self, directory: str, files: dict[Segment, File], *, is_repaired: bool = False) -> None:
         """`is_repaired`: etcd has cut the last file itself."""
         self._files, self._is_repaired = files, is_repaired
         self._is_etcds = not any(map(_is_own_segment, files.values()))
         self.size_bytes = sum(file.size_bytes for file in files.values())
         self.done_bytes = 0
-        self.facts = MemberLog(folder, self._is_etcds)
+        self.facts = MemberLog(directory, self._is_etcds)
 
-    def entries(self, index: int, facts: MemberLog) -> Iterator[Found]:
+    def entries(self, index: int, facts: MemberLog) -> Iterator[LogCandidate]:
         """Yields entries in ascending order, from before `index` on. Notes in `facts` what it sees."""
-        commits, before_hole, holes = Commits(), list[Found](), 0
+        commits, before_gap, gaps = Commits(), list[LogCandidate](), 0
 
-        def in_order(entry: Entry, *, is_committed: bool) -> Iterator[Found]:
-            yield from (one for one in before_hole if one.entry.index < entry.index)
-            before_hole.clear()
-            yield Found(entry, is_committed, (facts, holes))
+        def in_order(entry: Entry, *, is_committed: bool) -> Iterator[LogCandidate]:
+            yield from (held for held in before_gap if held.entry.index < entry.index)
+            before_gap.clear()
+            yield LogCandidate(entry, is_committed, (facts, gaps))
 
         for record in self._records(index, facts):
-            if isinstance(record, Hole):
+            if isinstance(record, Gap):
                 if commits.pending:
-                    before_hole[:] = (
-                        one for one in before_hole if one.entry.index < commits.pending[0].index
+                    before_gap[:] = (
+                        held for held in before_gap if held.entry.index < commits.pending[0].index
                     )
-                before_hole += (Found(entry, False, (facts, holes)) for entry in commits.pending)
+                before_gap += (LogCandidate(entry, False, (facts, gaps)) for entry in commits.pending)
                 commits.pending.clear()
-                holes += 1
+                gaps += 1
                 continue
-            _note(facts, record, is_after_hole=bool(holes))
+            _note(facts, record, is_after_gap=bool(gaps))
             for entry in commits.of((record,)):
                 if entry.kind != SNAPSHOT:
                     yield from in_order(entry, is_committed=True)
         for entry in commits.pending:
             yield from in_order(entry, is_committed=False)
-        yield from before_hole
+        yield from before_gap
 
-    def _records(self, index: int, facts: MemberLog) -> Iterator[Record | Hole]:
+    def _records(self, index: int, facts: MemberLog) -> Iterator[Record | Gap]:
         segments, reader = [*self._files], RecordReader()
         start = max(0, sum(segment.first_index <= index for segment in segments) - 2)
         expected, self.done_bytes = segments[start].sequence, 0
@@ -105,7 +105,7 @@ class LogFiles:
             file, is_last = self._files[segment], segment == segments[-1]
             if segment.sequence != expected:
                 facts.damage.append(f"the file before {file.name} is missing")
-                yield Hole(0, 0, is_at_end=False)
+                yield Gap(0, 0, is_at_end=False)
             data = _written_part(file)
             try:
                 if self._is_etcds:
@@ -116,7 +116,7 @@ class LogFiles:
             except (UnusableError, ValueError) as error:
                 facts.damage.append(f"{file.name} has a record that cannot be understood: {error}")
                 facts.bad_end = facts.damage[-1] if is_last else ""
-                yield Hole(0, 0, is_at_end=True)
+                yield Gap(0, 0, is_at_end=True)
             if reader.owner:
                 facts.cluster_id, facts.member_id = reader.owner
             expected = segment.sequence + 1
@@ -125,17 +125,17 @@ class LogFiles:
         self,
         file: File,
         data: bytes,
-        found: Iterator[tuple[int, Record | Hole | None]],
+        found: Iterator[tuple[int, Record | Gap | None]],
         facts: MemberLog,
         *,
         is_last: bool,
-    ) -> Iterator[Record | Hole]:
+    ) -> Iterator[Record | Gap]:
         done_bytes, bad_end = self.done_bytes, ""
         for offset, record in found:
             self.done_bytes = done_bytes + offset
-            if isinstance(record, Hole) and record.is_at_end:
+            if isinstance(record, Gap) and record.is_at_end:
                 bad_end = f"{file.name} ends with a damaged or incomplete record, at offset {offset:,}"
-            elif isinstance(record, Hole):
+            elif isinstance(record, Gap):
                 facts.damage.append(f"{file.name} is damaged from offset {offset:,} to {record.end:,}")
             if record is not None:
                 yield record
@@ -143,7 +143,7 @@ class LogFiles:
         written_bytes = end_of_nonzero(data, 0)
         if not written_bytes:
             bad_end = f"{file.name} is empty"
-            yield Hole(0, 0, is_at_end=True)
+            yield Gap(0, 0, is_at_end=True)
         elif is_last and not bad_end and self._may_be_cut(file.size_bytes, written_bytes):
             bad_end = f"{file.name} lacks the free space of a last file: it was cut, or the next is missing"
         if is_last:
@@ -179,7 +179,7 @@ def _own_headers(data: bytes, start: int) -> Iterator[int]:
         offset = data.find(own.MAGIC_BYTES, offset + 1)
 
 
-def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | Hole | None]]:
+def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | Gap | None]]:
     """Like `RecordReader.salvage`, for miniraft's format, in which each record can be verified alone."""
     offset, written_end = 0, end_of_nonzero(data, 0)
     while offset < written_end:
@@ -187,7 +187,7 @@ def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | 
         payload = own.decode_payload(data, offset, header) if header else None
         if header is None or payload is None:
             end = next(_own_headers(data, offset + (header.record_bytes if header else 1)), written_end)
-            yield offset, Hole(offset, end, is_at_end=end == written_end)
+            yield offset, Gap(offset, end, is_at_end=end == written_end)
             offset = end
             continue
         if header.kind == own.RecordKind.SEGMENT:
@@ -200,7 +200,7 @@ def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | 
         offset += header.record_bytes
 
 
-def _note(facts: MemberLog, record: Record, *, is_after_hole: bool) -> None:
+def _note(facts: MemberLog, record: Record, *, is_after_gap: bool) -> None:
     if isinstance(record, HardState):
         facts.commit = record.commit
     elif isinstance(record, Entry):
@@ -212,7 +212,7 @@ def _note(facts: MemberLog, record: Record, *, is_after_hole: bool) -> None:
             facts.last_v2_write_index = record.index
         if facts.is_etcds and record.term > FIRST_TERM and not facts.has_elected:
             # A restore leaves a marker before the first election, so there must be no hole before that.
-            facts.is_from_start = facts.first_index == 1 and not (is_after_hole or facts.is_restored)
+            facts.is_from_start = facts.first_index == 1 and not (is_after_gap or facts.is_restored)
         facts.has_elected |= record.term > FIRST_TERM
     elif record.index:
         facts.snapshots.append(record.index)
@@ -243,7 +243,7 @@ def is_clients_write(entry: Entry) -> bool:
 
 def untouched(log: LogFiles) -> MemberLog | None:
     """Returns the facts of a log that is intact, and to which no leader has ever written. Raises OSError."""
-    facts = MemberLog(log.facts.folder, log.facts.is_etcds)
+    facts = MemberLog(log.facts.directory, log.facts.is_etcds)
     if any(found.entry.term > FIRST_TERM for found in log.entries(0, facts)):
         return None
     return (
@@ -256,22 +256,22 @@ def read_logs(members: Sequence[LogFiles], progress: OnProgress) -> Log:
     """Reads all logs once, for their `facts` and a summary. Raises OSError."""
 
     def again(index: int) -> Iterator[Logged]:
-        streams = [one.entries(index, MemberLog("", one.facts.is_etcds)) for one in members]
+        streams = [member.entries(index, MemberLog("", member.facts.is_etcds)) for member in members]
         return _translated(_joined(streams, Log(again)), index)
 
     log = Log(again)
-    total_bytes = sum(one.size_bytes for one in members)
-    streams = [one.entries(0, one.facts) for one in members]
+    total_bytes = sum(member.size_bytes for member in members)
+    streams = [member.entries(0, member.facts) for member in members]
     for logged in _translated(_joined(streams, log), _MAX_INDEX):
         _summarize(log, logged)
-        progress(sum(one.done_bytes for one in members), total_bytes + 1)
+        progress(sum(member.done_bytes for member in members), total_bytes + 1)
     progress(1, 1)
     return log
 
 
-def _joined(streams: Sequence[Iterator[Found]], log: Log) -> Iterator[Found]:
+def _joined(streams: Sequence[Iterator[LogCandidate]], log: Log) -> Iterator[LogCandidate]:
     """Yields one entry for each index that any member has. Notes a contradiction in `log`."""
-    held: list[Found] = []  # not known to be committed
+    held: list[LogCandidate] = []  # not known to be committed
     term = 0
     merged = heapq.merge(*streams, key=lambda found: found.entry.index)
     for index, group in groupby(merged, lambda found: found.entry.index):
@@ -280,24 +280,24 @@ def _joined(streams: Sequence[Iterator[Found]], log: Log) -> Iterator[Found]:
             log.conflict_index = log.conflict_index or index
         if (best.entry.term < term and not best.is_committed) or not 0 < index < _MAX_INDEX:
             continue
-        pieces = [one.piece for one in (best, *others) if one.entry.term == best.entry.term]
+        pieces = [copy.piece for copy in (best, *others) if copy.entry.term == best.entry.term]
         if held and best.entry.term != term and held[-1].piece not in pieces:
             held.clear()
         term = best.entry.term
         held.append(best)
         if best.is_committed:
-            yield from (one._replace(is_committed=True) for one in held)
+            yield from (copy._replace(is_committed=True) for copy in held)
             held.clear()
     yield from held
 
 
-def _contradict(best: Found, other: Found) -> bool:
+def _contradict(best: LogCandidate, other: LogCandidate) -> bool:
     if best.entry.term != other.entry.term:
         return other.is_committed
     return best.piece[0].is_etcds == other.piece[0].is_etcds and best.entry != other.entry
 
 
-def _translated(entries: Iterator[Found], applied_from: int) -> Iterator[Logged]:
+def _translated(entries: Iterator[LogCandidate], applied_from: int) -> Iterator[Logged]:
     """An entry that cannot be understood leaves a gap."""
     for entry, is_committed, (facts, _) in entries:
         settings = ApplySettings() if entry.index >= applied_from else _ONLY_LOOKED_AT
@@ -325,7 +325,7 @@ def _summarize(log: Log, logged: Logged) -> None:
     if entry_kind != EntryKind.NORMAL or not data:
         return
     request_id, kind, _, _ = split_proposal(data)
-    log.is_taken_over |= not (request_id or logged.is_etcds)
+    log.is_migrated |= not (request_id or logged.is_etcds)
     if kind in WRITING:
         log.writes.append(index)
     elif kind in _RULE_CHANGES:

@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
     from miniraft.etcd_files.salvage.files import File
     from miniraft.storage.log.segment import Segment
-    from miniraft.tools.rescue.reading.logs import Found
+    from miniraft.tools.rescue.reading.logs import LogCandidate
 
 
-def repaired_log(folder: str, files: dict[Segment, File], cut: Segment, broken: File) -> LogFiles:
+def repaired_log(directory: str, files: dict[Segment, File], cut: Segment, broken: File) -> LogFiles:
     """Returns the log as it was before the repair, unless the member has gone on. Raises OSError."""
-    later = LogFiles(folder, files, is_repaired=cut == max(files))
-    earlier_files = {one: file for one, file in files.items() if one < cut} | {cut: broken}
-    before, after = MemberLog(folder, is_etcds=True), MemberLog(folder, is_etcds=True)
+    later = LogFiles(directory, files, is_repaired=cut == max(files))
+    earlier_files = {segment: file for segment, file in files.items() if segment < cut} | {cut: broken}
+    before, after = MemberLog(directory, is_etcds=True), MemberLog(directory, is_etcds=True)
     terms = {
         found.entry.index: (found.entry.term, found.is_committed)
-        for found in LogFiles(folder, earlier_files).entries(cut.first_index, before)
+        for found in LogFiles(directory, earlier_files).entries(cut.first_index, before)
     }
     has_lost_commits = has_replaced = has_other_writes = has_gone_on = False
     for entry, _, _ in later.entries(cut.first_index, after):
@@ -40,28 +40,30 @@ def repaired_log(folder: str, files: dict[Segment, File], cut: Segment, broken: 
         has_gone_on |= entry.index > before.last_index and (is_write or entry.kind == EntryKind.CONFIG_CHANGE)
     if before.bad_end and not (has_gone_on or has_other_writes):
         # Nothing shows how many entries the damage has cost, so no later one can be put after them.
-        earlier = LogFiles(folder, earlier_files)
+        earlier = LogFiles(directory, earlier_files)
         earlier.facts.broken_file = broken.name
         return earlier
     later.facts.has_lost_end = bool(before.bad_end)
     if has_lost_commits and has_other_writes:
         later.facts.abandoned_file = broken.name
     elif has_lost_commits or (after.last_index <= before.last_index and not has_replaced):
-        return _Spliced(folder, earlier_files, later, broken.name)
+        return _Spliced(directory, earlier_files, later, broken.name)
     return later
 
 
 class _Spliced(LogFiles):
     """The log before the repair, and then the later entries that go beyond it."""
 
-    def __init__(self, folder: str, files: dict[Segment, File], later: LogFiles, broken_name: str) -> None:
-        super().__init__(folder, files)
+    def __init__(self, directory: str, files: dict[Segment, File], later: LogFiles, broken_name: str) -> None:
+        super().__init__(directory, files)
         self._later = later
         self.facts.broken_file = broken_name
 
-    def entries(self, index: int, facts: MemberLog) -> Iterator[Found]:
+    def entries(self, index: int, facts: MemberLog) -> Iterator[LogCandidate]:
         yield from super().entries(index, facts)
-        after, last_index = MemberLog(facts.folder, is_etcds=True), facts.last_index
-        yield from (one for one in self._later.entries(last_index, after) if one.entry.index > last_index)
+        after, last_index = MemberLog(facts.directory, is_etcds=True), facts.last_index
+        yield from (
+            later for later in self._later.entries(last_index, after) if later.entry.index > last_index
+        )
         if after.last_index > last_index:
             facts.last_term, facts.last_index, facts.commit = after.last_term, after.last_index, after.commit

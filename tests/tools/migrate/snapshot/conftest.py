@@ -107,9 +107,9 @@ def fill(client):
 @pytest.fixture(scope="session")
 def recorded(tmp_path_factory, other_programs):
     """The snapshot of the real etcd."""
-    folder = tmp_path_factory.mktemp("real")
-    path = folder / "snapshot.db"
-    with running_etcd(folder) as address, client_of(address) as client:
+    directory = tmp_path_factory.mktemp("real")
+    path = directory / "snapshot.db"
+    with running_etcd(directory) as address, client_of(address) as client:
         earlier = fill(client)
         result = Recorded(
             path, client.revision(), client.everything(), earlier, client.everything(earlier), client.hash()
@@ -137,8 +137,8 @@ def etcdutl_py(*arguments):
 
 
 @contextlib.contextmanager
-def serving_miniraft(folder, *flags):
+def serving_miniraft(directory, *flags):
     """Runs miniraft on `folder/data` and yields a client."""
-    server = running_server(folder, *flags, program=MINIRAFT, name="default")
+    server = running_server(directory, *flags, program=MINIRAFT, name="default")
     with server as address, client_of(address) as client:
         yield client

@@ -34,10 +34,10 @@ def filled_store(path, keys=200, value=b"value", applied_index=APPLIED_INDEX):
     return store
 
 
-def exported_snapshot(folder, **changes):
+def exported_snapshot(directory, **changes):
     """Exports a `filled_store` and returns the path of the snapshot."""
-    filled_store(folder / "source.db", **changes).close()
-    contents = StoreContents(folder / "source.db")
-    write_snapshot(contents, folder / "snapshot.db")
+    filled_store(directory / "source.db", **changes).close()
+    contents = StoreContents(directory / "source.db")
+    write_snapshot(contents, directory / "snapshot.db")
     contents.close()
-    return folder / "snapshot.db"
+    return directory / "snapshot.db"

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from miniraft.cli.console import Console
-from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.raft.entry import Entry
@@ -96,7 +96,7 @@ def test_status_of_empty_databases(tmp_path, etcd):
 
 
 def test_a_running_members_store_is_not_touched(data_dir, tmp_path):
-    lock = FolderLock(data_dir)
+    lock = DirectoryLock(data_dir)
     for arguments in (
         ("snapshot", "status", data_dir),
         ("hashkv", data_dir / "member" / "snap" / "db"),

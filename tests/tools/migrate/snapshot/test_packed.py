@@ -63,7 +63,7 @@ def test_the_database_is_found(tmp_path, data):
     assert the_input(tmp_path, data).read_bytes() == DATABASE
 
 
-def test_no_name_leads_out_of_the_scratch_folder(tmp_path):
+def test_no_name_leads_out_of_the_scratch_directory(tmp_path):
     files = {
         "link": str(tmp_path),
         "link/through": b"x",
@@ -94,10 +94,10 @@ def test_what_is_refused(tmp_path, monkeypatch, data, cause):
         the_input(tmp_path, data)
 
 
-def test_etcdutl_py_takes_a_folder_with_an_archive_and_leaves_nothing_behind(tmp_path, monkeypatch):
+def test_etcdutl_py_takes_a_directory_with_an_archive_and_leaves_nothing_behind(tmp_path, monkeypatch):
     for name in ("backups", "scratch"):
         (tmp_path / name).mkdir()
-    monkeypatch.setattr(packed, "scratch_folder", lambda: tmp_path / "scratch")
+    monkeypatch.setattr(packed, "scratch_directory", lambda: tmp_path / "scratch")
     (tmp_path / "backups" / "one.zip").write_bytes(zipped({"snapshot": DATABASE}))
     done = run_ours("snapshot", "status", str(tmp_path / "backups"), "-w", "json", run=run)
     assert f'"totalSize":{len(DATABASE)}' in done.out.decode()

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
-from miniraft.datadir.disk import FolderLock, RealDisk
+from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.identity import read_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.etcd_files.bolt.pages import BoltError
@@ -37,8 +37,8 @@ def restore(snapshot, data_dir, **changes):
     return restore_snapshot(RestoreRequest(snapshot=snapshot, data_dir=data_dir, **changes))
 
 
-def names(folder):
-    return sorted(path.name for path in folder.iterdir())
+def names(directory):
+    return sorted(path.name for path in directory.iterdir())
 
 
 def write_bolt_file(path, buckets):
@@ -79,9 +79,9 @@ def test_existing_data_is_never_overwritten(tmp_path):
 
 
 def test_restore_into_a_directory_left_by_a_failed_start(tmp_path):
-    folder = DataDirectory(tmp_path / "data")
-    folder.discard()
-    folder.release()
+    directory = DataDirectory(tmp_path / "data")
+    directory.discard()
+    directory.release()
     restore(exported_snapshot(tmp_path), tmp_path / "data")
     assert names(tmp_path / "data") == ["lock", "member"]
 
@@ -199,7 +199,7 @@ def test_a_copied_miniraft_store_can_be_restored(tmp_path):
 
 def test_a_concurrent_restore_is_refused(tmp_path):
     (tmp_path / "data").mkdir()
-    lock = FolderLock(tmp_path / "data")
+    lock = DirectoryLock(tmp_path / "data")
     (tmp_path / "data" / "restoring.tmp").mkdir()
     with pytest.raises(BlockingIOError):
         restore(exported_snapshot(tmp_path), tmp_path / "data")
@@ -227,7 +227,7 @@ def restore_members(cluster, snapshot, names):
     for name in names:
         restore(
             snapshot,
-            cluster.folder / name,
+            cluster.directory / name,
             name=name,
             initial_cluster=initial_cluster,
             initial_advertise_peer_urls=cluster.peer_urls[name],
@@ -274,13 +274,13 @@ def test_the_lineage_depends_on_the_data_alone(tmp_path):
         restore(exported_snapshot(tmp_path / name, **changes), tmp_path / name / "data", bump_revision=bump)
         return read_identity(tmp_path / name / "data")
 
-    one, same = identity("one"), identity("same", applied_index=9000)
-    assert one.id != same.id
-    assert not one.is_established
+    original, same = identity("one"), identity("same", applied_index=9000)
+    assert original.id != same.id
+    assert not original.is_established
     # Members may be restored by different releases.
-    assert one.lineage == same.lineage == 7598900623
+    assert original.lineage == same.lineage == 7598900623
     others = identity("value", value=b"other"), identity("bumped", bump_revision=5)
-    assert len({one.lineage, *(other.lineage for other in others)}) == 3
+    assert len({original.lineage, *(other.lineage for other in others)}) == 3
 
 
 def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog):

@@ -30,10 +30,10 @@ def check_same(client, recorded):
 @pytest.fixture(scope="module")
 def restored(recorded, tmp_path_factory):
     """A miniraft data directory, restored from etcd's snapshot."""
-    folder = tmp_path_factory.mktemp("restored") / "data"
-    result = etcdutl_py("snapshot", "restore", recorded.path, "--data-dir", folder)
+    directory = tmp_path_factory.mktemp("restored") / "data"
+    result = etcdutl_py("snapshot", "restore", recorded.path, "--data-dir", directory)
     assert result.returncode == 0, result.stderr
-    return folder
+    return directory
 
 
 @pytest.fixture(scope="module")
@@ -156,7 +156,10 @@ def test_a_snapshot_names_no_version_that_an_etcd_would_refuse(tmp_path):
 def test_exporting_a_snapshot_removes_its_cluster_version(recorded, tmp_path):
     assert etcdutl_py("snapshot", "export", recorded.path, tmp_path / "new.db").returncode == 0
     with open_contents(recorded.path) as old, open_contents(tmp_path / "new.db") as new:
-        assert [value_of(one, b"cluster", b"clusterVersion") for one in (old, new)] == [b"3.5.0", None]
+        assert [value_of(snapshot, b"cluster", b"clusterVersion") for snapshot in (old, new)] == [
+            b"3.5.0",
+            None,
+        ]
     assert (
         etcdutl("snapshot", "restore", tmp_path / "new.db", "--data-dir", tmp_path / "data").returncode == 0
     )
@@ -183,8 +186,8 @@ def test_etcdutl_refuses_a_truncated_export(exported, tmp_path, missing_bytes, m
 
 def test_bump_revision_matches_etcdutl(recorded, tmp_path):
     flags = ("--bump-revision", "1000000", "--mark-compacted")
-    for run, folder in ((etcdutl, tmp_path / "theirs"), (etcdutl_py, tmp_path / "ours")):
-        result = run("snapshot", "restore", recorded.path, "--data-dir", folder / "data", *flags)
+    for run, directory in ((etcdutl, tmp_path / "theirs"), (etcdutl_py, tmp_path / "ours")):
+        result = run("snapshot", "restore", recorded.path, "--data-dir", directory / "data", *flags)
         assert result.returncode == 0, result.stderr
     bumped = recorded.revision + 1_000_000
     answers = []

@@ -29,7 +29,7 @@ class Backup(Drill):
     def prepare(self) -> None:
         self.start_cluster([self.cp1])
         self.put_keys()
-        self.save_snapshot((self.site.folder / FILE).with_name("last-week.db"))
+        self.save_snapshot((self.site.directory / FILE).with_name("last-week.db"))
         self.put_keys(["/registry/deployments/shop/search"])
 
     def task(self) -> str:
@@ -57,7 +57,7 @@ class Backup(Drill):
             """
 
     def check(self) -> str:
-        file = self.site.folder / FILE
+        file = self.site.directory / FILE
         if not file.is_file():
             raise Unsolved(
                 f"There is no file {FILE}. If `snapshot save` failed or hung, compare its endpoint and "

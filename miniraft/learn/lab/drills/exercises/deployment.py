@@ -28,7 +28,7 @@ class Deployment(Drill):
         self.site.facts["image"] = f"registry.example/web:{secrets.token_hex(4)}"
         self.kubernetes.create_deployment(self.site.facts["image"])
         self.judge.wait_for(lambda: self._expect_pods(1), WAIT_SECONDS)
-        self.save_snapshot(self.site.folder / FILE)
+        self.save_snapshot(self.site.directory / FILE)
         self.progress("deleting the Deployment")
         self.kubernetes.change("DELETE", f"{DEPLOYMENTS}/web")
         self.judge.wait_for(lambda: self._expect_pods(0), WAIT_SECONDS)

@@ -8,7 +8,7 @@ from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
-from miniraft.learn.lab.drills.pki import new_etcd_authority
+from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER
 
 TEMPLATE = "root/etcd.yaml"
@@ -34,11 +34,11 @@ class ExternalEtcd(Drill):
         hosts = self.nodes[1:]
         first, *others = (self.site.private / f"pki-{host.name}" for host in hosts)
         if self.site.cause == "own-authority":
-            new_etcd_authority(hosts, first)
+            new_etcd_ca(hosts, first)
         else:  # so that the names of the folders tell nothing
             shutil.copytree(self.site.etcd_credentials(self.cp1), first)
-        for folder in others:
-            shutil.copytree(first, folder)
+        for directory in others:
+            shutil.copytree(first, directory)
         for host in hosts:
             self.write_manifest(host.root / TEMPLATE, host, hosts)
             host.manifest.parent.mkdir(exist_ok=True)
@@ -124,10 +124,12 @@ class ExternalEtcd(Drill):
                     f"The etcd on {host.name} lacks the cluster's objects, such as the Secret `database`. "
                     "Stop the members, delete their data directories, and restore a snapshot of cp1 there."
                 )
-            voters = {url for one in self.judge.members(host) if not one.isLearner for url in one.peerURLs}
+            voters = {
+                url for member in self.judge.members(host) if not member.isLearner for url in member.peerURLs
+            }
             if self.cp1.peer_url in voters:
                 raise Unsolved("cp1 is still a member, and counts towards the majority. Remove it.")
-            if voters != {one.peer_url for one in hosts}:
+            if voters != {host.peer_url for host in hosts}:
                 raise Unsolved(
                     f"The hosts are not one cluster of three: {host.name} knows as voting members only "
                     f"{', '.join(sorted(voters))}. A restore needs --name, --initial-cluster and "
@@ -144,8 +146,8 @@ class ExternalEtcd(Drill):
             )
         if self.judge.containers()[self.cp1.name].state != control.ABSENT:
             raise Unsolved("etcd still runs on cp1. Move its manifest out of the manifests folder.")
-        authority = self.cp1.pki / "ca.crt"
-        is_untouched = pod.host_paths.get("etcd-cafile") == authority and not self.has_changed(authority)
+        ca = self.cp1.pki / "ca.crt"
+        is_untouched = pod.host_paths.get("etcd-cafile") == ca and not self.has_changed(ca)
         if is_untouched and "etcd-cafile" in self.kubernetes.etcd_problems(pod):
             raise Unsolved("The hosts have the data, but the API server cannot use them. Its log says why.")
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])

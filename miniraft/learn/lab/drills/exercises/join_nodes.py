@@ -13,7 +13,7 @@ from miniraft.learn.lab.drills.joining import SHARED_FILES, add_learner
 from miniraft.learn.lab.drills.judge import NotYet, Unsolved
 from miniraft.learn.lab.drills.kubernetes import api_context
 from miniraft.learn.lab.drills.logs import last_words
-from miniraft.learn.lab.drills.pki import new_etcd_authority
+from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER, BALANCER
 from miniraft.learn.lab.pki import write_certificates
 from miniraft.local.layout import HOST
@@ -77,7 +77,7 @@ class JoinNodes(Drill):
             node.manifest.parent.mkdir()
         self.start_control_plane(self._url)
         self.progress("starting the load balancer")
-        file = self.site.folder / CONFIGURATION
+        file = self.site.directory / CONFIGURATION
         file.parent.mkdir(parents=True)
         server = self._server_line(self.cp1)
         file.write_text(_TEMPLATE.format(host=HOST, port=self.site.balancer_port, server=server))
@@ -91,7 +91,7 @@ class JoinNodes(Drill):
         if self.site.cause == "old-member":
             self.judge.wait_for(lambda: add_learner(self, f"https://{HOST}:{cp3.metrics_port}"))
         else:
-            new_etcd_authority([cp3])
+            new_etcd_ca([cp3])
             write_certificates(cp3.pki.parent, None, cp3.name)
             (cp3.data / "member").mkdir(parents=True)
 
@@ -189,7 +189,7 @@ class JoinNodes(Drill):
         missing = [node for node in nodes if self._certificate(ports[node]) not in reached]
         if not missing:
             return
-        file = self.site.folder / CONFIGURATION
+        file = self.site.directory / CONFIGURATION
         summary = f"load balancer sends nothing to {' and '.join(node.name for node in missing)}"
         if any(f":{ports[node]}".encode() not in _content(file) for node in missing):
             raise Unsolved(f"The {summary}. {CONFIGURATION} needs a `server` line for each API server.")

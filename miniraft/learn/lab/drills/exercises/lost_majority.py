@@ -19,7 +19,7 @@ class LostMajority(Drill):
     def prepare(self) -> None:
         self.start_cluster(self.nodes)
         self.put_keys()
-        self.save_snapshot(self.site.folder / OLD_SNAPSHOT)
+        self.save_snapshot(self.site.directory / OLD_SNAPSHOT)
         self.put_keys(["/registry/deployments/shop/search", "/registry/secrets/shop/search"])
         self.destroy(*self.nodes[1:])
 

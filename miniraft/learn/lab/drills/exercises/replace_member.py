@@ -22,7 +22,7 @@ class ReplaceMember(Drill):
         self.start_cluster([cp1, cp2, cp3])
         self.put_keys()
         self.destroy(cp3)
-        self.write_manifest(self.site.folder / TEMPLATE, cp4, [cp4])
+        self.write_manifest(self.site.directory / TEMPLATE, cp4, [cp4])
         cp4.manifest.parent.mkdir()
         self.judge.expect_serving([cp1, cp2])
 

@@ -23,7 +23,7 @@ class Rescue(Drill):
     def prepare(self) -> None:
         self.start_cluster([self.cp1])
         self.put_keys()
-        self.save_snapshot(self.site.folder / OLD_SNAPSHOT)
+        self.save_snapshot(self.site.directory / OLD_SNAPSHOT)
         self.put_keys(_AFTER_BACKUP)
         self.progress("cutting the power")
         self.judge.close()

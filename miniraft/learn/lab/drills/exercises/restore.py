@@ -26,7 +26,7 @@ class Restore(Drill):
         self.cp1.manifest.write_text(text, encoding="utf-8")
         self.judge.expect_serving([self.cp1])
         self.put_keys()
-        self.save_snapshot(self.site.folder / FILE)
+        self.save_snapshot(self.site.directory / FILE)
         client = self.judge.client(self.cp1).idempotent()
         self.site.facts["revisions"] = self._revisions()
         client.delete(prefix("/registry/secrets/"))

@@ -94,8 +94,8 @@ class Scheduling(Drill):
     def _has_drawn_line(self) -> bool:
         """Returns whether the learner has yet to touch the line that is wrong."""
         program, right, wrong = FAULTS[self.site.cause]
-        sound = component_text(self.site, self.cp1, program)
-        drawn = set(sound.replace(right, wrong).splitlines()) - set(sound.splitlines())
+        correct = component_text(self.site, self.cp1, program)
+        drawn = set(correct.replace(right, wrong).splitlines()) - set(correct.splitlines())
         try:
             return drawn <= set(self.cp1.manifest_of(program).read_text("utf-8", "replace").splitlines())
         except OSError:
@@ -112,14 +112,14 @@ class Scheduling(Drill):
             raise self.symptom(SYMPTOM) from None
 
     def _expect_placed(self) -> None:
-        wanted = self.site.facts["replicas"]
+        desired = self.site.facts["replicas"]
         web = self.kubernetes.get(f"{DEPLOYMENTS}/web")
-        if not web or web["spec"]["replicas"] < wanted:
-            raise Unsolved(f"There must be a Deployment `web` with {wanted} replicas.")
+        if not web or web["spec"]["replicas"] < desired:
+            raise Unsolved(f"There must be a Deployment `web` with {desired} replicas.")
         pods = [
             pod for pod in self.kubernetes.pods() if pod["metadata"].get("labels", {}).get("app") == "web"
         ]
-        if len(pods) < wanted:
+        if len(pods) < desired:
             raise NotYet("pods are missing", "if that stays so, see `kubectl describe deployment web`")
         if not all(pod["spec"].get("nodeName") for pod in pods):
             raise NotYet("not all pods have a node", "if that stays so, see `kubectl describe pods`")

@@ -22,7 +22,7 @@ class Undo(Drill):
     def prepare(self) -> None:
         self.start_cluster([self.cp1])
         self.put_keys()
-        self.save_snapshot(self.site.folder / FILE)
+        self.save_snapshot(self.site.directory / FILE)
         self.put_keys([_AFTER_BACKUP])
         client = self.judge.client(self.cp1).idempotent()
         self.site.facts["revision"] = client.delete(prefix(_SECRETS)).revision - 1

@@ -46,7 +46,9 @@ def install(site: Site) -> None:
     site.stand_ins.mkdir()
     functions = site.stand_ins / FUNCTIONS_FILE
     functions.write_bytes(Path(__file__).with_name(FUNCTIONS_FILE).read_bytes())
-    command = python_command(f"from {__name__} import main; sys.exit(main(*sys.argv[1:]))", str(site.folder))
+    command = python_command(
+        f"from {__name__} import main; sys.exit(main(*sys.argv[1:]))", str(site.directory)
+    )
     for name in _PROGRAMS | _HIDDEN:
         (site.stand_ins / name).parent.mkdir(exist_ok=True)
         write_launcher(site.stand_ins / name, [*command, name])
@@ -68,11 +70,11 @@ def _current_node(site: Site) -> EtcdNode:
     raise ClusterError(f"this drill has no node {name}; go to another: ssh {site.nodes[0].name}")
 
 
-def main(folder: str, name: str, *words: str) -> int:
+def main(directory: str, name: str, *words: str) -> int:
     """Runs a stand-in, and returns its exit code. An error takes one line."""
     program = name.rpartition("/")[2]
     try:
-        site = load(Path(folder))
+        site = load(Path(directory))
         module = importlib.import_module(f"{__package__}.{(_PROGRAMS | _HIDDEN)[name]}")
         code: int | None = getattr(module, f"run_{program}")(site, _current_node(site), list(words))
         sys.stdout.flush()

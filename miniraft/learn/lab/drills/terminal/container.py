@@ -119,9 +119,9 @@ def _mounts(site: Site, node: EtcdNode) -> dict[str, str]:
     return {str(mount.inside): str(mount.host) for mount in manifest.mounts}
 
 
-def _run(line: list[str], variables: dict[str, str], folder: Path | None, stdin: int | None) -> int:
+def _run(line: list[str], variables: dict[str, str], directory: Path | None, stdin: int | None) -> int:
     signal.signal(signal.SIGINT, lambda *_: None)  # the command gets it too, and decides
-    code = subprocess.run(line, env=variables, cwd=folder, stdin=stdin, check=False).returncode
+    code = subprocess.run(line, env=variables, cwd=directory, stdin=stdin, check=False).returncode
     return code if code >= 0 else 128 - code
 
 
@@ -171,7 +171,7 @@ def _with_paths(site: Site, node: EtcdNode, words: list[str]) -> list[str]:
 
 def _locate(site: Site, node: EtcdNode, text: str) -> str:
     """Returns the place on this machine of an absolute path in the container, and other text as it is."""
-    if not text.startswith("/") or Path(text).is_relative_to(site.folder):
+    if not text.startswith("/") or Path(text).is_relative_to(site.directory):
         return text
     path = PurePosixPath(os.path.normpath("/" + text.lstrip("/")))
     mounts: dict[str, str] = json.loads(os.environ[_MOUNTS_VARIABLE])

@@ -60,13 +60,16 @@ def run_crictl(site: Site, node: EtcdNode, words: list[str]) -> int:
         case ["pods"]:
             _list_pods(node, _pods(site, node), flags)
         case ["images" | "image" | "img"]:
-            images = [ETCD_IMAGE, *(image_of(one, site.version) for one in COMPONENTS if site.version)]
+            images = [
+                ETCD_IMAGE,
+                *(image_of(component, site.version) for component in COMPONENTS if site.version),
+            ]
             print_table(("IMAGE", "TAG"), *(image.split(":") for image in images))
         case ["logs", wanted]:
             _print_log(site, node, wanted, flags)
         case ["stop" | "rm" as verb, *ids] if ids:
-            found = [_find(_pods(site, node), wanted) for wanted in ids]
-            running = [node.container(one.program) for one in found if one.is_running]
+            found = [_find(_pods(site, node), id_prefix) for id_prefix in ids]
+            running = [node.container(run.program) for run in found if run.is_running]
             if running and verb == "rm" and not flags.follow:  # here, -f is --force
                 raise ClusterError("the container is running; stop it first, or use rm -f")
             control.ask(site, restart=running)
@@ -89,8 +92,8 @@ def _execute(site: Site, node: EtcdNode, words: list[str]) -> int:
     flags = list(takewhile(lambda word: word.startswith("-"), words))
     if len(words) < len(flags) + 2:
         _PARSER.error()
-    wanted, *command = words[len(flags) :]
-    found = _find(_pods(site, node), wanted)
+    id_prefix, *command = words[len(flags) :]
+    found = _find(_pods(site, node), id_prefix)
     if found.program != ETCD or not found.is_running:
         raise ClusterError("a drill has exec only for etcd's running container; see: crictl ps --name etcd")
     return run_in_container(site, node, command, has_input=any("i" in flag for flag in flags))
@@ -121,26 +124,26 @@ def _matches(pattern: str | None, text: str) -> bool:
 def _list_containers(node: EtcdNode, pods: dict[str, ContainerStatus], flags: Namespace) -> None:
     state = (flags.state or ("" if flags.all else "running")).lower()
     found = [
-        one
+        run
         for program, pod in pods.items()
-        for one in _runs(program, pod)[-_LISTED_RUNS if pod.pid else -1 :]
-        if state in ("", one.state.lower())
+        for run in _runs(program, pod)[-_LISTED_RUNS if pod.pid else -1 :]
+        if state in ("", run.state.lower())
         and _matches(flags.name, program)
         and _matches(flags.namespace, "kube-system")
-        and one.pod_id.startswith(flags.pod or "")
+        and run.pod_id.startswith(flags.pod or "")
     ]
-    found = sorted(found, key=lambda one: -one.started_at)[: 1 if flags.latest else None]
+    found = sorted(found, key=lambda run: -run.started_at)[: 1 if flags.latest else None]
     if flags.quiet:
-        sys.stdout.writelines(f"{one.id}\n" for one in found)
+        sys.stdout.writelines(f"{run.id}\n" for run in found)
         return
     print_table(
         ("CONTAINER", "IMAGE", "CREATED", "STATE", "NAME", "ATTEMPT", "POD ID", "POD", "NAMESPACE"),
         *(
             (
-                *(one.id[:_SHORT], container_id(one.program, 0)[:_SHORT], ago(one.started_at), one.state),
-                *(one.program, one.number, one.pod_id[:_SHORT], f"{one.program}-{node.name}", "kube-system"),
+                *(run.id[:_SHORT], container_id(run.program, 0)[:_SHORT], ago(run.started_at), run.state),
+                *(run.program, run.number, run.pod_id[:_SHORT], f"{run.program}-{node.name}", "kube-system"),
             )
-            for one in found
+            for run in found
         ),
     )
 
@@ -164,28 +167,28 @@ def _list_pods(node: EtcdNode, pods: dict[str, ContainerStatus], flags: Namespac
     )
 
 
-def _find(pods: dict[str, ContainerStatus], wanted: str) -> Run:
+def _find(pods: dict[str, ContainerStatus], id_prefix: str) -> Run:
     """Returns the container whose id begins so. For one that is removed, the oldest of its pod."""
     found = []
     for program, pod in pods.items():
-        kept = {one.number: one for one in _runs(program, pod)}
+        kept = {run.number: run for run in _runs(program, pod)}
         numbers = range(max(kept, default=-1) + 1)
         found += [
             kept.get(number, kept[min(kept)])
             for number in numbers
-            if container_id(pod.pod_id, number).startswith(wanted)
+            if container_id(pod.pod_id, number).startswith(id_prefix)
         ]
     if len(found) != 1:
         raise ClusterError(
-            f"{wanted!r} is not the id of one container; see the first column of: crictl ps -a"
+            f"{id_prefix!r} is not the id of one container; see the first column of: crictl ps -a"
         )
     return found[0]
 
 
-def _print_log(site: Site, node: EtcdNode, wanted: str, flags: Namespace) -> None:
-    found = _find(_pods(site, node), wanted)
-    if not found.id.startswith(wanted):
-        sys.stderr.write(f"crictl: {wanted} has been removed; this is the log of attempt {found.number}\n")
+def _print_log(site: Site, node: EtcdNode, id_prefix: str, flags: Namespace) -> None:
+    found = _find(_pods(site, node), id_prefix)
+    if not found.id.startswith(id_prefix):
+        sys.stderr.write(f"crictl: {id_prefix} has been removed; this is the log of attempt {found.number}\n")
     file = run_file(node, found.program, found.pod_id, found.number - flags.previous)
     if not file.exists():
         raise ClusterError(f"there is no log {node.as_in_manifest(file)}; see: ls /var/log/pods")

@@ -20,7 +20,7 @@ _PARSER = Parser(
     values=("--cert-dir", "--kubeconfig", "--config"),
 )
 # Each certificate and its authority, by kubeadm's names
-_AUTHORITIES = {
+_CA_NAMES = {
     "apiserver": "ca",
     "apiserver-etcd-client": "etcd-ca",
     "apiserver-kubelet-client": "ca",
@@ -36,11 +36,11 @@ def run_kubeadm(site: Site, node: EtcdNode, words: list[str]) -> None:
     flags = _PARSER.parse_intermixed_args(words)
     if flags.cert_dir:  # that of any node, as the real kubeadm needed it in a drill
         node = _owner(site, node, flags.cert_dir)
-    present = [name for name in _AUTHORITIES if _file(node, name).exists()]
+    present = [name for name in _CA_NAMES if _file(node, name).exists()]
     match flags.words:
         case ["certs", "check-expiration"]:
             heads = ("CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY")
-            print_table(heads, *((name, *_expiry(node, name), _AUTHORITIES[name]) for name in present))
+            print_table(heads, *((name, *_expiry(node, name), _CA_NAMES[name]) for name in present))
         case ["certs", "renew", wanted]:
             if wanted not in (*present, "all"):
                 raise ClusterError(
@@ -53,19 +53,19 @@ def run_kubeadm(site: Site, node: EtcdNode, words: list[str]) -> None:
             _PARSER.error()
 
 
-def _owner(site: Site, current: EtcdNode, folder: str) -> EtcdNode:
-    given = Path(folder)
+def _owner(site: Site, current: EtcdNode, directory: str) -> EtcdNode:
+    given = Path(directory)
     if given == Path("/etc/kubernetes/pki"):
         return current
     for node in site.nodes:
         if given.resolve() == node.pki.parent:
             return node
-    raise ClusterError(f"{folder} is no node's pki folder; leave --cert-dir out")
+    raise ClusterError(f"{directory} is no node's pki folder; leave --cert-dir out")
 
 
 def _file(node: EtcdNode, name: str) -> Path:
-    folder = node.pki if name.startswith("etcd-") else node.pki.parent
-    return folder / f"{name.removeprefix('etcd-')}.crt"
+    directory = node.pki if name.startswith("etcd-") else node.pki.parent
+    return directory / f"{name.removeprefix('etcd-')}.crt"
 
 
 def _expiry(node: EtcdNode, name: str) -> tuple[str, str]:
@@ -79,6 +79,6 @@ def _expiry(node: EtcdNode, name: str) -> tuple[str, str]:
 
 def _renew(node: EtcdNode, name: str) -> None:
     try:
-        pki.renew(_file(node, name), _file(node, _AUTHORITIES[name]))
+        pki.renew(_file(node, name), _file(node, _CA_NAMES[name]))
     except CertificateError as error:
         raise ClusterError(f"{name} was not renewed: {error}") from None

@@ -94,7 +94,7 @@ def _is_active(site: Site, unit: str) -> bool:
 def _journal(site: Site, node: EtcdNode, unit: str, count: int | None, *, follows: bool) -> Iterator[str]:
     def goes_on() -> bool:
         sys.stdout.flush()
-        return follows and control.is_running(site.folder)
+        return follows and control.is_running(site.directory)
 
     control.ask(site)  # so that it has acted on the last edit
     file = journal_file(node) if unit == _KUBELET else site.log_file(unit)

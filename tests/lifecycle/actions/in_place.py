@@ -16,7 +16,7 @@ _QUOTA, _RENAME, _KILL = _FAILURES = (
 
 
 @dataclass
-class TakeOver(Action):
+class MigrateInPlace(Action):
     name: str
     failure: str
     number: signal.Signals
@@ -78,7 +78,7 @@ class TakeOver(Action):
 
 
 def _move_to_etcd(operator, members):
-    cluster, file = operator.cluster, operator.cluster.folder / "for-etcd.db"
+    cluster, file = operator.cluster, operator.cluster.directory / "for-etcd.db"
     snapshot, contents = cluster.until(lambda: take_snapshot(operator, operator.any_voter()), "a snapshot")
     file.write_bytes(snapshot)
     backup = Backup(file, contents, revision=0)

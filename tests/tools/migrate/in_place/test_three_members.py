@@ -7,9 +7,9 @@ import pytest
 from miniraft.pb import rpc_pb2 as pb
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.waiting import until
+from tests.tools.migrate.in_place.etcds import Session, real, start_etcd, start_miniraft, stop
+from tests.tools.migrate.in_place.rounds import run_round
 from tests.tools.migrate.snapshot.conftest import etcdutl_py
-from tests.tools.migrate.takeover.etcds import Session, real, start_etcd, start_miniraft, stop
-from tests.tools.migrate.takeover.rounds import run_round
 
 pytestmark = pytest.mark.programs
 
@@ -39,7 +39,7 @@ def three_etcds(processes, *flags):
 
 def keys_everywhere(members):
     served = [Session(member).served() for member in members]
-    assert len({(one["revision"], one["hash"]) for one in served}) == 1
+    assert len({(answer["revision"], answer["hash"]) for answer in served}) == 1
     return {pair.key for pair in served[0]["pairs"]}
 
 

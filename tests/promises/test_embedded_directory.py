@@ -11,7 +11,7 @@ import pytest
 from miniraft.client import prefix
 from miniraft.common.version import RELEASE
 from miniraft.embed import EmbeddedEtcd, EmbedError, connect, new_secret
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import MemberDirectory
 from tests.embed.helpers import addresses, program, wait_until_none_is_left
 from tests.promises.releases import export
 from tests.promises.stored import DATA
@@ -41,7 +41,7 @@ with EmbeddedEtcd(sys.argv[2]) as etcd:
 UNDO_TRIAL = """
 import sys
 sys.path.insert(0, sys.argv[1])
-from miniraft.embed.folder import Folder
+from miniraft.embed.directory import Folder
 
 folder = Folder(sys.argv[2])
 good = folder.read_settings()
@@ -51,27 +51,27 @@ print(folder.undo_trial(), good.id)
 
 
 @pytest.fixture
-def folder(tmp_path):
+def directory(tmp_path):
     with tarfile.open(DATA / "embedded" / "702f3490.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
-    return Folder(tmp_path / "data")
+    return MemberDirectory(tmp_path / "data")
 
 
-def test_its_settings_are_read_and_still_say_whose_data_it_is(folder):
-    assert folder.read_settings().id == folder.read_status().settings_id
-    recorded = folder.settings_file.read_bytes()
+def test_its_settings_are_read_and_still_say_whose_data_it_is(directory):
+    assert directory.read_settings().id == directory.read_status().settings_id
+    recorded = directory.settings_file.read_bytes()
     for words, name, secret in (("has another secret", "a", new_secret()), ("correct the name", "b", SECRET)):
         with pytest.raises(EmbedError, match=words):
-            EmbeddedEtcd(folder.root, name=name, members={name: "127.0.0.1:1"}, secret=secret).start()
-    assert folder.settings_file.read_bytes() == recorded
+            EmbeddedEtcd(directory.root, name=name, members={name: "127.0.0.1:1"}, secret=secret).start()
+    assert directory.settings_file.read_bytes() == recorded
 
 
 @pytest.mark.slow
-def test_the_same_member_serves_its_whole_history(folder):
-    with EmbeddedEtcd(folder.root, name="a", members=addresses("a"), secret=SECRET) as etcd:
+def test_the_same_member_serves_its_whole_history(directory):
+    with EmbeddedEtcd(directory.root, name="a", members=addresses("a"), secret=SECRET) as etcd:
         client = etcd.client.within(PATIENCE_SECONDS)
         for revision, pairs in HISTORY.items():
-            assert {one.key: one.value for one in client.get_range(prefix(""), revision=revision)} == pairs
+            assert {pair.key: pair.value for pair in client.get_range(prefix(""), revision=revision)} == pairs
         assert [member.id for member in client.cluster.members()] == [MEMBER_ID]
         assert client.put("k", "v").revision == 7
 
@@ -80,25 +80,25 @@ def test_the_same_member_serves_its_whole_history(folder):
 @pytest.mark.programs
 @needs_linux("finds processes in /proc")
 def test_a_worker_of_that_release_goes_on_with_todays_member(tmp_path):
-    folder = tmp_path / "data"
-    with program(OLD_WORKER, export("702f3490", tmp_path / "release"), folder) as old:
+    directory = tmp_path / "data"
+    with program(OLD_WORKER, export("702f3490", tmp_path / "release"), directory) as old:
         assert old.stdout.readline() == "2\n"
-        with connect(folder) as client:
+        with connect(directory) as client:
             assert client.within(PATIENCE_SECONDS).get("k").text == "old"
-        with EmbeddedEtcd(folder) as etcd:
-            until(lambda: Folder(folder).read_status().release == RELEASE)
+        with EmbeddedEtcd(directory) as etcd:
+            until(lambda: MemberDirectory(directory).read_status().release == RELEASE)
             etcd.client.within(PATIENCE_SECONDS).put("k", "new")
             assert old.communicate("\n")[0] == "new\n"
-    wait_until_none_is_left(folder)
+    wait_until_none_is_left(directory)
 
 
 @pytest.mark.slow
 @pytest.mark.programs
 def test_listen_outlasts_a_worker_of_0_7_that_fails_to_enter(tmp_path):
-    folder, listen = Folder(tmp_path), addresses("a")["a"]
-    folder.make()
+    directory, listen = MemberDirectory(tmp_path), addresses("a")["a"]
+    directory.make()
     settings = EmbeddedEtcd(tmp_path, name="a", members="a=h:1", secret=SECRET, listen=listen)._settings
-    folder.write_settings(settings)
+    directory.write_settings(settings)
     with program(UNDO_TRIAL, export("8d46536a", tmp_path / "release"), tmp_path) as old:
         assert old.stdout.read() == f"True {settings.id}\n"
-    assert folder.read_settings().listen == listen
+    assert directory.read_settings().listen == listen

@@ -8,7 +8,7 @@ from miniraft.common.histogram import Histogram, exponential
 from miniraft.member.apply import INTERNAL_COMMANDS
 from miniraft.member.commands import RequestKind, by_kind
 from miniraft.member.effects import CompactionFinished
-from miniraft.member.monitoring.figures import ApplyFigures, CompactionFigures, MemberFigures
+from miniraft.member.monitoring.counters import ApplyMetrics, CompactionMetrics, MemberMetrics
 from miniraft.member.reads import ReadRequests
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.read_index import ReadState
@@ -45,9 +45,9 @@ def test_every_kind_of_entry_has_etcds_name():
 
 def test_each_apply_is_timed_from_the_end_of_the_previous_one():
     clock, slow = Clock(), []
-    figures = ApplyFigures(clock, slow_seconds=0.1)
-    figures.on_slow = lambda operation, seconds: slow.append((operation, round(seconds, 3)))
-    figures.begin()
+    metrics = ApplyMetrics(clock, slow_seconds=0.1)
+    metrics.on_slow = lambda operation, seconds: slow.append((operation, round(seconds, 3)))
+    metrics.begin()
     for took, kind, error in (
         (0.001, "Put", None),
         (0.09, "Put", errors.LeaseNotFound()),
@@ -55,17 +55,17 @@ def test_each_apply_is_timed_from_the_end_of_the_previous_one():
         (0.01, "Compaction", errors.Compacted()),
     ):
         clock.now += took
-        figures.applied(kind, error)
+        metrics.applied(kind, error)
     clock.now += 1000.0
-    figures.begin()
+    metrics.begin()
     clock.now += 0.002
-    figures.applied("Put", None)
-    assert figures.succeeded["Put"].sum == pytest.approx(0.003)
-    assert figures.failed["Put"].count == 1
-    assert figures.succeeded["Compaction"].count == 1, "as in etcd"
-    assert set(figures.failed) == {"Put"}
+    metrics.applied("Put", None)
+    assert metrics.succeeded["Put"].sum == pytest.approx(0.003)
+    assert metrics.failed["Put"].count == 1
+    assert metrics.succeeded["Compaction"].count == 1, "as in etcd"
+    assert set(metrics.failed) == {"Put"}
     assert slow == [("Txn", 0.15)]
-    assert figures.slow_count == 1
+    assert metrics.slow_count == 1
 
 
 def test_all_members_count_what_they_apply():
@@ -76,10 +76,10 @@ def test_all_members_count_what_they_apply():
     cluster.pump()
     cluster.tick()
     for node in cluster.nodes:
-        figures = node.member.figures
-        assert figures.applies.succeeded["Put"].count == 5
-        assert figures.operations.puts == 5
-        assert figures.leader_changes == 1
+        metrics = node.member.metrics
+        assert metrics.applies.succeeded["Put"].count == 5
+        assert metrics.operations.puts == 5
+        assert metrics.leader_changes == 1
 
 
 # Waiting -------------------------------------------------------------------------------------
@@ -91,45 +91,45 @@ def test_a_timed_out_write_counts_as_a_failed_proposal():
     cluster.pump()
     cluster.tick(leader.config.request_timeout_ms // 100 + 1, [leader])
     assert leader.answers.error("lost") is not None
-    assert leader.member.figures.proposals_failed == 1
+    assert leader.member.metrics.proposals_failed == 1
 
 
 @pytest.fixture
-def figures():
-    return MemberFigures()
+def metrics():
+    return MemberMetrics()
 
 
 @pytest.fixture
-def reads(figures):
-    return ReadRequests(iter(range(1, 1000)).__next__, 100, 20, figures)
+def reads(metrics):
+    return ReadRequests(iter(range(1, 1000)).__next__, 100, 20, metrics)
 
 
-def test_an_unanswered_round_counts_as_slow_once(reads, figures):
+def test_an_unanswered_round_counts_as_slow_once(reads, metrics):
     for started in (0, 10, 20):
         reads.add(started, started)
         reads.ask(FakeRaft(), started)
     for now_ms in range(90, 130, 5):
         reads.take_expired(now_ms)
-    assert figures.read_rounds_slow == 1, "however many reads there were in it"
+    assert metrics.read_rounds_slow == 1, "however many reads there were in it"
     reads.add("later", 130)
     reads.take_expired(231)
-    assert figures.read_rounds_slow == 2
+    assert metrics.read_rounds_slow == 2
 
 
-def test_waiting_for_apply_does_not_count_as_a_slow_round(reads, figures):
+def test_waiting_for_apply_does_not_count_as_a_slow_round(reads, metrics):
     reads.add("a", 0)
     reads.ask(FakeRaft(), 0)
     reads.answered([ReadState(1, 50)], 0)
     assert reads.take_expired(100) == ["a"]
-    assert figures.read_rounds_slow == 0
+    assert metrics.read_rounds_slow == 0
 
 
-def test_a_round_sent_to_a_replaced_leader_counts_as_failed(reads, figures):
+def test_a_round_sent_to_a_replaced_leader_counts_as_failed(reads, metrics):
     reads.add("a", 0)
     reads.ask(FakeRaft(), 0)
     reads.leader_changed(2)
     reads.leader_changed(3)
-    assert figures.read_rounds_failed == 1
+    assert metrics.read_rounds_failed == 1
 
 
 def test_reads_of_a_member_are_counted():
@@ -140,7 +140,7 @@ def test_reads_of_a_member_are_counted():
     cluster.pump()
     cluster.tick(leader.config.request_timeout_ms // 100 + 1, [leader])
     assert leader.answers.error("lost") == errors.TimedOut
-    assert leader.member.figures.read_rounds_slow == 1
+    assert leader.member.metrics.read_rounds_slow == 1
 
 
 def test_status_reports_leader_indexes_and_pending_proposals():
@@ -160,19 +160,19 @@ def test_status_reports_leader_indexes_and_pending_proposals():
 # Compactions ---------------------------------------------------------------------------------
 def test_a_compaction_is_timed_slice_by_slice():
     clock = Clock()
-    figures = CompactionFigures(clock)
+    metrics = CompactionMetrics(clock)
     left = [True, True, False]
 
     def step(limit):
         clock.now += 0.003
         return left.pop(0)
 
-    while figures.time(step, 10):
+    while metrics.time(step, 10):
         clock.now += 0.5  # other work between the steps
-    assert figures.pause_ms.count == 3
-    assert figures.pause_ms.sum == pytest.approx(9)
-    assert figures.total_ms.count == 1
-    assert figures.total_ms.sum == pytest.approx(1009)
+    assert metrics.pause_ms.count == 3
+    assert metrics.pause_ms.sum == pytest.approx(9)
+    assert metrics.total_ms.count == 1
+    assert metrics.total_ms.sum == pytest.approx(1009)
 
 
 def test_a_finished_compaction_is_reported_with_its_hash():
@@ -191,5 +191,5 @@ def test_a_finished_compaction_is_reported_with_its_hash():
     notes = [note for effects in leader.effects for note in effects.notes]
     (finished,) = [note for note in notes if isinstance(note, CompactionFinished)]
     assert (finished.revision, finished.revision_hash.hash) == (8, expected)
-    assert leader.member.figures.operations.compacted_revisions == 6
-    assert leader.member.figures.compactions.total_ms.count == 1
+    assert leader.member.metrics.operations.compacted_revisions == 6
+    assert leader.member.metrics.compactions.total_ms.count == 1

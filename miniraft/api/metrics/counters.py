@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from miniraft.common.histogram import Histogram, exponential
-from miniraft.member.monitoring.figures import StorageFigures
+from miniraft.member.monitoring.counters import StorageMetrics
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -57,7 +57,7 @@ class Metrics:
     ) -> None:
         """`extensive` (`--metrics=extensive`) adds a latency histogram for each RPC."""
         self.is_extensive = extensive
-        self.storage = StorageFigures()
+        self.storage = StorageMetrics()
         self.peers = peers  # by member id
         self.process = process  # CPU, memory and file descriptors
 

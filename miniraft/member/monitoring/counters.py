@@ -29,10 +29,10 @@ def _no_clock() -> float:
 
 
 def _ignore_slow(_operation: str, _seconds: float) -> None:
-    """The default for `ApplyFigures.on_slow`."""
+    """The default for `ApplyMetrics.on_slow`."""
 
 
-class ApplyFigures:
+class ApplyMetrics:
     """Apply durations by command and outcome, and the number of slow requests."""
 
     __slots__ = (
@@ -97,7 +97,7 @@ class ApplyFigures:
         self.on_slow(operation, seconds)
 
 
-class CompactionFigures:
+class CompactionMetrics:
     """How long compactions take and block other work."""
 
     __slots__ = ("_began", "_clock", "pause_ms", "total_ms")
@@ -122,14 +122,14 @@ class CompactionFigures:
         return unfinished
 
 
-class MemberFigures:
+class MemberMetrics:
     """Counters and histograms of a member since it started."""
 
     def __init__(self, clock: Callable[[], float] = _no_clock, slow_seconds: float = 0.1) -> None:
         """`clock` returns seconds; by default, all durations are 0."""
         self.clock = clock
-        self.applies = ApplyFigures(clock, slow_seconds)
-        self.compactions = CompactionFigures(clock)
+        self.applies = ApplyMetrics(clock, slow_seconds)
+        self.compactions = CompactionMetrics(clock)
         self.hash_seconds = Histogram(_HASH_SECONDS)  # to hash the keyspace at a revision
         self.operations = OperationCounters()
         self.leader_changes = 0
@@ -146,7 +146,7 @@ class MemberFigures:
         failures[reason] = failures.get(reason, 0) + 1
 
 
-class StorageFigures:
+class StorageMetrics:
     """Durations and sizes of storage operations. Different fields may be updated by different threads."""
 
     def __init__(self) -> None:

@@ -18,7 +18,7 @@ from tests.support.free_ports import free_ports
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.requirements import require
 from tests.support.values import incompressible
-from tests.tools.migrate.takeover.etcds import (
+from tests.tools.migrate.in_place.etcds import (
     VERSIONS,
     Session,
     files_in,
@@ -183,7 +183,7 @@ def test_members_come_from_the_snap_file_and_the_entries_after_it(member, versio
     stop(member)
     expected = served_by_etcd_from_a_copy(member, version)
     assert len(expected["members"]) == 3
-    next(one for one in expected["members"] if moved == one.ID).isLearner = True
+    next(member for member in expected["members"] if moved == member.ID).isLearner = True
     assert miniraft(member).served() == expected
 
 
@@ -282,7 +282,7 @@ def test_a_keyspace_that_would_fill_the_quota_is_refused_with_the_quota_it_needs
     call = etcd(member, "3.5")
     value = incompressible(4200 if source == "log" else 7600)  # entries count twice, for what they may take
     for number in range(5):
-        puts = [pb.PutRequest(key=b"%d/%d" % (number, one), value=value) for one in range(100)]
+        puts = [pb.PutRequest(key=b"%d/%d" % (number, index), value=value) for index in range(100)]
         call.soon("KV/Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
     call.put(b"last")
     stop(member)
@@ -339,9 +339,9 @@ def test_a_part_on_a_disk_of_its_own_is_refused(member, kind, tmp_path):
 
 
 # Is killed at a step: halfway through the keyspace, or before a rename.
-_KILLED_TAKEOVER = """
+_KILLED_MIGRATION = """
 import itertools, os, pathlib, signal, sys
-from miniraft.tools.migrate.takeover.directory import take_over
+from miniraft.tools.migrate.in_place.directory import migrate_in_place
 from miniraft.etcd_files.log.entries import ApplySettings
 
 root, steps, rename = pathlib.Path(sys.argv[1]), itertools.count(), pathlib.Path.rename
@@ -352,7 +352,8 @@ def step():
 
 once = [step]
 pathlib.Path.rename = lambda path, target: step() or rename(path, target)
-take_over(root, root / "log", ApplySettings(), importing=lambda done, _: done and once and once.pop()())
+importing = lambda done, _: done and once and once.pop()()
+migrate_in_place(root, root / "log", ApplySettings(), importing=importing)
 """
 
 
@@ -370,7 +371,7 @@ def test_a_kill_at_any_step_is_harmless(member, tmp_path):
     for last_step in count():
         shutil.copytree(original, member.data)
         code = subprocess.run(
-            [sys.executable, "-c", _KILLED_TAKEOVER, member.data, str(last_step)]
+            [sys.executable, "-c", _KILLED_MIGRATION, member.data, str(last_step)]
         ).returncode
         if code == 0:
             break

@@ -1,6 +1,6 @@
 """Kills three real etcds under writes, and starts miniraft on their directories with the same flags.
 
-    python -m tests.tools.migrate.takeover.rounds --rounds 50
+    python -m tests.tools.migrate.in_place.rounds --rounds 50
 
 A round passes if no acknowledged write is missing or applied twice on any member, the members have the same
 hash, and their history up to the last acknowledged write is the one that etcd serves from a copy of the
@@ -26,7 +26,7 @@ from miniraft.pb import rpc_pb2 as pb
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
-from tests.tools.migrate.takeover.etcds import VERSIONS, Session, start_etcd, start_miniraft
+from tests.tools.migrate.in_place.etcds import VERSIONS, Session, start_etcd, start_miniraft
 
 _WRITERS = 6
 _DEATHS = ("all at once", "a follower first", "the leader first", "the followers first")
@@ -76,7 +76,7 @@ class Load:
                     call("KV/DeleteRange", pb.DeleteRangeRequest(key=b"scratch"))
                 if number % 3 == 0:
                     puts = (put, pb.PutRequest(key=b"scratch", value=key))
-                    txn = pb.TxnRequest(success=[pb.RequestOp(request_put=one) for one in puts])
+                    txn = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
                     answer = pb.TxnResponse.FromString(call("KV/Txn", txn))
                 else:
                     answer = pb.PutResponse.FromString(call("KV/Put", put))
@@ -85,13 +85,13 @@ class Load:
                 time.sleep(0.02)
 
 
-def run_round(folder, seed):
+def run_round(directory, seed):
     """Returns a line about the round. Raises AssertionError."""
     random = Random(seed)
     version, death = VERSIONS[seed % 2], _DEATHS[seed // 2 % len(_DEATHS)]
     flags = random.choice([(), ("--snapshot-count", str(random.randint(20, 200)))])
     compacts = random.random() < 0.5
-    with Processes(folder) as processes:
+    with Processes(directory) as processes:
         members = [processes.new(f"n{number}") for number in (1, 2, 3)]
         cluster = initial_cluster(*members)
         for member in members:
@@ -110,7 +110,7 @@ def run_round(folder, seed):
         last = max(load.acknowledged.values())
         behind = sum(_stored_revision(member) < last for member in members)
         for member in members:
-            shutil.copytree(member.data, folder / "copies" / member.name)
+            shutil.copytree(member.data, directory / "copies" / member.name)
 
         for member in random.sample(members, len(members)):
             start_miniraft(member, cluster, *flags)
@@ -120,13 +120,15 @@ def run_round(folder, seed):
             held = {pair.key: (pair.mod_revision, pair.version) for pair in member.pairs()}
             wrong = [key for key, written in load.acknowledged.items() if held.get(key) != (written, 1)]
             assert not wrong, f"{member.name} lacks {len(wrong)} acknowledged writes, such as {wrong[:3]}"
-            assert [(one.ID, one.name) for one in member.members()] == [(one.ID, one.name) for one in listed]
+            assert [(listed.ID, listed.name) for listed in member.members()] == [
+                (entry.ID, entry.name) for entry in listed
+            ]
         assert len({member.hash_kv(revision) for member in members}) == 1
         ours = members[0].hash_kv(last)
 
         for member in members:
             member.kill()
-            member.data = folder / "copies" / member.name
+            member.data = directory / "copies" / member.name
         for member in members:
             start_etcd(member, version, cluster, *flags)
         Session(members[0]).put(b"scratch")
@@ -166,13 +168,13 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="of the first round")
     arguments = parser.parse_args()
     for seed in range(arguments.seed, arguments.seed + arguments.rounds):
-        folder = Path(tempfile.mkdtemp(prefix="takeover-"))
+        directory = Path(tempfile.mkdtemp(prefix="takeover-"))
         try:
-            print(f"seed {seed}: {run_round(folder, seed)}", flush=True)
+            print(f"seed {seed}: {run_round(directory, seed)}", flush=True)
         except BaseException:
-            print(f"seed {seed} failed; its directories and logs are in {folder}", flush=True)
+            print(f"seed {seed} failed; its directories and logs are in {directory}", flush=True)
             raise
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
     print(f"{arguments.rounds} rounds passed")
 
 

@@ -11,9 +11,9 @@ def test_the_leader_counts_late_heartbeats(tmp_path):
         async with TestCluster(tmp_path, 3) as cluster:
             name = await cluster.wait_for_leader()
             leader = cluster.servers[name].node
-            before = leader.member.figures.heartbeats_late
+            before = leader.member.metrics.heartbeats_late
             time.sleep(0.1)  # noqa: ASYNC251 (blocks the loop for five heartbeats)
-            await eventually(lambda: leader.member.figures.heartbeats_late >= before + 2)
+            await eventually(lambda: leader.member.metrics.heartbeats_late >= before + 2)
 
     run_with_timeout(scenario())
 
@@ -24,7 +24,7 @@ def test_slow_applies_are_logged_at_most_once_a_second(tmp_path, logged):
         try:
             for number in range(20):
                 await put(server, f"k{number}", "v")
-            assert server.node.member.figures.applies.slow_count >= 20
+            assert server.node.member.metrics.applies.slow_count >= 20
         finally:
             await server.stop()
 

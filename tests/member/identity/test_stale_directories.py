@@ -7,7 +7,7 @@ import pytest
 from miniraft.member.identity.ids import new_identity
 from miniraft.member.identity.introduction import Introduction, Record
 from miniraft.member.identity.log_summary import LogSummary, are_out_of_order, contradicts, summarise
-from miniraft.member.identity.old_copies import is_old_copy
+from miniraft.member.identity.stale_directories import is_stale
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, Heartbeat
 from tests.member.harness import MemoryCluster
@@ -42,7 +42,7 @@ def test_a_member_that_cannot_record_a_recovery_stops():
 @pytest.mark.parametrize(("held_index", "is_copy"), [(5, True), (8, False), (None, False)])
 def test_a_copy_is_recognised_by_its_commit_index_however_long_its_log_is(held_index, is_copy):
     witness = Introduction(1, 2, "n2", records=(Record(1, held_index=8),))
-    assert is_old_copy(Introduction(1, 1, "n1", last_index=60, held_index=held_index), witness) == is_copy
+    assert is_stale(Introduction(1, 1, "n1", last_index=60, held_index=held_index), witness) == is_copy
 
 
 def test_a_member_reports_only_what_a_crash_cannot_take():
@@ -82,7 +82,7 @@ def test_a_member_that_its_leader_contradicts_says_what_to_do():
 
 def raft_with(entries, committed):
     """`entries`: a digit for the term, and a letter for the request, if any."""
-    log = [Entry(int(one[0]), index, 0, one[1:].encode()) for index, one in enumerate(entries.split(), 1)]
+    log = [Entry(int(word[0]), index, 0, word[1:].encode()) for index, word in enumerate(entries.split(), 1)]
     raft = Cluster(logs={1: log}, terms={1: 9})[1]
     raft.log.commit_to(committed)
     return raft

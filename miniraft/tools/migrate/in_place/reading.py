@@ -15,8 +15,8 @@ from miniraft.etcd_files.log.membership import decode_snap_file, from_buckets
 from miniraft.etcd_files.log.wal import LogReader
 from miniraft.etcd_files.snapshot.contents import BoltContents, applied_index, value_of
 from miniraft.etcd_files.versions import STORAGE_VERSION_KEY, NewerFormatError, check_storage_version
-from miniraft.tools.migrate.takeover import TakeoverError
-from miniraft.tools.migrate.takeover.conversion import EtcdMember
+from miniraft.tools.migrate.in_place import MigrationError
+from miniraft.tools.migrate.in_place.conversion import EtcdMember
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def locked(root: Path, wal: Path) -> Iterator[None]:
-    """Keeps etcd from starting on the directory. Raises TakeoverError if one is running there; OSError.
+    """Keeps etcd from starting on the directory. Raises MigrationError if one is running there; OSError.
 
     etcd has no lock file. It locks its keyspace, except while it defragments, and its last segments, with
     `flock` or `fcntl` depending on the file and the system. On Linux neither kind notices the other.
@@ -44,7 +44,7 @@ def locked(root: Path, wal: Path) -> Iterator[None]:
             except OSError as error:
                 if error.errno not in (errno.EAGAIN, errno.EACCES):
                     raise
-                raise TakeoverError(
+                raise MigrationError(
                     f"{root} is in use: an etcd has locked {path}. Nothing was changed. Stop that etcd, or "
                     "give this member a directory of its own with --data-dir"
                 ) from None
@@ -53,7 +53,7 @@ def locked(root: Path, wal: Path) -> Iterator[None]:
 
 @contextmanager
 def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[EtcdMember, Contents]]:
-    """Yields what an etcd left, and its keyspace. Raises TakeoverError, UnusableError, BoltError, OSError."""
+    """Yields what an etcd left, and its keyspace. Raises MigrationError, UnusableError, BoltError, OSError."""
     file = layout.keyspace_file(root)
     decoded = dict(filter(None, (decode_snap_file(path.read_bytes()) for path in snap_files(file.parent))))
     with ExitStack() as opened:
@@ -70,7 +70,7 @@ def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[E
 def _segments(root: Path, wal: Path) -> list[Path]:
     segments = segments_of(wal)
     if not segments:
-        raise TakeoverError(
+        raise MigrationError(
             f"{root} holds the keyspace of an etcd, but its log is not in {wal}. Nothing was changed. Start "
             "with the --wal-dir that etcd had. If the keyspace is a snapshot that was copied there, move it "
             "out and restore it: 'etcdutl-py snapshot restore FILE'. If etcd never got as far as serving "
@@ -94,14 +94,14 @@ def _read_log(
 
 
 def _is_3_6_or_later(keyspace: Contents) -> bool:
-    """Whether etcd 3.6 or later wrote the keyspace. Raises TakeoverError if a later one than 3.7 did."""
+    """Whether etcd 3.6 or later wrote the keyspace. Raises MigrationError if a later one than 3.7 did."""
     stored = value_of(keyspace, b"meta", STORAGE_VERSION_KEY)
     try:
         check_storage_version(stored, keyspace.path)
     except ValueError as error:
         raise UnusableError(f"{keyspace.path} has no valid storage version: {error}") from None
     except NewerFormatError as error:
-        raise TakeoverError(
+        raise MigrationError(
             f"{error.cause}. Nothing was changed. Downgrade that cluster first: "
             f"'etcdctl downgrade enable {API_VERSION}'"
         ) from None

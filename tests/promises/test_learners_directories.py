@@ -22,13 +22,16 @@ def old(tmp_path_factory):
 @pytest.fixture
 def old_drill(old, tmp_path):
     """A drill that the earlier release has started, and whose kubelet still runs."""
-    folder = tmp_path.resolve() / "my drill"
-    words = ["start", "backup", f"--data-dir={folder}", f"--base-port={free_ports(3)[0]}"]
+    directory = tmp_path.resolve() / "my drill"
+    words = ["start", "backup", f"--data-dir={directory}", f"--base-port={free_ports(3)[0]}"]
     try:
         subprocess.run([*old, "-m", "miniraft", "drill", *words], check=True, capture_output=True)
-        yield folder, json.loads((folder / ".drill/report.json").read_text())["containers"]["cp1"]["pid"]
+        yield (
+            directory,
+            json.loads((directory / ".drill/report.json").read_text())["containers"]["cp1"]["pid"],
+        )
     finally:
-        control.stop_kubelet(folder)
+        control.stop_kubelet(directory)
 
 
 def test_a_local_cluster_continues(old, tmp_path):
@@ -36,8 +39,8 @@ def test_a_local_cluster_continues(old, tmp_path):
 
 
 def test_a_drill_that_is_running_can_be_solved(old_drill):
-    folder, old_member = old_drill
-    learner = Learner(folder, None)
+    directory, old_member = old_drill
+    learner = Learner(directory, None)
     learner.told("There is no file")
     assert not process_exists(old_member)
     learner.follow_the_solution()
@@ -45,12 +48,12 @@ def test_a_drill_that_is_running_can_be_solved(old_drill):
 
 
 def test_a_drill_is_stopped_read_and_replaced(old_drill, tmp_path):
-    folder, old_member = old_drill
-    learner = Learner(folder, None)
+    directory, old_member = old_drill
+    learner = Learner(directory, None)
     assert learner.drill("stop") == "the drill has ended\n"
     assert not process_exists(old_member)
     assert "Back up etcd" in learner.drill("task")
     assert "starting the container" in learner.drill("logs", "cp1", "--tail=200")
-    assert "the drill has ended" in run_drill("check", "--data-dir", folder).stderr
+    assert "the drill has ended" in run_drill("check", "--data-dir", directory).stderr
     with started("backup", tmp_path) as again:
         assert again.container().state == "Running"

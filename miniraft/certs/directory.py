@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-FOLDER_MODE = 0o700
+DIRECTORY_MODE = 0o700
 KEY_MODE = 0o600
 CERTIFICATE_MODE = 0o644
 MAX_FILE_BYTES = 1 << 20
@@ -43,7 +43,7 @@ class Owner(NamedTuple):
     gid: int
 
 
-class Folder:
+class CertificateDirectory:
     """A folder of certificates and keys."""
 
     def __init__(self, path: Path, owner: Owner | None = None) -> None:
@@ -55,7 +55,7 @@ class Folder:
         """Creates the folder if it is missing, and locks it against other runs."""
         try:
             with contextlib.suppress(FileExistsError):  # a concurrent run may have just created it
-                self.path.mkdir(mode=FOLDER_MODE, parents=True)
+                self.path.mkdir(mode=DIRECTORY_MODE, parents=True)
                 self.set_owner()
             handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:

@@ -49,11 +49,11 @@ def real(program, *words, version="3.5"):
     assert done.returncode == 0, done.stderr
 
 
-def files_in(folder):
+def files_in(directory):
     """Returns the hash of each file below a folder."""
     return {
-        str(path.relative_to(folder)): hashlib.sha1(path.read_bytes()).hexdigest()
-        for path in folder.rglob("*")
+        str(path.relative_to(directory)): hashlib.sha1(path.read_bytes()).hexdigest()
+        for path in directory.rglob("*")
         if path.is_file()
     }
 
@@ -98,7 +98,8 @@ class Session:
         earliest = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=max(1, hashed.compact_revision))
         leases = [lease.ID for lease in self("Lease/LeaseLeases", pb.LeaseLeasesRequest()).leases]
         times = [
-            self("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=one, keys=True)) for one in leases
+            self("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease_id, keys=True))
+            for lease_id in leases
         ]
         users = self("Auth/UserList", pb.AuthUserListRequest()).users
         roles = self("Auth/RoleList", pb.AuthRoleListRequest()).roles
@@ -110,7 +111,7 @@ class Session:
             "pairs": list(found.kvs),
             "earliest pairs": list(self("KV/Range", earliest).kvs),
             "hash": (hashed.hash, hashed.compact_revision),
-            "leases": {one.ID: (one.grantedTTL, sorted(one.keys)) for one in times},
+            "leases": {answer.ID: (answer.grantedTTL, sorted(answer.keys)) for answer in times},
             "users": {
                 name: list(self("Auth/UserGet", pb.AuthUserGetRequest(name=name)).roles) for name in users
             },

@@ -43,7 +43,7 @@ class EmbedError(Exception):
     """An embedded member cannot start, or is not ready. The message says why, and what to do."""
 
 
-class Settings(NamedTuple):
+class EmbedSettings(NamedTuple):
     """What a member runs with. Alone, it has no members and no secret."""
 
     name: str
@@ -64,7 +64,7 @@ class Settings(NamedTuple):
         """The argument, or "". It has no field, because 0.7 would drop that when it undoes a trial."""
         return self.release.partition(" ")[2]
 
-    def marked(self, trial: str, listen: str) -> Settings:
+    def marked(self, trial: str, listen: str) -> EmbedSettings:
         """Returns them as this release writes them."""
         return self._replace(release=f"{RELEASE}+{trial} {listen}".strip())
 
@@ -89,7 +89,7 @@ class Status(NamedTuple):
     missing: str = ""  # the names of the other voters
 
 
-class Folder:
+class MemberDirectory:
     """Methods raise OSError."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -135,14 +135,14 @@ class Folder:
         """Whether the member has founded or joined a cluster."""
         return identity_file(self.root).exists()
 
-    def read_settings(self) -> Settings | None:
+    def read_settings(self) -> EmbedSettings | None:
         """Returns None if there are none."""
         try:
-            return Settings(**_read(self.settings_file, Settings._fields))
+            return EmbedSettings(**_read(self.settings_file, EmbedSettings._fields))
         except (FileNotFoundError, ValueError, TypeError):
             return None
 
-    def write_settings(self, settings: Settings) -> None:
+    def write_settings(self, settings: EmbedSettings) -> None:
         """Durable, because they also say whose data the folder has."""
         self._store_settings(json.dumps(settings._asdict()))
 
@@ -193,20 +193,20 @@ def _read(file: Path, known: tuple[str, ...]) -> dict[str, Any]:
     return {name: value for name, value in dict(json.loads(file.read_bytes())).items() if name in known}
 
 
-def _make_private(folder: Path, root: Path) -> None:
-    _make_durably(folder)
-    found = folder.lstat()
+def _make_private(directory: Path, root: Path) -> None:
+    _make_durably(directory)
+    found = directory.lstat()
     if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
         raise EmbedError(
-            f"{folder} is not a folder of this user: run all processes that share {root} as one user, and "
+            f"{directory} is not a folder of this user: run all processes that share {root} as one user, and "
             "make that its owner"
         )
     if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
-        folder.chmod(_PRIVATE_MODE)
+        directory.chmod(_PRIVATE_MODE)
 
 
-def _make_durably(folder: Path) -> None:
-    if not folder.is_dir():
-        _make_durably(folder.parent)
-        folder.mkdir(_PRIVATE_MODE, exist_ok=True)
-        system.sync_name(folder)
+def _make_durably(directory: Path) -> None:
+    if not directory.is_dir():
+        _make_durably(directory.parent)
+        directory.mkdir(_PRIVATE_MODE, exist_ok=True)
+        system.sync_name(directory)

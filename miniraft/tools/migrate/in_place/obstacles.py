@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 from miniraft.common import system
 from miniraft.datadir import layout
-from miniraft.tools.migrate.takeover import TakeoverError
+from miniraft.tools.migrate.in_place import MigrationError
 
 if TYPE_CHECKING:
-    from miniraft.tools.migrate.takeover.conversion import Conversion
+    from miniraft.tools.migrate.in_place.conversion import Conversion
 
 _REFUSED_SHARE = 0.9  # of the quota
 _ADVISED_SHARE = 0.8  # a member warns from here on
@@ -20,7 +20,7 @@ _GROWTH = 2  # with its revisions, and in a leaf that is not full, a pair may ta
 
 
 def check_movable(root: Path, wal: Path) -> None:
-    """Raises TakeoverError if a part of the folder `member` is on a disk of its own; OSError.
+    """Raises MigrationError if a part of the folder `member` is on a disk of its own; OSError.
 
     The mount or link would move to `member.etcd`. The new data would be on another disk than the operator
     chose, and after the next boot, etcd's files would be mounted over it.
@@ -43,7 +43,7 @@ def check_movable(root: Path, wal: Path) -> None:
             )
         else:
             continue
-        raise TakeoverError(
+        raise MigrationError(
             f"cannot take over etcd's data in {root}: {path} is {kind}, so the new data would not be on its "
             f"disk. Nothing was changed. {for_log if path in to_log else for_rest}"
         )
@@ -70,7 +70,7 @@ def _mount_id(path: Path) -> str:
 
 
 def check_quota(root: Path, conversion: Conversion, size_bytes: int, quota_bytes: int) -> None:
-    """Raises TakeoverError if a new keyspace of this size would leave too little of the quota.
+    """Raises MigrationError if a new keyspace of this size would leave too little of the quota.
 
     The advice doubles the quota, so that members of slightly different sizes name the same value.
     """
@@ -81,7 +81,7 @@ def check_quota(root: Path, conversion: Conversion, size_bytes: int, quota_bytes
     advised_bytes = 2 * quota_bytes
     while size_bytes >= _ADVISED_SHARE * advised_bytes:
         advised_bytes *= 2
-    raise TakeoverError(
+    raise MigrationError(
         f"cannot take over etcd's data in {root}: in miniraft's format the keyspace takes up to {size_bytes} "
         f"bytes, {100 * size_bytes // quota_bytes}% of the quota, and at 100% writes are rejected. Nothing "
         f"was changed. Start every member with --quota-backend-bytes={advised_bytes}"

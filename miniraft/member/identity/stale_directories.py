@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 
-def is_old_copy(subject: Introduction, witness: Introduction) -> bool:
+def is_stale(subject: Introduction, witness: Introduction) -> bool:
     """Returns whether the witness knows that the subject has had entries that it lacks."""
     record = witness.record_of(subject.member_id)
     if record is None:

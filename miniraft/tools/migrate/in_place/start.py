@@ -15,25 +15,25 @@ from miniraft.server.config import assembly
 from miniraft.server.config.remedies import with_remedy
 from miniraft.server.process import notify_systemd
 from miniraft.server.reporting import log
-from miniraft.tools.migrate.takeover import TakeoverError
-from miniraft.tools.migrate.takeover.directory import take_over
+from miniraft.tools.migrate.in_place import MigrationError
+from miniraft.tools.migrate.in_place.directory import migrate_in_place
 
 if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
-    from miniraft.tools.migrate.takeover.directory import TakenOver
+    from miniraft.tools.migrate.in_place.directory import Migrated
 
 _PROGRESS_SECONDS = 2.0
 _SYSTEMD_PATIENCE = "EXTEND_TIMEOUT_USEC=90000000"  # its default timeout for a start, from now on
 
 
-def take_over_at_start(config: ServerConfig) -> bool:
+def migrate_at_start(config: ServerConfig) -> bool:
     """Takes over the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
     log.event("info", "taking over the data directory of an etcd", data_dir=config.data_directory)
     started = time.monotonic()
     previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # removes the unfinished copy
     try:
         member = assembly.member_config(config, cluster_id=1, member_id=1)  # only its flags are needed
-        taken = take_over(
+        taken = migrate_in_place(
             Path(config.data_directory),
             Path(config.wal_dir) if config.wal_dir else None,
             ApplySettings(member.min_lease_ttl_seconds, config.bcrypt_cost, config.max_learners),
@@ -41,7 +41,7 @@ def take_over_at_start(config: ServerConfig) -> bool:
             _logged("copying etcd's keyspace"),
             quota_bytes=member.limits.effective_quota_bytes,
         )
-    except (TakeoverError, ValueError) as error:
+    except (MigrationError, ValueError) as error:
         log.event(
             "fatal",
             "cannot start",
@@ -65,7 +65,7 @@ def _logged(message: str) -> AtIntervals:
     return AtIntervals(_PROGRESS_SECONDS, report)
 
 
-def _report(taken: TakenOver, seconds: float) -> None:
+def _report(taken: Migrated, seconds: float) -> None:
     conversion, recovered = taken.conversion, taken.conversion.log
     for repair in recovered.repairs:
         log.event("warn", "left out the end of etcd's log", cause="wal-repaired", repair=repair)

@@ -5,5 +5,5 @@ refuses what would not work afterwards, `directory` replaces the files, and `sta
 """
 
 
-class TakeoverError(Exception):
+class MigrationError(Exception):
     """etcd's directory cannot be taken over. The message says why, and what to do."""

@@ -19,7 +19,7 @@ from miniraft.member.proposals import decode_proposal
 from miniraft.pb import etcd_files_pb2 as etcd
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.raft.entry import Entry
-from miniraft.tools.migrate.takeover.conversion import EtcdMember, convert
+from miniraft.tools.migrate.in_place.conversion import EtcdMember, convert
 
 SETTINGS = ApplySettings(bcrypt_cost=4)
 PUT = etcd.Request(put=pb.PutRequest(key=b"k", value=b"v" * 700).SerializeToString()).SerializeToString()

@@ -21,10 +21,10 @@ from miniraft.etcd_files.bolt.pages import BoltError
 from miniraft.etcd_files.snapshot.contents import SnapshotError
 from miniraft.etcd_files.snapshot.importing import Import
 from miniraft.member.position import store_config, store_position
-from miniraft.tools.migrate.takeover import TakeoverError
-from miniraft.tools.migrate.takeover.conversion import convert
-from miniraft.tools.migrate.takeover.obstacles import check_movable, check_quota
-from miniraft.tools.migrate.takeover.reading import locked, read_member
+from miniraft.tools.migrate.in_place import MigrationError
+from miniraft.tools.migrate.in_place.conversion import convert
+from miniraft.tools.migrate.in_place.obstacles import check_movable, check_quota
+from miniraft.tools.migrate.in_place.reading import locked, read_member
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -32,20 +32,20 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.etcd_files.log.entries import ApplySettings
     from miniraft.etcd_files.snapshot.contents import Contents
-    from miniraft.tools.migrate.takeover.conversion import Conversion
+    from miniraft.tools.migrate.in_place.conversion import Conversion
 
 _ORIGINAL_NAME = "member.etcd"
 _ENTRIES_IN_A_WRITE = 100  # a segment is exceeded by at most one write
 
 
-class TakenOver(NamedTuple):
+class Migrated(NamedTuple):
     """The result of a takeover."""
 
     conversion: Conversion
     original: Path  # etcd's `member` folder
 
 
-def take_over(
+def migrate_in_place(
     root: Path,
     wal: Path | None,
     settings: ApplySettings,
@@ -53,26 +53,26 @@ def take_over(
     importing: OnProgress = no_progress,
     *,
     quota_bytes: int = -1,
-) -> TakenOver:
-    """Converts the data directory of a stopped etcd. Blocks. Raises TakeoverError.
+) -> Migrated:
+    """Converts the data directory of a stopped etcd. Blocks. Raises MigrationError.
 
     `reading` reports on the log, `importing` on the keyspace. A negative `quota_bytes` is no quota.
     """
-    log_folder = wal or layout.default_log_folder(root)
+    log_directory = wal or layout.default_log_directory(root)
     try:
-        check_movable(root, log_folder)
+        check_movable(root, log_directory)
         remove_undecided(root, wal)
-        name = _unused_name(root, log_folder)
+        name = _unused_name(root, log_directory)
         with (
-            locked(root, log_folder),
+            locked(root, log_directory),
             new_directory(root, wal, set_aside=name) as directory,
-            read_member(root, log_folder, reading) as (etcd, keyspace),
+            read_member(root, log_directory, reading) as (etcd, keyspace),
         ):
             conversion = convert(etcd, settings)
             size_bytes = _write(directory, conversion, keyspace, importing)
             check_quota(root, conversion, size_bytes, quota_bytes)
     except (BoltError, UnusableError) as error:
-        raise TakeoverError(
+        raise MigrationError(
             f"cannot take over etcd's data in {root}: {error}. Nothing was changed. If the other members "
             "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
             "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'. "
@@ -80,16 +80,16 @@ def take_over(
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""
-        raise TakeoverError(f"cannot take over etcd's data in {root}: {error.message}{remedy}") from error
+        raise MigrationError(f"cannot take over etcd's data in {root}: {error.message}{remedy}") from error
     except BlockingIOError as error:
-        raise TakeoverError(f"{root}: {error.strerror}") from error
+        raise MigrationError(f"{root}: {error.strerror}") from error
     except InDoubtError as error:
-        raise TakeoverError(str(error)) from error
+        raise MigrationError(str(error)) from error
     except (OSError, DataDirectoryError) as error:
-        raise TakeoverError(
+        raise MigrationError(
             f"cannot take over etcd's data in {root}: {error}. {_advice(root, error)}"
         ) from error
-    return TakenOver(conversion, root / name)
+    return Migrated(conversion, root / name)
 
 
 def _advice(root: Path, error: Exception) -> str:
@@ -106,10 +106,10 @@ def _advice(root: Path, error: Exception) -> str:
     )
 
 
-def _unused_name(*folders: Path) -> str:
+def _unused_name(*directories: Path) -> str:
     """A directory that went back to etcd may hold the original of an earlier takeover."""
     names = (f"{_ORIGINAL_NAME}{number if number > 1 else ''}" for number in count(1))
-    return next(name for name in names if not any((folder / name).exists() for folder in folders))
+    return next(name for name in names if not any((directory / name).exists() for directory in directories))
 
 
 def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: OnProgress) -> int:

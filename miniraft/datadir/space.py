@@ -15,14 +15,14 @@ if TYPE_CHECKING:
 _FULL_BYTES = 64 << 10
 
 
-class NoRoomError(OSError):
+class OutOfSpaceError(OSError):
     """There is too little disk or address space. Nothing was changed, so another attempt is safe."""
 
 
-def free_disk_bytes(folder: Path) -> int:
+def free_disk_bytes(directory: Path) -> int:
     """Returns the space that this process can use on the disk of a folder; `sys.maxsize` if unknown."""
     try:
-        space = os.statvfs(folder)
+        space = os.statvfs(directory)
     except OSError:
         return sys.maxsize
     if not space.f_blocks:  # some file systems report no size
@@ -30,21 +30,21 @@ def free_disk_bytes(folder: Path) -> int:
     return (space.f_bfree if os.geteuid() == 0 else space.f_bavail) * space.f_frsize
 
 
-def is_disk_full(folder: Path) -> bool:
+def is_disk_full(directory: Path) -> bool:
     """Whether a failed write can be blamed on the disk being full."""
     try:
-        space = os.statvfs(folder)
+        space = os.statvfs(directory)
     except OSError:
         return False
     return space.f_bavail * space.f_frsize < _FULL_BYTES
 
 
-def require_disk(folder: Path, needed_bytes: int, purpose: str) -> None:
-    """Raises NoRoomError unless that much is free, so that work that must fail does not fill the disk."""
-    free_bytes = free_disk_bytes(folder)
+def require_disk(directory: Path, needed_bytes: int, purpose: str) -> None:
+    """Raises OutOfSpaceError unless that much is free, so that work that must fail does not fill the disk."""
+    free_bytes = free_disk_bytes(directory)
     if free_bytes < needed_bytes:
         reason = f"{purpose} needs {_shown(needed_bytes)}, and {_shown(free_bytes)} are free"
-        raise NoRoomError(errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}: {reason}", str(folder))
+        raise OutOfSpaceError(errno.ENOSPC, f"{os.strerror(errno.ENOSPC)}: {reason}", str(directory))
 
 
 def is_address_space_limited() -> bool:
@@ -61,9 +61,9 @@ def has_address_space(size_bytes: int) -> bool:
     return True
 
 
-def no_address_space(path: Path, needed_bytes: int) -> NoRoomError:
+def no_address_space(path: Path, needed_bytes: int) -> OutOfSpaceError:
     """Returns the error for a keyspace that cannot be mapped."""
-    return NoRoomError(
+    return OutOfSpaceError(
         errno.ENOMEM,
         f"no address space is left to map {_shown(needed_bytes)} for the keyspace: raise the limit "
         "(ulimit -v, or LimitAS in a systemd unit) and start the member again",
