@@ -1,7 +1,8 @@
 """Generates the reference pages from the code, so that they are always correct.
 
-    python -m docs.tools.reference    writes docs/reference/commands/, which a test compares with the code
+    python -m docs.tools.reference    writes the command pages, the log messages and the glossary
 
+Those are kept in the repository, and a test compares them with the code.
 Raises Undescribed for a flag, command, metric or variable without a description.
 """
 
@@ -10,6 +11,7 @@ from __future__ import annotations
 import inspect
 import re
 import shutil
+import textwrap
 import urllib.request
 from importlib import import_module
 from pathlib import Path
@@ -39,6 +41,9 @@ if TYPE_CHECKING:
 
 LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "operating" / "does-not-start.md"
 COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"
+GLOSSARY_PAGE = Path(__file__).parents[1] / "reference" / "glossary.md"
+_DEFINITIONS = Path(__file__).parents[2] / "miniraft" / "view" / "page" / "definitions.js"
+_GENERATED_NOTE = "<!-- Generated from the code by: python -m docs.tools.reference -->"
 _USED_IN = {
     "cluster": "learning/first-cluster.md",
     "playground": "learning/playground.md",
@@ -289,6 +294,16 @@ def with_log_messages(page: str) -> str:
     return re.sub(r"(?<=messages.toml -->\n\n)(?:\|.*\n)+", lambda _: f"{text}\n", page)
 
 
+def glossary() -> str:
+    """Returns the text of GLOSSARY_PAGE, from the definitions that the web UI shows."""
+    definitions = re.findall(
+        r'name: "(.*?)",.*?text:\s+"(.*?)",$', _DEFINITIONS.read_text(), re.DOTALL | re.MULTILINE
+    )
+    sections = (f"## {name}\n\n{textwrap.fill(text, 120)}" for name, text in definitions)
+    introduction = "Raft and etcd terms. The web UI shows the same definitions on hover."
+    return "\n\n".join(["# Glossary", introduction, *sections, _GENERATED_NOTE]) + "\n"
+
+
 # Only the site has these.
 PAGES = {"reference/metrics.md": metrics, "reference/environment.md": environment}
 
@@ -297,8 +312,7 @@ def command_pages() -> dict[str, str]:
     """Returns the files of COMMAND_PAGES by name. They are kept in the repository."""
     pages = {"index": overview(), "flags": server_flags(), "etcdctl-py": etcdctl(), "etcdutl-py": etcdutl()}
     pages |= {name: tool(name) for name in COMMANDS}
-    note = "<!-- Generated from the code by: python -m docs.tools.reference -->"
-    return {f"{name}.md": "\n".join([*lines, note, ""]) for name, lines in pages.items()}
+    return {f"{name}.md": "\n".join([*lines, _GENERATED_NOTE, ""]) for name, lines in pages.items()}
 
 
 if __name__ == "__main__":
@@ -307,3 +321,4 @@ if __name__ == "__main__":
     for file, page in command_pages().items():
         (COMMAND_PAGES / file).write_text(page)
     LOG_MESSAGES_PAGE.write_text(with_log_messages(LOG_MESSAGES_PAGE.read_text()))
+    GLOSSARY_PAGE.write_text(glossary())

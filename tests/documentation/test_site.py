@@ -54,6 +54,12 @@ def test_the_reference_of_commands_is_what_the_code_gives():
     assert page == reference.with_log_messages(page), "run: python -m docs.tools.reference"
 
 
+def test_the_glossary_is_generated_from_the_web_uis_definitions():
+    page = reference.GLOSSARY_PAGE.read_text()
+    assert page == reference.glossary(), "run: python -m docs.tools.reference"
+    assert "quorum" in headings(page)
+
+
 def test_a_missing_description_fails_the_build(monkeypatch):
     flag = reference.FLAGS["name"]
     monkeypatch.setitem(reference.FLAGS, "name", flag._replace(meaning=" "))

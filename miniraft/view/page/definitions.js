@@ -1,4 +1,4 @@
-// The glossary. docs/reference/glossary.md has the same definitions, which tests/documentation/test_glossary.py checks.
+// The glossary. `python -m docs.tools.reference` generates docs/reference/glossary.md from it.
 // `forms` is a regular expression for the words on the page that get the definition, or "" for none.
 
 export const DEFINITIONS = [
