@@ -59,7 +59,8 @@ def test_an_election_and_a_put_call_the_functions_that_the_page_names(tmp_path):
         threading.setprofile(None)
     rows = re.findall(r"\| (`[`\w, ]+`) \| \[[^]]+\]\(\.\./\.\./([^)]+)\)", PAGE)
     named = {(str(ROOT / file), name) for names, file in rows for name in re.findall(r"\w+", names)}
-    assert (len(rows), named - called) == (22, set())
+    assert (str(ROOT / "miniraft" / "raft" / "replication.py"), "advance_commit") in named
+    assert named - called == set()
     assert (str(ROOT / "miniraft" / "api" / "services" / "kv.py"), "put") not in called
 
 

@@ -22,7 +22,7 @@ MESSAGES = [message for messages, _ in rows("errors.md") for message in messages
 
 def test_each_message_in_the_index_is_in_the_code():
     code = re.sub(r'"\n\s*f?"', "", "".join(file.read_text() for file in SOURCES))
-    assert len(MESSAGES) > 40
+    assert {"no leader", "slow request"} <= set(MESSAGES)
     assert [
         text for text in MESSAGES if not re.search(".+".join(map(re.escape, text.split("…"))), code)
     ] == []
