@@ -114,9 +114,9 @@ def _run_member(words: list[str]) -> int:
 
 
 def _one_line(message: str, fix: str) -> str:
-    from miniraft.server.reporting.log import one_line
+    from miniraft.common.terminal import printable
 
-    return one_line(f"{message} ({fix})" if fix else message) + "\n"
+    return printable(f"{message} ({fix})" if fix else message) + "\n"
 
 
 def _report(message: str, fix: str) -> None:

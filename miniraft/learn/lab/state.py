@@ -7,6 +7,7 @@ import re
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from miniraft.common.terminal import align_columns
 from miniraft.learn.lab.settings import API_SERVER, BALANCER, ELECTED
 from miniraft.local.state import ProcessState
 
@@ -139,8 +140,7 @@ def table(state: ControlPlaneState, now_ms: float) -> list[str]:
         ]
         for node in state.nodes
     ]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["", heading, *("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)]
+    return ["", heading, *align_columns(rows, gap=2)]
 
 
 def _elected_text(node: NodeState, name: str, lease: Lease | None, now_ms: float) -> str:

@@ -7,9 +7,9 @@ import json
 import zlib
 from typing import Any, NamedTuple
 
+from miniraft.common.terminal import printable
 from miniraft.local.state import MAX_NODES
 from miniraft.view.model.requests import BadRequest
-from miniraft.view.model.state import printable
 
 MAX_MEMBERS = MAX_NODES
 MAX_SEED = (1 << 32) - 1

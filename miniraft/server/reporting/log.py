@@ -28,6 +28,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.common.advice import Advice, Fix, Words, split
+from miniraft.common.terminal import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -272,19 +273,12 @@ def _text(event: LogEvent, message_colour: str, field_colour: str) -> str:
     fields = " ".join(
         f"{_key(name)}={_console_value(value)}" for name, value in event.fields.items() if name != "logger"
     )
-    message = _painted(one_line(event.message), message_colour)
+    message = _painted(printable(event.message), message_colour)
     return f"{message} {_painted(fields, field_colour)}" if fields else message
 
 
 def _painted(text: str, colour: str) -> str:
     return f"{colour}{text}{_RESET}" if colour else text
-
-
-def one_line(text: str) -> str:
-    """Escapes control characters, so that a line stays one line and cannot control the terminal."""
-    if text.isprintable():
-        return text
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
 
 
 def _console_value(value: Any) -> str:

@@ -58,8 +58,3 @@ class Report:
     def needs_action(self) -> bool:
         """Whether any finding does."""
         return any(finding.needs_action for finding in self.findings)
-
-
-def printable(text: str) -> str:
-    """Escapes control characters: names and messages come from servers and logs."""
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING
 import click
 
 from miniraft.common.program import run_command
+from miniraft.common.terminal import printable
 from miniraft.common.urls import parse_url, reach_of
 from miniraft.etcd_files import FilesError
 from miniraft.tools.replay import WORDS
-from miniraft.tools.replay.command_line import explain, printable, release_of, scratch_option
+from miniraft.tools.replay.command_line import explain, release_of, scratch_option
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

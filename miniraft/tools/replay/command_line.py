@@ -25,11 +25,6 @@ def release_of(text: str) -> Release:
         raise click.UsageError(f"--etcd-version {error}") from None
 
 
-def printable(text: str) -> str:
-    """Names come from the files, and must not control the terminal."""
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)
-
-
 def explain(error: OSError, scratch_dir: Path) -> str:
     """Returns an error of the file system with its remedy."""
     reason = error.strerror or str(error)

@@ -14,8 +14,9 @@ import click
 
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
+from miniraft.common.terminal import printable
 from miniraft.etcd_files import FilesError
-from miniraft.tools.replay.command_line import explain, printable, release_of, scratch_option
+from miniraft.tools.replay.command_line import explain, release_of, scratch_option
 from miniraft.tools.rescue import RescueError
 from miniraft.tools.rescue.bar import Bar
 

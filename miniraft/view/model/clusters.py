@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.terminal import printable
 from miniraft.view.model.roster import by_name
-from miniraft.view.model.state import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

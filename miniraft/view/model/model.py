@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from miniraft.common.terminal import printable
 from miniraft.local.membership import MemberStanding, Standing
 from miniraft.local.partitions import link
 from miniraft.pb.observer_pb2 import LEADER
@@ -23,7 +24,6 @@ from miniraft.view.model.state import (
     MemberView,
     ViewEvent,
     partition_words,
-    printable,
     quorum_words,
 )
 from miniraft.view.model.track import Track

@@ -34,7 +34,7 @@ from itertools import takewhile
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
-from miniraft.view.model.state import printable
+from miniraft.common.terminal import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -7,8 +7,8 @@ from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.terminal import printable
 from miniraft.raft.quorum import majority
-from miniraft.view.model.state import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -190,10 +190,3 @@ def partition_words(view: ClusterView) -> str:
     if not view.links:
         return ""
     return "cut: " + ", ".join(f"{one}-{other}" for one, other in view.links)
-
-
-def printable(text: str) -> str:
-    """Writes control and format characters as escapes, so that they neither move nor reverse other text."""
-    if text.isprintable():
-        return text
-    return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in text)

@@ -19,7 +19,7 @@ import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TextIO
 
-from miniraft.view.model.state import printable
+from miniraft.common.terminal import printable
 from miniraft.view.terminal.render import event_text
 
 if TYPE_CHECKING:

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 
 import wcwidth
 
-from miniraft.view.model.state import partition_words, printable, quorum_words, refusal_words
+from miniraft.common.terminal import printable
+from miniraft.view.model.state import partition_words, quorum_words, refusal_words
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

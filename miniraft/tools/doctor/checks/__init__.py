@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
 from miniraft.common.gotext import humanize_bytes
+from miniraft.common.terminal import printable
 from miniraft.tools.doctor.checks import certificates, clients, data, links, members, speed
 from miniraft.tools.doctor.checks.common import CHECKS
-from miniraft.tools.doctor.report import Finding, Report, Unchecked, printable
+from miniraft.tools.doctor.report import Finding, Report, Unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.cli.keys.selection import counted
 from miniraft.common.loss import without_destructive_advice
+from miniraft.common.terminal import printable
 from miniraft.tools.doctor.logs.lines import REMEDY
 from miniraft.tools.doctor.logs.table import MESSAGES, UNKNOWN_ERROR, UNKNOWN_FATAL, UNKNOWN_WARNING, Message
 from miniraft.tools.doctor.logs.verdicts import Verdict, has_served_since, judge
-from miniraft.tools.doctor.report import Finding, Report, Unchecked, printable
+from miniraft.tools.doctor.report import Finding, Report, Unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, BinaryIO, cast
 from miniraft.cli.failure import CommandError, ExitCode
 from miniraft.common.gotext import humanize_bytes
 from miniraft.common.progress import AtIntervals
+from miniraft.common.terminal import printable
 from miniraft.tools.doctor.logs.diagnosis import diagnose
 from miniraft.tools.doctor.logs.timeline import Timeline
-from miniraft.tools.doctor.report import Report, Unchecked, printable
+from miniraft.tools.doctor.report import Report, Unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -6,6 +6,7 @@ import argparse
 import time
 from typing import TYPE_CHECKING, NoReturn
 
+from miniraft.common.terminal import align_columns
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
@@ -42,9 +43,8 @@ class Parser(argparse.ArgumentParser):
 
 def print_table(*rows: Sequence[object]) -> None:
     """Prints rows in columns."""
-    widths = [max(len(str(cell)) for cell in column) + 3 for column in zip(*rows, strict=True)]
-    for row in rows:
-        print("".join(str(cell).ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
+    for line in align_columns(rows, gap=3):
+        print(line)
 
 
 def ago(moment: float) -> str:
