@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 
 
 def is_member_directory(directory: Path) -> bool:
-    """Whether this is the folder `member` of a data directory, under any name."""
+    """Whether this is the `member` directory of a data directory, under any name."""
     return (directory / "snap").is_dir() or (directory / "wal").is_dir()
 
 
 def is_data_directory(directory: Path) -> bool:
-    """Whether this is a data directory, or its folder `member`."""
+    """Whether this is a data directory, or the `member` directory in one."""
     return is_member_directory(directory) or is_member_directory(directory / "member")
 
 
 def member_directory(path: Path) -> Path | None:
-    """Returns the folder `member` of a data directory, given either one or a folder inside the latter.
+    """Returns the `member` directory for a path that is a data directory, `member`, `snap` or `wal`.
 
-    Raises FilesError if a later miniraft wrote it.
+    Returns None for any other path. Raises FilesError if a later miniraft wrote it.
     """
     directory = path.resolve()
     for member in (
@@ -74,28 +74,34 @@ def is_locked(path: Path) -> bool:
 
 
 def log_directory(path: Path) -> Path | None:
-    """Returns the folder with the segments, given that folder or a data directory. Raises OSError."""
+    """Returns the directory with the WAL segments: `path` itself, or its member/wal; else None.
+
+    Raises OSError.
+    """
     directories = (path, *([member / "wal"] if (member := member_directory(path)) else []))
     return next(filter(segments_of, directories), None)
 
 
 def segments_of(directory: Path) -> list[Segment]:
-    """Returns the segments of a log in order; none if there is no such folder. Raises OSError."""
+    """Returns the segments of a log in order; none if there is no such directory. Raises OSError."""
     return segments_in(file.name for file in directory.iterdir()) if directory.is_dir() else []
 
 
 def snap_files(snap: Path) -> list[Path]:
-    """Returns the files with the members as of a snapshot."""
+    """Returns the .snap files in a directory. Each has the members as of a Raft snapshot."""
     return [file for file in snap.glob("*.snap") if file.is_file()]
 
 
 def received_keyspace(snap: Path, index: int) -> Path:
-    """Returns where etcd puts a leader's keyspace as of an entry."""
+    """Returns the path at which etcd stores a keyspace received from the leader for this log index."""
     return snap / f"{index:016x}.snap.db"
 
 
 def received_keyspaces(snap: Path, after_index: int = 0) -> list[Path]:
-    """Returns the leaders' keyspaces that may not be installed, oldest first. etcd also keeps old ones."""
+    """Returns the keyspace files received from a leader that may not be installed yet, oldest first.
+
+    etcd also keeps installed ones, so its files up to `after_index` are left out.
+    """
     installed = received_keyspace(snap, after_index).name
     of_etcd = (file for file in snap.glob("*.snap.db") if file.name > installed)
     return sorted((*of_etcd, *snap.glob("received-*.db")))

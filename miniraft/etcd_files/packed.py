@@ -1,6 +1,6 @@
-"""Takes backups as people have them: zipped, compressed, in a tar file, or somewhere in a folder.
+"""Finds backups and data directories inside zip, tar and compressed files, and inside directories.
 
-Only regular files are unpacked, into a private folder that the caller removes.
+Only regular files are unpacked, into a private directory that the caller removes.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 MAX_UNPACKED_BYTES = 32 << 30  # four times the largest database that etcd recommends
-MAX_FILES = 10_000  # in an archive, or looked at in a folder
-_MAX_DEPTH = 8  # of folders
+MAX_FILES = 10_000  # in an archive, or examined in a directory
+_MAX_DEPTH = 8  # of directories
 _MAX_LAYERS = 3  # archives in archives
 _STEP_BYTES = 1 << 20
 _PREFIX = "unpacked-"
@@ -49,7 +49,7 @@ def _packer(start: bytes) -> str:
 
 
 def inputs_in(directory: Path) -> list[Path]:
-    """Returns the data directories, logs, databases and archives in a folder. Raises OSError."""
+    """Returns the data directories, logs, databases and archives in a directory. Raises OSError."""
     found, waiting, count = [], [(directory, 0)], 0
     while waiting and count < MAX_FILES:
         place, depth = waiting.pop(0)
@@ -75,7 +75,7 @@ def inputs_in(directory: Path) -> list[Path]:
 
 
 def the_input(path: Path, scratch: Path) -> Path:
-    """Returns the only data directory or database in an archive or folder; any other path as it is.
+    """Returns the only data directory or database in an archive or directory; any other path as it is.
 
     Raises SnapshotError if there are several; OSError.
     """
@@ -88,7 +88,7 @@ def the_input(path: Path, scratch: Path) -> Path:
         )
     if len(found) > 1:
         newest = shlex.quote(str(max(found, key=lambda file: file.stat().st_mtime)))
-        raise SnapshotError(f"{path} is a folder of backups: name one of them; the newest is {newest}")
+        raise SnapshotError(f"{path} is a directory of backups: name one of them; the newest is {newest}")
     if not found and place.is_dir() and place != path:
         raise SnapshotError(f"{path} holds no snapshot and no data directory")
     return the_input(found[0], scratch) if found and found[0] != place else place
@@ -96,7 +96,7 @@ def the_input(path: Path, scratch: Path) -> Path:
 
 @contextmanager
 def taken(path: Path) -> Iterator[Path]:
-    """Like `the_input`, with a scratch folder of its own."""
+    """Yields `the_input` of a path, unpacked into a temporary directory that is removed afterwards."""
     if path.is_fifo():
         raise SnapshotError(f"{path} is a pipe, and a snapshot is not read in order: save it to a file first")
     if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):
@@ -107,15 +107,16 @@ def taken(path: Path) -> Iterator[Path]:
 
 
 def scratch_directory() -> Path:
-    """Returns $TMPDIR, or else a folder for large files: /tmp is often in memory."""
-    large = "/var/tmp"  # noqa: S108 (a private folder is made there)
+    """Returns $TMPDIR, or else a directory for large files: /tmp is often in memory."""
+    large = "/var/tmp"  # noqa: S108 (a private directory is made there)
     return Path(large if not os.environ.get("TMPDIR") and os.access(large, os.W_OK) else gettempdir())
 
 
 def unpacked(path: Path, scratch: Path) -> Path:
-    """Returns a file or folder in `scratch` with the contents of a packed file; any other path as it is.
+    """Unpacks an archive into `scratch`, and returns the resulting file or directory.
 
-    All that is unpacked into one `scratch` counts toward the bound. Raises SnapshotError, OSError.
+    Any other path is returned as it is. Everything unpacked into one `scratch` counts toward the same size
+    limit. Raises SnapshotError, OSError.
     """
     import lzma
     import tarfile
@@ -180,7 +181,7 @@ def _members(file: IO[bytes], packer: str) -> Iterator[tuple[str, IO[bytes] | No
 
 
 class _Target:
-    """The folder into which one archive is unpacked."""
+    """The directory into which one archive is unpacked."""
 
     NAMELESS = "contents"
 
@@ -190,7 +191,7 @@ class _Target:
         self._count, self._size_bytes = len(earlier), sum(file.stat().st_size for file in earlier)
 
     def write(self, name: str, content: IO[bytes] | None) -> Iterator[None]:
-        """Writes one file in steps, without its runs of zeros. No name leads out of the folder."""
+        """Writes one file as a sparse file, yielding after each step. No name can escape the directory."""
         self._count += 1
         if self._count > MAX_FILES:
             raise SnapshotError(f"{self._archive} holds more than {MAX_FILES:,} files", _UNPACK_YOURSELF)

@@ -19,7 +19,10 @@ class NewerFormatError(FilesError):
 
 
 def check_storage_version(stored: bytes | None, file: object) -> None:
-    """Raises NewerFormatError, or ValueError if it is no version. It is empty while etcd 3.6 is upgrading."""
+    """Raises NewerFormatError if a storage version is too new, or ValueError if it is malformed.
+
+    An empty one is accepted: etcd 3.6 leaves it so while it is upgrading.
+    """
     if stored and (version := parse_version(stored.decode())) > _NEWEST:
         raise NewerFormatError(
             f"{file} has the format of etcd {version}, but miniraft reads those of {KNOWN}"

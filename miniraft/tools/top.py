@@ -187,7 +187,7 @@ def _limited(report: dict[str, Any], limit: int) -> dict[str, Any]:
 
 # Text -----------------------------------------------------------------------------------------
 def _refresh(call: Invocation, members: _Members) -> None:
-    """Draws until it is interrupted."""
+    """Samples the members and redraws the full-screen tables, until it is interrupted."""
     console, cluster, lines = call.console, call.cluster, ["Counting..."]
     console.write(_ENTER_SCREEN.encode())
     try:

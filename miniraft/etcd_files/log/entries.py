@@ -167,7 +167,7 @@ def _publication(entry: Entry, request: etcd.Request) -> PublishMember | None:
 
 
 def _without_clear_password(entry: Entry, kind: int, body: bytes, cost: int) -> bytes:
-    """etcd 3.4 logs a password in clear, and hashes it when it applies the entry."""
+    """Returns a user request with its password replaced by a hash. etcd 3.4 logs passwords in clear text."""
     request: rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest
     if kind == RequestKind.USER_ADD:
         request = rpc.AuthUserAddRequest.FromString(body)

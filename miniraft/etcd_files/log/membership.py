@@ -1,7 +1,7 @@
 """Finds the members of etcd's cluster as of an entry of its log.
 
 Up to etcd 3.5 they are those in the newest `.snap` file, changed by the entries after it. The keyspace's
-bucket `members` is only a copy there; from 3.6 on it counts.
+bucket `members` is only a copy there; from 3.6 on it is authoritative.
 
 Both lists can contradict Raft's configuration, by which etcd really votes: they can have former members, call
 a promoted member a learner, or call a learner a voter after `member update`. Raft's records then decide.
@@ -43,7 +43,7 @@ class Membership(NamedTuple):
     removed: tuple[int, ...] = ()
 
     def write(self, store: Store) -> None:
-        """Writes them to a store that has no members yet."""
+        """Writes the members and the removed ids to a store that has none yet."""
         for member in self.members:
             write_member(store, member)
         for member_id in self.removed:
@@ -100,7 +100,10 @@ def from_buckets(members: Iterable[bytes], removed: Iterable[bytes]) -> Membersh
 
 
 def corrected(listed: Membership, config: ConfigState, entries: Iterable[Entry]) -> Membership:
-    """Corrects a list by Raft's configuration at a snapshot, and by the entries applied since then."""
+    """Returns a member list corrected by Raft's configuration at a snapshot and by the entries since then.
+
+    Members that Raft does not have are dropped, and Raft decides which are learners.
+    """
     is_learner = dict.fromkeys(config.voters, False) | dict.fromkeys(config.learners, True)
     for change in (change_in(entry) for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE):
         if change.kind not in (ConfigChange.REMOVE, ConfigChange.UPDATE):

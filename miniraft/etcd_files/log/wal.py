@@ -5,7 +5,7 @@ word's low 56 bits are the record's length; with padding, its top byte is 0x80 p
 word of zeros ends the segment. One CRC-32C runs over the data of all records, across segments.
 
 Only the end of the last segment may be torn by a crash. Such a record was never synced, hence never
-acknowledged, and is dropped. Any other fault is refused. So is a hole with intact records after it, which
+acknowledged, and is dropped. Any other damage is refused. So is a gap with intact records after it, which
 etcd takes for the end: no record says how far the file had been synced, so they may have been acknowledged.
 """
 
@@ -93,7 +93,10 @@ class RecordReader:
         self._crc: int | None = None
 
     def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[tuple[int, Record | None]]:
-        """Yields the offset of each record, and what it says to Raft, if anything. Raises UnusableError."""
+        """Yields each record's offset in a segment, and its entry, hard state or snapshot marker, if any.
+
+        Raises UnusableError.
+        """
         for offset, record in self._with_gaps(name, data):
             if not isinstance(record, Gap):
                 yield offset, record
@@ -110,7 +113,10 @@ class RecordReader:
             raise UnusableError(f"{name} is empty")
 
     def salvage(self, name: str, data: bytes, *, follows: bool) -> Iterator[tuple[int, Record | Gap | None]]:
-        """Like `read`, but goes on after damage. `follows`: whether the segment before it was read."""
+        """Like `read`, but yields a `Gap` for damage and continues.
+
+        `follows` says whether the segment directly before this one was read.
+        """
         if not follows:
             self._crc = None
         return self._with_gaps(name, data)
@@ -160,7 +166,7 @@ class LogReader:
     """Reads the segments of one log in order: `read` for each of them, then `finish`."""
 
     def __init__(self, can_start_from: Callable[[int, int], bool]) -> None:
-        """`can_start_from`: whether the snapshot with this index and term is at hand."""
+        """`can_start_from` tells whether the snapshot with a given index and term is available."""
         self._can_start_from = can_start_from
         self._records = RecordReader()
         self._hard_state = HardState(0, 0, 0)
@@ -202,8 +208,10 @@ class LogReader:
         return log
 
     def _append(self, entry: Entry) -> None:
-        """An index that appears again replaces that entry and all after it. After a gap, which a leader's
-        snapshot leaves, the log begins anew."""
+        """Appends an entry. If its index is already there, it replaces that entry and all later ones.
+
+        After a gap, which a leader's snapshot leaves, the log begins anew.
+        """
         entries = self._entries
         position = entry.index - entries[0].index if entries else 0
         del entries[position if 0 <= position <= len(entries) else 0 :]
@@ -253,7 +261,7 @@ def _frame_at(data: bytes, offset: int) -> tuple[etcd.Record | None, int]:
 def _next_intact(data: bytes, start: int, written_end: int) -> tuple[int, int | None]:
     """Returns the offset of the first record after `start` that can be verified, and the checksum before it.
 
-    That takes the checksum in the record before. If there is no such pair: `written_end` and None.
+    Verifying a record needs the checksum in the one before it. Without such a pair: `written_end` and None.
     """
     searched_bytes = 0
     for found in _RECORD_START.finditer(data, start + _WORD.size, written_end):

@@ -24,7 +24,10 @@ class File:
         self.size_bytes = self._opened.st_size
 
     def read(self, offset: int, length: int) -> bytes:
-        """Returns less than `length` at the end, and zeros for what the disk cannot read. Raises OSError."""
+        """Reads `length` bytes, or fewer at the end.
+
+        Blocks that the disk cannot read are zeros. Raises OSError.
+        """
         end = min(offset + length, self.size_bytes)
         if offset >= end:
             return b""
@@ -41,9 +44,9 @@ class File:
         return self.read(offset, boundary - offset) + self.read(boundary, end - boundary)
 
     def has_changed(self) -> bool:
-        """Whether somebody has written to it since it was opened."""
+        """Whether the file was modified since it was opened."""
         return os.fstat(self._descriptor).st_mtime_ns != self._opened.st_mtime_ns
 
     def close(self) -> None:
-        """Closes it."""
+        """Closes the file."""
         os.close(self._descriptor)

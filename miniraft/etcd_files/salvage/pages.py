@@ -63,7 +63,7 @@ class Pages(Protocol):
     has_exact_keys: bool  # a branch holds the first key of each child, not just a lower bound
 
     def node(self, number: int) -> Node | None:
-        """Returns a page."""
+        """Returns the decoded page with this number; None if it is damaged, or is no branch or leaf."""
 
     def bucket(self, value: bytes) -> int | Node | None:
         """Returns the root of a bucket, from its entry in the list of buckets."""
@@ -73,7 +73,7 @@ class Pages(Protocol):
 
 
 def pages_of(file: File) -> Pages:
-    """Recognises the format and the size of the pages, by the meta pages or else by the other ones."""
+    """Returns the page reader for a file's format and page size, detected from its contents."""
     start = file.read(0, _SAMPLED_BYTES)
     readers = [kind(file, size, start) for size in PAGE_SIZES for kind in (BoltPages, LmdbPages)]
     with_heads = max(readers, key=lambda reader: len(reader.heads))

@@ -1,4 +1,4 @@
-"""A running member's store together with the changes that it had no room to commit."""
+"""A running member's store together with the changes that it had no disk space to commit."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ class ChangedStoreContents(StoreContents):
     """The contents of a store as they will be after its next commit."""
 
     def __init__(self, path: Path, parts: Iterable[tuple[bytes, dict[bytes, bytes | None]]]) -> None:
-        """`parts`: as from `LmdbStore.uncommitted`."""
+        """`parts` has the uncommitted changes of each bucket, as `LmdbStore.uncommitted` gives them."""
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}
         for bucket, changes in parts:
             self._changes.setdefault(bucket, {}).update(changes)
         super().__init__(path)
 
     def page_count(self) -> int:
-        """Counts a changed pair twice."""
+        """Returns an upper bound for the pages of the export. A changed pair is counted twice."""
         added_bytes = sum(
             LEAF_ELEMENT.size + len(key) + len(value)
             for changes in self._changes.values()

@@ -128,7 +128,7 @@ def check_revisions(path: Path, stored_keys: list[bytes]) -> None:
 
 # Opening --------------------------------------------------------------------------------------
 def is_own_data_directory(directory: Path) -> bool:
-    """Whether the folder is a miniraft data directory."""
+    """Whether this is a miniraft data directory."""
     return is_own_directory(directory)
 
 
@@ -276,7 +276,7 @@ class StoreContents(Contents):
         return self._size_bytes
 
     def page_count(self) -> int:
-        """Assumes that all pages are full, since LMDB reports only their number."""
+        """Returns an upper bound for the pages of the export, assuming that all of LMDB's pages are full."""
         try:
             total = PackedValues(self._transaction, self._tables).added_bytes
         except lmdb.Error as error:
@@ -292,12 +292,12 @@ class StoreContents(Contents):
             yield keys, [value[:-CHECKSUM_BYTES] for value in stored]
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
-        """Verifies the checksum of every value."""
+        """Yields all buckets as `Contents.walk` does, and verifies the checksum of every value."""
         for bucket in self._databases:
             yield bucket, self.runs(bucket)
 
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
-        """Leaves the checksums in as unused bytes, which is faster than removing them."""
+        """Like `walk`, for the bbolt writer. The checksums stay in as unused bytes, which is faster."""
         for bucket in self._databases:
             yield bucket, starmap(_as_stored, self._checked(bucket))
 

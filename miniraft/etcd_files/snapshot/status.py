@@ -37,7 +37,7 @@ class SnapshotStatus(NamedTuple):
 
 
 def snapshot_status(contents: Contents, progress: OnProgress = no_progress) -> SnapshotStatus:
-    """Reads the whole file and checks its structure.
+    """Returns a snapshot's hash, revision, key count and size. Reads the whole file and checks its structure.
 
     It counts the live keys of any file, as etcdutl does since 3.6; up to 3.5 that counted all pairs of all
     buckets. Raises SnapshotError, BoltError, OSError.
@@ -119,7 +119,10 @@ class _SnapshotStore(MemoryStore):
                     yield pair
 
     def _revisions_from(self, start: bytes) -> Iterator[Run]:
-        """A new scan invalidates the previous one."""
+        """Yields batches of the bucket `key` that cover `start` onward, resuming the last scan if possible.
+
+        A new scan invalidates the previous one.
+        """
         keys, _ = self._run
         if keys and keys[0] <= start:
             yield self._run

@@ -1,1 +1,1 @@
-"""The parts of `miniraft backup`: which backups are kept, and the places that keep them."""
+"""`miniraft backup`: `retention` decides which backups are kept, and `targets` stores them."""

@@ -38,7 +38,7 @@ _RETRY_SECONDS = 60.0
 
 
 class Source(NamedTuple):
-    """A healthy member. The order is that of preference: a snapshot burdens its member."""
+    """A healthy member to take a snapshot from. Followers sort first, because a snapshot loads its member."""
 
     is_leader: bool
     endpoint: str
@@ -56,7 +56,7 @@ class Saved(NamedTuple):
 
 
 @command(
-    "backup <folder or s3://bucket/folder>",
+    "backup <directory or s3://bucket/prefix>",
     Flag("every", FlagType(parse_period, str), None, "do not exit, but repeat at this interval, such as 1h"),
     Flag(
         "keep",
@@ -77,7 +77,7 @@ def backup(call: Invocation) -> None:
     With --every, a failure of the first backup ends the command; later ones are reported and tried again.
     S3 needs the library boto3, and reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
     """
-    (where,) = call.take(1, "backup expects one argument", "Give a folder, or s3://BUCKET/FOLDER.")
+    (where,) = call.take(1, "backup expects one argument", "Give a directory, or s3://BUCKET/PREFIX.")
     show = call.output.formatter(_show, json=_show_json, protobuf=unsupported)
     target = open_target(where, call.console)
     if call.console.uses_process_streams:
@@ -138,7 +138,10 @@ def _back_up(call: Invocation, target: Target, show: Callable[[Saved], None]) ->
 
 
 def _delete(call: Invocation, target: Target, expired: list[Backup]) -> None:
-    """Tries every backup: a bucket's minimum retention may protect only the newer ones."""
+    """Deletes the expired backups, and raises the first error only after trying all.
+
+    A bucket's minimum retention may protect only the newer ones.
+    """
     failures = []
     for old in expired:
         try:
@@ -231,7 +234,7 @@ def _no_source(failures: dict[str, CommandError]) -> CommandError:
 
 # Saving ------------------------------------------------------------------------------------
 def _save(call: Invocation, source: Source, target: Target) -> tuple[Backup, int]:
-    """Returns the new backup and its size."""
+    """Downloads a snapshot, verifies it and stores it in the target. Returns the new backup and its size."""
     began, partial = datetime.now(UTC), new_partial_file(target)
     with downloaded(call, call.cluster.at(source.endpoint), partial):
         new = Backup(source.cluster_id, began, max(source.revision, _verify(partial)))

@@ -75,14 +75,14 @@ def parse_keep(text: str) -> Keep:
 
 
 class Pruning(NamedTuple):
-    """What to do with the earlier backups of a cluster."""
+    """The earlier backups to delete, and those to warn about because they have a later revision."""
 
     expired: list[Backup]
-    ahead: list[Backup]  # of the new one: the cluster went back, so they may be the only copy of its data
+    ahead: list[Backup]  # the cluster's revision went back, so they may be the only copy of its data
 
 
 def prune(found: Iterable[Backup], new: Backup, keep: Keep) -> Pruning:
-    """Decides about the cluster's other backups. The new one stays, whatever the clock says."""
+    """Returns which backups of the new one's cluster have expired by `keep`. The new one never does."""
     own = sorted(
         (backup for backup in found if backup.cluster_id == new.cluster_id and backup != new), reverse=True
     )

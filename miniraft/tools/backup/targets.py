@@ -1,4 +1,4 @@
-"""Where backups are kept: a folder, or a bucket of S3. All methods raise CommandError."""
+"""Where backups are kept: a directory, or an S3 bucket. All methods raise CommandError."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _S3_ADVICE = {  # by words of the error, which for an upload is only a text; the
 class Target(Protocol):
     """A place for backups."""
 
-    scratch: Path  # the folder in which a snapshot is saved and verified first
+    scratch: Path  # the directory in which a snapshot is saved and verified first
 
     def locate(self, name: str) -> str:
         """Returns the path or URL of a backup."""
@@ -49,7 +49,7 @@ class Target(Protocol):
         """Returns the names of all files."""
 
     def store(self, file: Path, name: str) -> None:
-        """Makes a synced file a backup, durably. After a failure, nothing has that name."""
+        """Stores a synced file durably as the backup `name`. After a failure, no backup has that name."""
 
     def delete(self, name: str) -> None:
         """Deletes a backup."""
@@ -61,7 +61,7 @@ def open_target(text: str, console: Console) -> Target:
     if is_url and scheme == "s3" and rest.partition("/")[0]:
         return Bucket(rest, console)
     if is_url or text in ("", "-"):
-        raise bad_arguments(f"cannot keep backups in {text!r}", "Give a folder, or s3://BUCKET/FOLDER.")
+        raise bad_arguments(f"cannot keep backups in {text!r}", "Give a directory, or s3://BUCKET/PREFIX.")
     return DirectoryTarget(Path(text))
 
 
@@ -75,12 +75,12 @@ def new_partial_file(target: Target) -> Path:
 
 
 class DirectoryTarget(Target):
-    """A folder, which is created if its parent exists."""
+    """A directory of backups, which is created if its parent exists."""
 
     def __init__(self, path: Path) -> None:
         self.scratch = self._path = path
         # Not the parents: they may be a disk that is not mounted.
-        with self._explaining("use the folder"):
+        with self._explaining("use the directory"):
             if not path.is_dir():
                 path.mkdir(0o700)
                 system.sync_name(path)
@@ -110,14 +110,14 @@ class DirectoryTarget(Target):
             yield
         except OSError as error:
             cause = "it is a file" if isinstance(error, FileExistsError) else error.strerror or error
-            advice = "Give a folder that this user may write to, or a new name in such a folder."
+            advice = "Give a directory that this user may write to, or a new name in such a directory."
             if isinstance(error, FileNotFoundError):
-                advice = f"Create or mount {self._path.parent} first: only the last folder is made."
+                advice = f"Create or mount {self._path.parent} first: only the last directory is made."
             raise CommandError(f"could not {action} {self._path}: {cause}", notes=(advice,)) from None
 
 
 class Bucket(Target):
-    """A folder in a bucket. Server and credentials are found as by Amazon's own tools."""
+    """Backups under a prefix in an S3 bucket. Server and credentials are found as by Amazon's own tools."""
 
     def __init__(self, location: str, console: Console) -> None:
         try:
@@ -197,7 +197,7 @@ class Bucket(Target):
 
 
 def _client(session: Any) -> Any:
-    """Sends boto3's optional checksums only to Amazon: others may refuse them, and we compare anyway."""
+    """Returns an S3 client. It sends boto3's optional checksums only to Amazon, as others may refuse them."""
     from botocore.config import Config
 
     client = session.client("s3")

@@ -1,4 +1,4 @@
-"""`doctor`: what is wrong with a cluster, and how to mend it."""
+"""`doctor`: what is wrong with a cluster, and how to fix it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,9 @@ _WIDTH = 100
     Flag("sample", DURATION, 3.0, "how long to watch disks, peers and progress, up to 1h"),
     Flag("metrics-urls", LIST, [], "where members serve /metrics, if not at their client URLs"),
     switch("hashes", "compare the members' data even beyond 100 MB, which reads all of it; =false: never"),
-    Flag("lost", LIST, [], "names or IDs of members whose data is lost for good: print the recovery steps"),
+    Flag(
+        "lost", LIST, [], "names or IDs of members whose data is permanently lost: print the recovery steps"
+    ),
 )
 def doctor(call: Invocation) -> None:
     """Say what is wrong with the cluster, and print the commands that fix it.

@@ -22,7 +22,7 @@ OPENED_PEER_URL = "http://miniraft-open.invalid:2380"  # of the one member that 
 
 
 class Look(NamedTuple):
-    """A member's answers at one moment."""
+    """A member's status and metrics at one moment."""
 
     status: pb.StatusResponse
     metrics: Metrics
@@ -38,7 +38,7 @@ class Hash(NamedTuple):
 
 @dataclass
 class Answering:
-    """A member that answers. It was looked at twice, to tell a moment from a lasting state."""
+    """A member that answers. It is read twice, to tell a momentary state from a lasting one."""
 
     url: str
     name: str
@@ -69,11 +69,11 @@ class Answering:
 
     @property
     def answered_twice(self) -> bool:
-        """Whether the latest status is of the second look."""
+        """Whether the member also answered the second time that its status was requested."""
         return self.status is not self.first.status
 
     def increase(self, metric: str, **labels: str) -> int:
-        """Returns how much a counter has grown between the two looks; 0 if either lacks it."""
+        """Returns how much a counter has grown between the two readings; 0 if either lacks it."""
         before, now = (look.metrics.value(metric, **labels) for look in (self.first, self.last))
         return 0 if before is None or now is None else max(int(now - before), 0)
 
@@ -119,10 +119,10 @@ class LeaseSample(NamedTuple):
 
 @dataclass
 class Facts:
-    """All that was read."""
+    """Everything that doctor has read from a cluster."""
 
     now_unix_seconds: float = 0.0
-    sample_seconds: float = 0.0  # between the two looks
+    sample_seconds: float = 0.0  # between the two readings of each member
     clusters: dict[int, list[str]] = field(default_factory=dict)  # given URLs by id; the first is examined
     members: list[pb.Member] = field(default_factory=list)
     sides: list[list[Standpoint]] = field(default_factory=list)  # several: the cluster has split
@@ -168,7 +168,7 @@ class Facts:
         return not member.status.leader or member.status.raftAppliedIndex < self.first_commit_index
 
     def find(self, member_id: int) -> Answering | None:
-        """Returns a member if it answers."""
+        """Returns the member with this id if it answers, or else None."""
         return next((member for member in self.answering if member.id == member_id), None)
 
     def name_of(self, member_id: int) -> str:
@@ -210,6 +210,9 @@ class Facts:
         return (Command(words, urls),) if urls else ()
 
     def quoted(self, *words: str, without: int = 0) -> str:
-        """Returns a command within a sentence: it must wait for an earlier step, or lacks a value."""
+        """Returns a command in backticks, for use in a sentence of advice.
+
+        That is for commands that must wait for an earlier step, or that have a placeholder.
+        """
         urls = self.working_urls(without) or tuple(member.url for member in self.answering)
         return f"`{self.write(Command(words, urls))}`"

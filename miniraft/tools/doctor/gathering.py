@@ -44,7 +44,7 @@ Result = TypeVar("Result")
 MAX_HASHED_BYTES = 100_000_000  # a hash reads the whole database, which a member needs in its page cache
 _HASH_TIMEOUT_SECONDS = 300.0
 _POLL_SECONDS = 0.25
-_MANY_EXPIRIES = 100  # between the two looks; only then is the list of all leases worth its cost
+_MANY_EXPIRIES = 100  # between the two readings; only then is the list of all leases worth its cost
 _SAMPLED_LEASES = 20
 
 
@@ -60,20 +60,23 @@ class Tls(NamedTuple):
 
 @dataclass(frozen=True)
 class DoctorSettings:
-    """How to examine."""
+    """The options of an examination."""
 
     tls: Tls = Tls()  # noqa: RUF009 (a tuple)
     metrics_urls: Sequence[str] = ()  # in any order, for members that serve none at their client URL
-    sample_seconds: float = 3.0  # between the two looks
+    sample_seconds: float = 3.0  # between the two readings
     timeout_seconds: float = 5.0  # for an answer, and for an election or a member to catch up
     hashes: bool | None = None  # whether to compare them; None: if the database is small
     has_network: bool = True  # False for simulated members: no sockets and no threads
     sleep: Callable[[float], object] = time.sleep
-    lost: str = ""  # names or IDs of the members whose data is lost for good, with commas between them
+    lost: str = ""  # names or IDs of the members whose data is permanently lost, separated by commas
 
 
 def gather(client: Client, endpoints: Sequence[str], settings: DoctorSettings) -> Facts:
-    """Returns the facts. Raises EtcdError if no endpoint answers and one refuses the user."""
+    """Queries the cluster at `endpoints`, and returns the facts for the checks.
+
+    Raises EtcdError if no endpoint answers and one refuses the user.
+    """
     return _Gatherer(client, settings).gather(list(dict.fromkeys(endpoints)))
 
 
@@ -114,7 +117,7 @@ class _Gatherer:
 
     # Who is there ---------------------------------------------------------------------------
     def _log_in(self) -> None:
-        """Lets the client choose where a user logs in: not every member can do that."""
+        """Sends one request to any member, so that the client logs in at one that is able to."""
         with suppress(EtcdError):
             self._client.call(rpcs.STATUS, pb.StatusRequest())
 
@@ -125,7 +128,10 @@ class _Gatherer:
             return error
 
     def _ask_endpoints(self, endpoints: list[str]) -> dict[str, pb.StatusResponse | EtcdError]:
-        """Returns the answers, without those of other clusters than the one with the most endpoints."""
+        """Returns each endpoint's status or error.
+
+        Of several clusters, only that with the most endpoints is kept.
+        """
         answers = dict(zip(endpoints, self._each(self._status, endpoints), strict=True))
         ids = {
             url: answer.header.cluster_id
@@ -141,7 +147,7 @@ class _Gatherer:
         return {url: answer for url, answer in answers.items() if ids.get(url, chosen) == chosen}
 
     def _list_members(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        """Asks a voter for its own list, which needs no leader. Best is one that has one, and is ahead."""
+        """Reads the member list from the most up-to-date voter that gives it. That needs no leader."""
         voters = {
             url: (bool(answer.leader), answer.raftAppliedIndex)
             for url, answer in answers.items()
@@ -166,7 +172,7 @@ class _Gatherer:
         answers.update(zip(urls, self._each(self._status, urls), strict=True))
 
     def _first_look(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        """Sorts the answers into members that answer and failures."""
+        """Sorts the answers into answering members and failures, and reads their metrics."""
         facts = self._facts
         statuses: dict[int, tuple[str, pb.StatusResponse]] = {}
         for url, answer in answers.items():
@@ -215,7 +221,10 @@ class _Gatherer:
         return None if cause is HEALTHY else cause
 
     def _try_peer_urls(self) -> None:
-        """A new member first asks the others at their peer URLs, which a lone member has never needed."""
+        """Notes which peer URLs of running members refuse connections, if a new member has not started.
+
+        A new member needs those URLs to join, and a single member has never used its own.
+        """
         members = self._facts.members
         if all(member.name for member in members):
             return
@@ -267,7 +276,10 @@ class _Gatherer:
         return context
 
     def _second_look(self) -> None:
-        """Looks again after the sample's time. An election or a member that is behind gets the timeout."""
+        """Reads each member's status and metrics again, after the sample time.
+
+        A member that is behind, or has no leader, is polled until the timeout.
+        """
         facts, settings = self._facts, self._settings
         settings.sleep(settings.sample_seconds)
         waiting = facts.answering
@@ -290,7 +302,7 @@ class _Gatherer:
         status = self._status(member.url)
         if isinstance(status, EtcdError) or status.header.member_id != member.id:
             why = str(status) if isinstance(status, EtcdError) else "another member answers at its address"
-            self._facts.unchecked.append(Unchecked(f"{member.name}, at the second look", why))
+            self._facts.unchecked.append(Unchecked(f"{member.name}, at the second reading", why))
             return False
         member.last = member.last._replace(status=status)
         return True
@@ -317,7 +329,8 @@ class _Gatherer:
                 unchecked.append(Unchecked(f"The metrics at {url}", self._metrics_problems[url]))
         if without := [member for member in self._facts.answering if not member.metrics]:
             url = without[0].url
-            what = f"Disks, peers, elections, compaction and load of {', '.join(member.name for member in without)}"
+            names = ", ".join(member.name for member in without)
+            what = f"Disks, peers, elections, compaction and load of {names}"
             why = self._metrics_problems.get(url, "they are not this member's")
             advice = (
                 "; if they are on another port, give --metrics-urls" if self._settings.has_network else ""
@@ -326,7 +339,10 @@ class _Gatherer:
 
     # Whether they agree ---------------------------------------------------------------------
     def _find_sides(self, answers: dict[str, pb.StatusResponse | EtcdError]) -> None:
-        """Asks at every URL, because two that have the same member id may be different members."""
+        """Groups the endpoints into the sides of a split brain, if there may be one.
+
+        It asks at every URL, because two with the same member id may be different members.
+        """
         facts = self._facts
         statuses = {
             url: answer
@@ -368,7 +384,7 @@ class _Gatherer:
             facts.unchecked.append(Unchecked("Whether the members have the same data", why))
 
     def _hash(self, members: list[Answering]) -> None:
-        """Asks one member after the other, so that a majority is never busy with it."""
+        """Fetches the members' hashes at a common revision, one at a time, so that no majority is busy."""
         revision = min(member.status.header.revision for member in members)
         for hashed in members:
             try:
@@ -396,7 +412,10 @@ class _Gatherer:
 
     # Certificates ---------------------------------------------------------------------------
     def _try_gateway(self, member: Answering) -> None:
-        """The gateway of etcd is a client of its own member. Only a request shows whether it gets in."""
+        """Sends a request to an etcd member's JSON gateway, and notes the error if it fails.
+
+        The gateway is a TLS client of its own member, and only a request shows whether it is accepted.
+        """
         if member.is_miniraft or not member.metrics or not member.url.startswith("https:"):
             return
         from miniraft.client.transport.certificates import secure

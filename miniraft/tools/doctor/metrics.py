@@ -18,7 +18,7 @@ class Timings(NamedTuple):
     slow: int = 0
 
     def since(self, earlier: Timings) -> Timings:
-        """Returns those after an earlier reading; none if the member has restarted in between."""
+        """Returns the operations since an earlier reading; none if the member has restarted in between."""
         found = Timings(self.total - earlier.total, self.slow - earlier.slow)
         return found if 0 <= found.slow <= found.total else Timings()
 
@@ -51,7 +51,10 @@ class Metrics:
         return next((own.get(label, "") for own, value in self._samples.get(name, ()) if value), "")
 
     def timings(self, name: str, limit_seconds: float, **labels: str) -> Timings:
-        """Counts a histogram. The limit must be the bound of a bucket, or nothing is counted."""
+        """Returns a histogram's total count, and the count above a limit.
+
+        The limit must be a bucket's bound.
+        """
         total = self.value(f"{name}_count", **labels)
         quick = self.value(f"{name}_bucket", le=str(limit_seconds), **labels)
         return Timings() if total is None or quick is None else Timings(int(total), int(total - quick))

@@ -11,7 +11,7 @@ Line = TypeVar("Line")
 
 
 class Command(NamedTuple):
-    """A command that mends something."""
+    """A command that doctor recommends to the user."""
 
     words: tuple[str, ...]
     endpoints: tuple[str, ...] = ()  # the URLs to send it to; none: `words` begin with the program
@@ -56,5 +56,5 @@ class Report:
 
     @property
     def needs_action(self) -> bool:
-        """Whether any finding does."""
+        """Whether any finding needs action."""
         return any(finding.needs_action for finding in self.findings)

@@ -1,4 +1,4 @@
-"""`du`: what takes the room in the database."""
+"""`du`: what takes up the space in the database."""
 
 from __future__ import annotations
 

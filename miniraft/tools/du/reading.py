@@ -1,4 +1,4 @@
-"""Reads a keyspace page by page, to find what takes its room.
+"""Reads a keyspace page by page, to find what takes up its space.
 
 A page has at most 1,000 keys and about 4 MB. Replaying history is expensive for etcd: for every 1,000
 revisions that it sends, it reads all later ones.
@@ -87,7 +87,10 @@ def _then_and_now(client: Client, usage: Usage) -> Iterator[tuple[KeyValue | Non
 
 
 def _count_history(client: Client, usage: Usage, progress: OnProgress) -> None:
-    """Each change after the compacted revision makes the previous value history. So is a deletion."""
+    """Replaces the estimated history with an exact count, by replaying all changes since the compaction.
+
+    Each change turns the previous value into history, and a deletion is history itself.
+    """
     usage.forget_history()
     first = usage.compact_revision + 1
     with client.history(prefix(usage.base), start=first, previous=True, progress=progress) as changes:

@@ -1,4 +1,7 @@
-"""Adds up what takes the room in a keyspace. Does no I/O, and its memory does not grow with the keyspace."""
+"""Adds up the space that keys take, by prefix.
+
+Does no I/O, and its memory does not grow with the keyspace.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ def group_of(key: bytes, base: bytes, depth: int, roots: Iterable[bytes] = (kube
 
 @dataclass(slots=True)
 class Group:
-    """The figures of some keys. Bytes are those of keys and values. History is all but the current values."""
+    """The totals of some keys. Bytes are those of keys and values. History is all but the current values."""
 
     keys: int = 0
     live_bytes: int = 0
@@ -69,7 +72,7 @@ class File(NamedTuple):
 
 @dataclass
 class Usage:
-    """What takes the room below `base`, at `revision`."""
+    """The space that the keys take below `base`, at `revision`."""
 
     base: bytes
     depth: int
@@ -116,7 +119,7 @@ class Usage:
     def add_short_lived(self, sample: Usage) -> None:
         """Scales up the history that `sample` has counted in the last `sampled_revisions`.
 
-        It adds no more than the file has room for: the sample may be of one large deletion.
+        It adds no more than the file has space for: the sample may be of one large deletion.
         """
         sampled_bytes = sample.total().history_bytes
         if not sampled_bytes:
@@ -161,11 +164,11 @@ class Usage:
 
     @property
     def exceeds_file(self) -> bool:
-        """Whether more was counted than the file holds, so that its division is unknown."""
+        """Whether the counted bytes exceed those in use in the file, so that its breakdown is unknown."""
         return self.file is not None and self.file.in_use_bytes < _SHRUNK_SHARE * self.total().total_bytes
 
     def file_parts(self) -> dict[str, int]:
-        """Returns how the file divides. `other` is the database's own overhead, and what was not counted."""
+        """Returns the file's bytes as live, history, free and `other`: overhead, and what was not counted."""
         if self.file is None:
             return {}
         total, (size_bytes, in_use_bytes, _) = self.total(), self.file

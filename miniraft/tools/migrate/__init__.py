@@ -1,1 +1,1 @@
-"""Makes data directories from etcd's data: a restore, the takeover of a directory, and `etcdutl-py`."""
+"""Makes data directories from etcd's data: a restore, an in-place migration, and `etcdutl-py`."""

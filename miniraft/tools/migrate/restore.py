@@ -81,7 +81,8 @@ def restore_snapshot(
         except NotEmptyError as error:
             raise SnapshotError(
                 f'{error.flag} "{error.directory}" not empty or could not be read',
-                f"A restore never overwrites data: choose another --{error.flag}, or move that folder away",
+                f"A restore never overwrites data: choose another --{error.flag}, or move that directory "
+                "away",
             ) from error
 
 

@@ -37,14 +37,14 @@ _EXPOSE = "--expose-without-login"
     "--log",
     metavar="DIRECTORY",
     type=click.Path(path_type=Path, readable=False),
-    help="Replay this member's log on PATH, and keep all history: a data directory, its wal folder, or a "
-    "copy. The member may be running. Without PATH, a log that was purged gives a partial history.",
+    help="Replay this member's log on PATH, and keep all history: a data directory, its wal directory, or "
+    "a copy. The member may be running. Without PATH, a log that was purged gives a partial history.",
 )
 @click.option(
     "--to-rev",
     metavar="N",
     type=click.IntRange(1, 2**63 - 2),
-    help="Leave out all after this revision; 'snapshot save' then gives a backup of it.",
+    help="Leave out everything after this revision; 'snapshot save' then gives a backup of it.",
 )
 @click.option(
     "--listen-client-urls",
@@ -82,9 +82,9 @@ def command(
 ) -> None:
     """Serve a backup or a data directory through etcd's API, read-only, until Ctrl-C.
 
-    PATH is a snapshot, a db file or a data directory, of miniraft or of etcd 3.4 or 3.5; those of 3.6 and
-    3.7 worked in a single trial. It may be packed with zip, gzip, bzip2, xz or tar. Nothing in it is
-    changed. No login is asked for: whoever has the files can read all of them anyway.
+    PATH is a snapshot, a db file or a data directory, of miniraft or of etcd 3.4 or 3.5. Files of 3.6 and
+    3.7 are accepted, but not covered by the tests. PATH may be packed with zip, gzip, bzip2, xz or tar.
+    Nothing in it is changed. No login is asked for: whoever has the files can read all of them anyway.
     """
     if path is None and log is None:
         raise click.UsageError("name a snapshot, a db file or a data directory, or a log with --log")
@@ -149,7 +149,7 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
 
     os.umask(0o077)  # for a Unix socket, and the copies
     for number in stop_signals():
-        signal.signal(number, signal.default_int_handler)  # so that the scratch folder is removed
+        signal.signal(number, signal.default_int_handler)  # so that the scratch directory is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
     log.configure("console", "error")
     with ExitStack() as resources:

@@ -1,4 +1,4 @@
-"""Follows a log's entries by their positions, and judges whether they continue a backup without a gap."""
+"""Checks, by the indexes and terms of a log's entries, that they continue a backup without a gap."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class NoBeginningError(MisfitError):
 
 
 class Backup(NamedTuple):
-    """Where a backup stands in the log."""
+    """A backup's name, and the last log entry that it contains."""
 
     name: str
     applied_index: int
@@ -34,7 +34,7 @@ class Backup(NamedTuple):
 
 
 class Continuity:
-    """The position of a replay."""
+    """Tracks how far a replay has come, and detects gaps between the backup and the log's entries."""
 
     def __init__(self, backup: Backup | None, directory: str, *, is_etcds: bool) -> None:
         self.first = self.applied = backup.applied_index if backup else 0
@@ -45,9 +45,9 @@ class Continuity:
         self._is_restored = False
 
     def see(self, entry: Entry) -> bool:
-        """Takes the next entry; returns whether some were skipped, whose effects the backup has.
+        """Checks the next committed entry. Returns whether the log has skipped entries that the backup has.
 
-        Raises FilesError.
+        Raises FilesError if there is a real gap, or if the entry contradicts the backup.
         """
         index, backup = entry.index, self._backup
         has_skipped = (entry.kind == SNAPSHOT or index != self.seen + 1) and self._skip_to(entry)
@@ -85,7 +85,9 @@ class Continuity:
         )
 
     def different(self, finding: str) -> MisfitError:
-        """Returns the error for a log of another history."""
+        """Returns the error for a log that does not continue the backup, with `finding` as the
+        reason.
+        """
         cause = (
             "This log begins with a restore: use a backup made after it, or the log from before it"
             if self._is_restored

@@ -68,7 +68,10 @@ class Database(NamedTuple):
             return removed | {member.id: member.name for member in listed}
 
     def runs(self, progress: OnProgress) -> Iterator[tuple[Bucket, Run]]:
-        """Yields what a restore imports. Pairs that no hash vouches for are decoded."""
+        """Yields the batches of records that a restore would import.
+
+        If no hash has verified the file, each key-value pair is decoded and checked against its revision.
+        """
         for bucket, (places, pairs) in Import(self.contents, progress).runs():
             if bucket is Bucket.KEY and not self.is_verified:
                 for place, pair in zip(places, map(KeyValue.FromString, pairs), strict=True):
@@ -94,7 +97,7 @@ def open_database(path: Path, scratch: Path, *, checks_hash: bool = True) -> Ite
     if member is None or not layout.keyspace_file_in(member).is_file():
         raise FilesError(
             f"{path} is not a data directory: it has no member/snap/db. Name a snapshot, a db file or a "
-            "data directory; a folder with .wal files goes after --log",
+            "data directory; a directory with .wal files goes after --log",
             is_damage=member is not None,
         )
     with ExitStack() as opened:
@@ -139,7 +142,7 @@ def _check_kind(path: Path) -> None:
     with path.open("rb") as file:
         start = file.read(16)
     if path.suffix == ".wal":
-        raise FilesError(f"{path} is one file of a log: name its folder after --log")
+        raise FilesError(f"{path} is one file of a log: name its directory after --log")
     reason = "is empty" if not start else "does not begin like a snapshot or a db file of etcd or miniraft"
     raise FilesError(f"{path} {reason}: name a snapshot, member/snap/db, or a data directory", is_damage=True)
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def of_backup(source: str, backup: Database, members: Mapping[int, str], *, has_log: bool) -> Iterator[Line]:
-    """`source`: the kind of the backup, and its path."""
+    """Yields the lines that describe the backup. `source` is its kind and its path."""
     yield "Source", f"{source}, up to log entry {backup.applied_index}"
     if not has_log:
         names = ", ".join(sorted(filter(None, members.values())))
@@ -26,7 +26,7 @@ def of_backup(source: str, backup: Database, members: Mapping[int, str], *, has_
 
 
 def of_log(log: Log, members: Mapping[int, str], replayed_count: int, left_count: int) -> Iterator[Line]:
-    """Says whose log it is, and how much of it counts."""
+    """Yields lines that say which member wrote the log, and how many entries were replayed or left out."""
     if log.owner.member_id:
         name = members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
         yield "Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"
@@ -35,7 +35,7 @@ def of_log(log: Log, members: Mapping[int, str], replayed_count: int, left_count
 
 
 def of_end(log: Log, replayed: Replayed, revision: int, compacted: int) -> Iterator[Line]:
-    """Says what limits the revisions that are served."""
+    """Yields notes on why the replay ended early, and on how to get revisions that were compacted."""
     if replayed.stop:
         yield "Note", f"the replay ends at revision {revision}: {replayed.stop.cause}"
     elif log.torn_end:
@@ -45,7 +45,7 @@ def of_end(log: Log, replayed: Replayed, revision: int, compacted: int) -> Itera
 
 
 def of_rewind(last: int, to_revision: int, backup_revision: int, lost_lease_count: int) -> Iterator[Line]:
-    """Says what --to-rev could not take back."""
+    """Yields the lines about --to-rev: how far the keys were rewound, and what could not be rewound."""
     yield "Rewound", f"from revision {last} to {to_revision}"
     if to_revision < backup_revision:
         yield (
@@ -60,7 +60,7 @@ def of_rewind(last: int, to_revision: int, backup_revision: int, lost_lease_coun
 
 
 def of_partial(why: NoBeginningError) -> Iterator[Line]:
-    """Says that this is not the cluster's keyspace."""
+    """Yields the lines that warn that only a partial history is served, not the cluster's keyspace."""
     yield "Source", f"no backup, and {why.cause}"
     yield "PARTIAL", "only the writes that this log still has, for 'history' and 'revert' with --from"
     yield "Note", "its revisions are NOT the cluster's; an odd one is a write that may have failed"

@@ -1,7 +1,7 @@
 """Judges whether a log continues a backup, and whether a replay gave what the member itself has stored.
 
-Ids, indexes and terms do not settle the first: a cluster that is restored with the same flags has the same
-ids, and counts entries and terms from the beginning again. So the contents are compared.
+Ids, indexes and terms cannot answer the first question: a cluster that is restored with the same flags has
+the same ids, and counts entries and terms from the beginning again. So the contents are compared.
 """
 
 from __future__ import annotations
@@ -34,20 +34,23 @@ class LastPut:
 
     @property
     def is_found(self) -> bool:
-        """Whether the entries end as the backup does."""
+        """Whether the log has the backup's last put, with no later put that the backup should have too."""
         return self._is_found and not self._is_overtaken
 
     @property
     def is_contradicted(self) -> bool:
-        """Whether the entries tell another history. If neither this nor `is_found`, they do not tell."""
+        """Whether the log's puts contradict the backup.
+
+        If this and `is_found` are false, nothing is known.
+        """
         return self._is_overtaken or (self._pair is not None and self._is_expected and not self._is_found)
 
     def skipped(self) -> None:
-        """Reports that the log lacks some entries at this point."""
+        """Forgets what the earlier entries showed. Called where the log skips entries."""
         self._is_found = self._is_expected = self._is_overtaken = False
 
     def see(self, data: bytes) -> None:
-        """Takes the data of the next entry."""
+        """Compares the puts in the next entry's data with the backup's last put."""
         _, kind, _, raw = split_proposal(data)
         if kind in (RequestKind.ALARM, RequestKind.AUTH_DISABLE):  # earlier puts may have been refused
             self._is_overtaken = False
@@ -66,7 +69,7 @@ class LastPut:
 
 
 def _last_put(keyspace: Keyspace) -> KeyValue | None:
-    """Returns None if there was none, or if a compaction may have dropped it."""
+    """Returns the pair that the newest put wrote; None if there was no put, or it may have been compacted."""
     first, span = max(1, keyspace.compact_revision), 1
     while True:
         start, last = max(first, keyspace.revision - span), None
@@ -89,10 +92,10 @@ def _puts_in(txn: TxnRequest) -> Iterator[PutRequest]:
 def first_difference(
     ours: Keyspace, theirs: Iterable[tuple[bytes, bytes]], first: int, last: int, *, may_go_on: bool
 ) -> int:
-    """Compares a keyspace with another one's stored revisions; returns where they differ first, or 0.
+    """Compares a keyspace with another one's stored revisions; returns the first that differs, or 0.
 
-    Compared are the keys as of revision `first`, and all changes from there to `last`. Neither keyspace
-    may be compacted beyond `first`. Theirs must end at `last`, unless it `may_go_on`.
+    It compares the keys as of revision `first`, and all changes from there to `last`. Neither keyspace
+    may be compacted beyond `first`. `theirs` must end at `last`, unless `may_go_on` is set.
     """
     changes = ((place, change.pair) for place, change in ours.history(revision_key(first + 1), last))
     equal_count, unequal = 0, set()  # of their keys as of `first`

@@ -1,4 +1,4 @@
-"""Fills a scratch store from a backup and a log: opens the files, and takes the steps in order."""
+"""Fills a scratch store: loads a backup, replays a log on it, and rewinds it to the requested revision."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class OpenRequest:
 
 
 class Opened(NamedTuple):
-    """What the store holds."""
+    """The result of `fill`: the store's applied index, and a description for the user."""
 
     applied_index: int
     lines: list[Line]  # for the user
@@ -79,7 +79,10 @@ class _Inputs(NamedTuple):
 
 
 def fill(store: LmdbStore, request: OpenRequest, scratch: Path) -> Opened:
-    """Fills an empty store with all but the members and the position. Blocks. Raises FilesError, OSError."""
+    """Fills an empty store from the request's backup and log, except for the members and the applied index.
+
+    Blocks. Raises FilesError, OSError.
+    """
 
     def commit_if_due() -> None:
         if store.pending_bytes() >= _COMMIT_BYTES:
@@ -134,12 +137,12 @@ def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inp
 
 
 def _log_in(path: Path | None, scratch: Path) -> Path | None:
-    """A folder is taken as it is: one with backups in it is no log."""
+    """Returns the path given for --log, unpacked if it is an archive. A directory is not searched further."""
     return path if path is None or path.is_dir() else the_input(path, scratch)
 
 
 def _roll(store: LmdbStore, request: OpenRequest, inputs: _Inputs, wrote: Callable[[], None]) -> Opened:
-    """Takes the backup forward by the log, and back to the revision that was asked for."""
+    """Replays the log on the loaded backup, then rewinds the store to the requested revision, if any."""
     backup, log, to_revision = inputs.backup, inputs.log, request.to_revision
     members, applied = (backup.members(), backup.applied_index) if backup else ({}, 0)
     lines: list[Line] = [("Source", "no backup: the log goes back to the beginning")]
@@ -183,7 +186,7 @@ def _fill_partially(store: LmdbStore, log: Log, wrote: Callable[[], None]) -> No
 
 
 class _Replayer:
-    """Reads a log's committed entries, and hands each to the replay and to those that judge it."""
+    """Replays a log's committed entries, and checks them against the backup and the member's database."""
 
     def __init__(
         self,
@@ -278,7 +281,10 @@ class _Replayer:
             self._revision_of_witness = self._replay.keyspace.revision
 
     def _compare(self, witness: Database) -> tuple[int, int]:
-        """Returns up to which revision the replay was compared, and where it differs; 0 for neither."""
+        """Compares the replay with the member's own database.
+
+        Returns the last revision compared and the first that differs; each is 0 if there is none.
+        """
         keyspace, replayed = self._replay.keyspace, self._replayed
         if witness.applied_index < self.position.first:
             replayed.unchecked = "the member's database is older than the backup"

@@ -1,7 +1,7 @@
-"""The history that a piece of a log tells without a backup: the values that it writes, and their deletions.
+"""Builds an approximate history of puts and deletions from a part of a log, without a backup.
 
-A log has requests, but neither their revisions nor their outcomes. So the revisions here only give the order,
-and one bit: that of a write that may have failed is odd. The member's name tells clients so.
+A log has requests, but neither their revisions nor their outcomes. So the revisions here are made up: they
+give the order, and a write that may have failed gets an odd one. The member's name tells clients so.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class _Known(NamedTuple):
 
 
 class PartialHistory:
-    """Writes to an empty store. A deletion of a key that the log has not put leaves no trace."""
+    """Records a log's writes as revisions in an empty store. Deletions of keys not put before are ignored."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -42,7 +42,7 @@ class PartialHistory:
         self._leased: defaultdict[int, set[bytes]] = defaultdict(set)
 
     def add(self, data: bytes, *, is_committed: bool) -> None:
-        """Takes the data of the next entry. Raises DecodeError, ValueError."""
+        """Records the writes that the next entry's data asks for. Raises DecodeError, ValueError."""
         request, is_sure = request_in(data), is_committed and not may_have_failed(data)
         if isinstance(request, LeaseRevokeRequest):
             self._begin(is_sure=is_sure)

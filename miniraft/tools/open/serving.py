@@ -79,7 +79,10 @@ def stop_signals() -> list[signal.Signals]:
 def frozen_member(
     store: LmdbStore, applied_index: int, urls: Sequence[str], *, is_partial: bool = False
 ) -> Member:
-    """Returns a leader for a store without members. Blocks. Raises what `restore_member` does."""
+    """Makes a store without members into a single-member cluster, and returns its elected leader.
+
+    Blocks. Raises the errors of `restore_member`.
+    """
     random = SystemRandom()
     name = PARTIAL_NAME if is_partial else NAME
     first = new_cluster({name: ["http://miniraft-open.invalid:2380"]}, name, f"{random.getrandbits(64):x}")
@@ -159,7 +162,7 @@ async def serve(
 
 
 class _ReadOnlyService(Service):
-    """Answers without Raft, because nothing can be out of date."""
+    """Refuses writes, and answers reads without a read index, because the store never changes."""
 
     def propose(self, *_arguments: Any, **_more: Any) -> NoReturn:
         _refuse()
@@ -189,7 +192,7 @@ class _Host(Host):
         return time.time()
 
     def wake(self) -> None:
-        """The member stays as it is."""
+        """Does nothing: the member is never driven again."""
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self._loop.call_later(delay_ms / 1000, callback)

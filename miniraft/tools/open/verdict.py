@@ -32,7 +32,10 @@ class Replayed:
 
 
 def check_end(replayed: Replayed, position: Continuity, revisions: range, requested: int | None) -> None:
-    """Raises FilesError unless the replay has reached its end, or `wanted`. It has made `revisions`."""
+    """Raises FilesError if the replay stopped before the log's end and before the `requested` revision.
+
+    It also raises if another member's log ends before the backup. `revisions` are those the replay created.
+    """
     stop = replayed.stop
     has_requested = requested is not None and requested < revisions.stop and position.applied > position.first
     if stop and not has_requested:
@@ -44,7 +47,10 @@ def check_end(replayed: Replayed, position: Continuity, revisions: range, reques
 
 
 def judge(replayed: Replayed, position: Continuity, last_put: LastPut) -> list[Line]:
-    """Raises FilesError if the replay is wrong; otherwise says what is known and what is in doubt."""
+    """Returns the lines that say how a replay was checked and what is in doubt.
+
+    Raises FilesError if the replay is wrong.
+    """
     doubts, lines = [*replayed.doubts], []
     is_confirmed = replayed.checked and not replayed.differing
     if last_put.is_contradicted and not is_confirmed and not replayed.is_own_log:
@@ -58,8 +64,8 @@ def judge(replayed: Replayed, position: Continuity, last_put: LastPut) -> list[L
         )
     if replayed.is_migrated and not position.has_backup and not is_confirmed:
         raise FilesError(
-            f"the log in {position.directory} was taken over from etcd, and does not show whether it began with "
-            f"a restore: name a backup, or the whole data directory after --log"
+            f"the log in {position.directory} was migrated from etcd, and does not show whether it began "
+            "with a restore: name a backup, or the whole data directory after --log"
         )
     if is_confirmed:
         lines.append(("Checked", f"equal to the member's own database at revision {replayed.checked}"))

@@ -1,4 +1,4 @@
-"""Where etcd applies an entry otherwise than miniraft's state machine does, or its members disagree.
+"""Makes a replay follow etcd where it applies an entry differently from miniraft's state machine.
 
 - Patch releases have added checks of transactions, and no file names the patch release. If that matters for
   an entry, the user is asked for it.
@@ -60,7 +60,10 @@ class EtcdRules:
     """Applies the translated entries of an etcd's log as that etcd did."""
 
     def __init__(self, replay: Replay, release: Release | None, *, is_backup_of_3_4: bool) -> None:
-        """`replay` must have the `commands_of` the same release; None: it is unknown."""
+        """`release` is the etcd that wrote the log, or None if unknown.
+
+        `replay` must use its `commands_of`.
+        """
         self.doubts: dict[str, str] = {}  # the first of each kind
         self._replay = replay
         self._release = release
@@ -69,12 +72,18 @@ class EtcdRules:
         self._has_restarted = False  # since the last alarm began
 
     def see_in_backup(self, entry: Entry, member_id: int) -> None:
-        """Takes an entry whose effects the backup has. `member_id`: that of the log's owner."""
+        """Tracks alarms and restarts in an entry that the backup already contains.
+
+        `member_id` is the member that wrote the log.
+        """
         if self._follow_alarms(entry, member_id) == RequestKind.ALARM and self._is_backup_of_3_4:
             self._replay.apply(entry)
 
     def apply(self, entry: Entry, member_id: int) -> None:
-        """Applies a later entry. Raises FilesError if an unknown release decides the result; ApplyError."""
+        """Applies an entry that comes after the backup.
+
+        Raises FilesError if the result depends on etcd's release and that is unknown; also ApplyError.
+        """
         replay = self._replay
         applied = replay.apply(entry)
         if applied.error is not None:
@@ -92,7 +101,10 @@ class EtcdRules:
             )
 
     def _follow_alarms(self, entry: Entry, member_id: int) -> int:
-        """Returns the kind of the entry. A member publishes itself at each start."""
+        """Tracks the raised alarms, and whether the member has restarted since; returns the entry's kind.
+
+        A restart shows in the log because a member publishes itself at each start.
+        """
         _, kind, _, raw = split_proposal(entry.data)
         if kind == RequestKind.PUBLISH_MEMBER:
             self._has_restarted |= PublishMember.FromString(raw).member_id == member_id

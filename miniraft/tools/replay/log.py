@@ -1,6 +1,6 @@
 """Reads the committed entries of a member's log, etcd's or miniraft's, one segment at a time.
 
-A restart needs only what follows the last Raft snapshot. Here every entry that is still in a file counts.
+A restart needs only what follows the last Raft snapshot. Here every entry that is still in a file is read.
 An entry is held back until a later record proves it committed, because a new leader may replace it.
 """
 
@@ -50,7 +50,7 @@ class Commits:
         self._markers: list[SnapshotMetadata] = []  # they count once the commit index has reached them
 
     def of(self, records: Iterable[Record]) -> Iterator[Entry]:
-        """Yields each committed entry once, in order. There are gaps where the log has them."""
+        """Yields each committed entry among `records` once, in order. Gaps in the log remain gaps."""
         pending = self.pending
         for record in records:
             if isinstance(record, Entry):
@@ -66,7 +66,7 @@ class Commits:
                 yield Entry(record.term, record.index, SNAPSHOT, b"")
 
     def up_to(self, commit: int) -> Iterator[Entry]:
-        """Yields the pending entries up to one that is known to be committed."""
+        """Removes and yields the pending entries up to `commit`, and a SNAPSHOT entry for a snapshot."""
         pending = self.pending
         while self._markers and self._markers[0].index <= commit:
             index, term, _ = self._markers.pop(0)
@@ -98,7 +98,10 @@ class Log:
         self._segments = [*files]
 
     def records(self, index: int, progress: OnProgress) -> Iterator[Record]:
-        """Yields records, from one segment before that with the entry after `index`. Raises FilesError."""
+        """Yields the log's records, starting one segment before the one with entry `index + 1`.
+
+        Raises FilesError.
+        """
         start = max(0, sum(segment.first_index <= index + 1 for segment in self._segments) - 1)
         first_number = self._segments[start].sequence - 1
         segments = [segment for segment in self._segments if segment.sequence >= first_number]
@@ -154,12 +157,12 @@ class Log:
             self.torn_end = f"{self.directory / segments[-1].name} at offset {reader.offset}"
 
     def _read(self, name: str) -> bytes:
-        """Returns a segment. If a member is appending to it: as far as it was written at one moment."""
+        """Returns a segment's bytes. If a member is appending to it, returns a consistent prefix."""
         file = self._files[name]
         file.seek(0)
         if name != self._segments[-1].name:
             return file.read()
-        # A read that overtakes a write sees a hole. A second one has all that the first has reached.
+        # A read that overtakes a write sees a gap. A second read sees everything up to the first one's end.
         data = read_written(file)
         file.seek(0)
         again = file.read(end_of_nonzero(data, 0))
@@ -181,13 +184,13 @@ def decode_own_record(kind: int, payload: bytes) -> Iterable[Record]:
 
 
 def counting_at_once(snapshot: SnapshotMetadata) -> Iterable[Record]:
-    """Returns a snapshot of miniraft's log as etcd would record it: with a commit index."""
+    """Returns a snapshot of miniraft's log as etcd records one: followed by a hard state that commits it."""
     return snapshot, HardState(snapshot.term, NO_MEMBER, snapshot.index)
 
 
 @contextmanager
 def open_log(directory: Path) -> Iterator[Log]:
-    """Opens the segments in a folder. Raises OSError."""
+    """Opens the segments in a directory. Raises OSError."""
     with ExitStack() as opened:
         segments = segments_of(directory)
         yield Log(

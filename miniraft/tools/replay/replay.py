@@ -38,12 +38,12 @@ _DELETED_AT_ONCE = 1000
 
 
 class Replay:
-    """A keyspace, and what has happened to it since the backup."""
+    """A backup's keyspace, to which log entries are applied without losing any revision."""
 
     def __init__(
         self, store: Store, last_revision: int, wrote: Callable[[], None], commands: Sequence[Command]
     ) -> None:
-        """`last_revision`: the one that `rewind` returns to. `wrote` lets the owner commit the store."""
+        """`rewind` goes back to `last_revision`. `wrote` is called after writes, to let the caller commit."""
         self.keyspace = Keyspace(store)
         self.backup_revision = self.keyspace.revision
         self._store = store
@@ -85,10 +85,10 @@ class Replay:
             self._store.put(Bucket.META, SCHEDULED_COMPACTION_KEY, revision_key(self._compacted))
 
     def rewind(self) -> int:
-        """Returns the store to `last_revision`; `keyspace` is useless afterwards.
+        """Rewinds the store to `last_revision`, after which `keyspace` must not be used.
 
-        Before the backup, only the keys have a history. Those whose lease has ended since get a new one, or
-        a restored cluster would keep them for ever. Returns the number of such leases.
+        Before the backup, only keys have a history. So a key whose lease has ended since gets that lease
+        again, or a restored cluster would keep the key forever. Returns the number of leases granted again.
         """
         store, start = self._store, revision_key(self._last_revision + 1)
         while places := [place for place, _ in islice(store.scan(Bucket.KEY, start), _DELETED_AT_ONCE)]:

@@ -40,7 +40,7 @@ def request_in(data: bytes) -> Request | None:
 
 
 def writes_in(request: Request | None) -> Iterator[Write]:
-    """Yields the writes of all branches."""
+    """Yields a request's puts and deletions; for a transaction, those of all branches."""
     if isinstance(request, TxnRequest):
         for operation in _requests((*request.success, *request.failure)):
             yield from writes_in(operation)
@@ -49,12 +49,15 @@ def writes_in(request: Request | None) -> Iterator[Write]:
 
 
 def puts_in(request: Request | None) -> Iterator[PutRequest]:
-    """Yields the puts of all branches."""
+    """Yields a request's puts; for a transaction, those of all branches."""
     return (write for write in writes_in(request) if isinstance(write, PutRequest))
 
 
 def likely_writes(request: Request | None) -> list[Write]:
-    """Returns the writes if all conditions hold; if there are none then, those if they do not."""
+    """Returns the writes that a request most likely made.
+
+    For a transaction these are the success branch's, or the failure branch's if only that one writes.
+    """
     if not isinstance(request, TxnRequest):
         return [*writes_in(request)]
     likely = [write for operation in _requests(request.success) for write in likely_writes(operation)]
@@ -64,19 +67,22 @@ def likely_writes(request: Request | None) -> list[Write]:
 
 
 def has_conditions(request: Request | None) -> bool:
-    """Whether the keys decide what a request writes."""
+    """Whether a request's writes depend on the current keys: comparisons, `ignore_value`, `ignore_lease`."""
     if isinstance(request, TxnRequest):
         return bool(request.compare) or any(map(has_conditions, _requests(request.success)))
     return isinstance(request, PutRequest) and (request.ignore_value or request.ignore_lease)
 
 
 def has_lease(request: Request | None) -> bool:
-    """Whether it puts a key with a lease, which may have ended."""
+    """Whether a request puts a key with a lease. Such a put fails if the lease has ended."""
     return any(put.lease for put in puts_in(request))
 
 
 def may_have_failed(data: bytes) -> bool:
-    """Whether a condition, a lease or a permission may have stopped an entry. An alarm stops any."""
+    """Whether an entry's request can fail on a condition, a lease or a permission.
+
+    Alarms are not considered.
+    """
     request, header = request_in(data), ProposalHeader.FromString(split_proposal(data)[2])
     return has_conditions(request) or has_lease(request) or header.username not in ("", "root")
 

@@ -3,13 +3,14 @@
     files ─► reading/ ─► evidence ─► judging/ ─► plans ─► building ─► report, advice, a snapshot
 
 `reading/` finds the states of each database and the entries of each log, however damaged. `judging/` does no
-I/O: it says what is wrong, keeps histories apart, and chooses a state to begin with. `building` fills that
-state's holes from the others, and replays the log on it. Whatever cannot be proven becomes a `Doubt`.
+I/O: it says what is wrong, keeps divergent histories apart, and chooses a base state. `building` fills that
+state's gaps from the other states, and replays the log on it. Whatever cannot be proven becomes a `Doubt`.
+`evidence` defines the terms.
 
 A result is complete only if there is no doubt. If a plan ends with one, the next is tried.
-Sound files can still be old: `judging/roster` says whose they are, and `judging/replacing` stops a restore
-over a directory that has more. `tests/tools/rescue/generator.py` checks that the doubts cover every
-difference from the truth.
+Intact files can still be stale: `judging/roster` says whether their member was a voter, and
+`judging/replacing` stops a restore over a directory that has newer data. `tests/tools/rescue/generator.py`
+checks that the doubts cover every difference from the true keyspace.
 """
 
 

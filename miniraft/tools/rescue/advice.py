@@ -1,4 +1,4 @@
-"""What to do next: the cause and read-only checks, and a restore only after a declared loss.
+"""The next steps in the report: likely causes and read-only checks, and a restore only after `--lost`.
 
 Files cannot show whether a cluster has quorum now, so replacing a member is left to `doctor --lost`.
 """
@@ -31,7 +31,10 @@ def steps(
     new_cluster: Mapping[str, Sequence[str]],
     loss: Loss = _NOTHING_LOST,
 ) -> list[Step]:
-    """Returns what to do next. `new_cluster`: names and peer URLs, if they are not to stay."""
+    """Returns what the user should do next.
+
+    `new_cluster` has the names and peer URLs for a restore; if it is empty, the members stay the same.
+    """
     found = []
     if loss.refusal:
         found.append(Step(f"--lost is refused: {loss.refusal}.", action="refused"))
@@ -123,7 +126,7 @@ def _with_quorum(outcome: Outcome, loss: Loss) -> Iterator[Step]:
 
 
 def _addition(outcome: Outcome, asked: Sequence[MemberInfo], member: MemberInfo) -> Step:
-    """Adds a learner, which cannot cost quorum if it fails to start."""
+    """Returns the step that adds a removed member again, as a learner, so that it cannot cost quorum."""
     name = shlex.quote(member.name) if member.name else to_be_set("NAME", "the name of the member")
     urls = shlex.quote(",".join(member.peer_urls)) if member.peer_urls else to_be_set("PEER_URL", "its URL")
     return Step(

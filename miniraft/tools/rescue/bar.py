@@ -31,13 +31,16 @@ class Bar:
         self._is_open = False
 
     def stage(self, label: str, share: float) -> OnProgress:
-        """Begins a stage that takes this share of the remaining work, so one that is repeated fits in too."""
+        """Begins a stage, and returns its progress callback.
+
+        The stage takes `share` of the work that remains, so that the bar has space for repeated stages.
+        """
         self._label, self._start = label, self._end
         self._end += share * (1 - self._end)
         return self._show_if_due
 
     def line(self, done: int, total: int) -> str:
-        """Returns the bar when so much of the current stage is done. It never goes back."""
+        """Returns the bar's text when `done` of `total` of the current stage is done. It never moves back."""
         share = self._start + (self._end - self._start) * min(1, done / max(1, total))
         share = self._done = max(self._done, share)
         left = ""

@@ -1,4 +1,4 @@
-"""Carries out plans in scratch stores, and keeps the best result."""
+"""Builds a keyspace in a scratch store for each plan of `judging/plans`, and keeps the best one."""
 
 from __future__ import annotations
 
@@ -62,12 +62,12 @@ _SEVERITY = {
 
 @dataclass
 class Saved:
-    """A keyspace that was built, and how sure it is."""
+    """A rescued keyspace in a scratch store, with everything that is in doubt about it."""
 
     plan: Plan
     store_file: Path
     revision: int
-    sure_revision: int
+    sure_revision: int  # up to here, the revisions have the cluster's numbers
     index: int
     entry_count: int  # that were replayed
     counts: dict[str, int]  # of keys, leases, users and roles
@@ -76,10 +76,10 @@ class Saved:
     doubts: list[Doubt]
     listed: dict[bytes, str]  # keys in doubt, each with the reason
     unchecked_count: int  # values without a checksum or a second copy
-    loose_count: int
-    damaged_values: dict[str, int]
-    lagging: list[State]
-    needs_release: bool
+    loose_count: int  # records from pages that no tree reaches
+    damaged_values: dict[str, int]  # how many, by file
+    lagging: list[State]  # they lack writes that their index says they have
+    needs_release: bool  # --etcd-version would remove a doubt
 
     @property
     def is_complete(self) -> bool:
@@ -89,7 +89,7 @@ class Saved:
 
 @dataclass
 class Outcome:
-    """All that the report says."""
+    """The result of a rescue, from which the report and the advice are made."""
 
     evidence: Evidence
     findings: dict[Remains, list[Finding]]
@@ -99,7 +99,10 @@ class Outcome:
 
 
 def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: Bar | None = None) -> Outcome:
-    """Blocks. Raises RescueError, OSError."""
+    """Diagnoses each directory, and builds the best keyspace that the evidence allows in `scratch`.
+
+    Blocks. Raises RescueError, OSError.
+    """
     evidence, bar = (
         replace(given, members=[member for member in given.members if not member.is_blank]),
         bar or Bar(),
@@ -153,7 +156,7 @@ def _severity(saved: Saved) -> int:
 
 
 def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
-    """Only a log that is intact at its end shows that nothing came later."""
+    """Returns doubts about later writes, unless the result reaches the intact end of a newest log."""
     logs = newest_logs(evidence)
     if saved.index >= last_index and any(log.last_index >= last_index and not log.bad_end for log in logs):
         return []
@@ -162,14 +165,14 @@ def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> 
 
 
 def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> Iterator[Doubt]:
-    """Intact files can still be the wrong ones."""
+    """Yields doubts about later writes if no log is a voter's: such files may be intact but stale."""
     logged = [member for member in evidence.members if member.log]
     if logged and all(roster.standing(member) is not Standing.VOTER for member in logged):
         yield from _later_writes("No log is a voter's, and the cluster may have gone on", saved)
 
 
 def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Iterator[Doubt]:
-    """After etcd has cut a log, a database that contradicts it may be right."""
+    """Yields a doubt for each file that may have writes which etcd dropped when it truncated its log."""
     for member in evidence.members:
         files = [member.log.abandoned_file] if member.log else []
         if member.log and member.log.has_lost_end:
@@ -189,7 +192,7 @@ def _later_writes(cause: str, saved: Saved) -> list[Doubt]:
 
 @contextmanager
 def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
-    """Its keyspace stays when it is released."""
+    """Yields a locked data directory at `root`. Its keyspace file is kept after the lock is released."""
     try:
         directory = DataDirectory(root, unsafe_no_fsync=True)
     except DataDirectoryError as error:
@@ -221,7 +224,7 @@ def _build(
         keyspace, machine = replaying.replay.keyspace, replaying.replay.machine
         if (
             replaying.doubts and keyspace.compact_revision < keyspace.revision
-        ):  # no history is served with holes
+        ):  # no history is served with gaps
             keyspace.compact(CompactionRequest(revision=keyspace.revision))
         while keyspace.compact_step(_COMPACTION_STEP):
             store.commit_now()  # a compaction waits for that

@@ -43,7 +43,7 @@ _PATH = click.Path(path_type=Path, readable=False)
     metavar="FILE",
     multiple=True,
     type=_PATH,
-    help="A snapshot of the same cluster, or a folder of them, to fill holes from. May be repeated.",
+    help="A snapshot of the same cluster, or a directory of them, to fill gaps from. May be repeated.",
 )
 @click.option(
     "--lost",
@@ -70,8 +70,9 @@ _PATH = click.Path(path_type=Path, readable=False)
 @click.option(
     "--before-restore",
     metavar="SEEN",
-    help="Only check that a restore may replace DIRECTORY: exit with 1 if it is in use, or has more than the "
-    "snapshot in --backup. Each printed restore begins with this, and has the value.",
+    help="Save nothing; only check that it is safe to restore over DIRECTORY. Exit with 1 if a member runs "
+    "on it, or if it may have data that the rescued snapshot (--backup) lacks. You need not type this: the "
+    "restore commands that rescue prints include it, with a SEEN that identifies the directories it read.",
 )
 def command(
     *,
@@ -88,8 +89,8 @@ def command(
     """Say why a member does not start, and save what is left in its files.
 
     Each DIRECTORY is a data directory of etcd or of miniraft, a part of one, or an archive. Name those of all
-    members that you have. Nothing in them is changed, and no member needs to run. It is tested with etcd 3.4
-    and 3.5, and was tried once with 3.6 and 3.7.
+    members that you have. Nothing in them is changed, and no member needs to run. The tests cover etcd 3.4
+    and 3.5; files of 3.6 and 3.7 are accepted too.
 
     Exit code: 0 if the result is complete, 3 if it may be incomplete, 1 if nothing was saved.
     """
@@ -120,7 +121,10 @@ def command(
 
 
 def _declared(lost: str, outcome: Outcome) -> Loss:
-    """Checks --lost. Without that flag, no connection is opened."""
+    """Returns the loss that --lost declares, after probing the members.
+
+    Without the flag, nothing is probed.
+    """
     if not lost:
         return Loss()
     from miniraft.cli.cluster import in_parallel
@@ -160,7 +164,10 @@ def run(
     scratch_dir: Path,
     release: Release | None,
 ) -> Outcome:
-    """Reads, judges, and writes the snapshot. Blocks. Raises RescueError, OSError."""
+    """Rescues what the files hold, and writes it to `output` as a snapshot, if one is named.
+
+    Blocks. Raises RescueError, OSError.
+    """
     from miniraft.etcd_files.snapshot.contents import StoreContents
     from miniraft.etcd_files.snapshot.export import write_snapshot
     from miniraft.tools.rescue.building import rescue
@@ -180,7 +187,7 @@ def run(
 
 
 def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scratch_dir: Path) -> None:
-    """Raises RescueError unless a restore may replace the directory; OSError."""
+    """Carries out --before-restore: raises RescueError unless a restore may replace the directories."""
     from miniraft.tools.rescue.judging.replacing import Seen, objection
 
     try:
@@ -190,7 +197,9 @@ def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scr
             "--before-restore: copy its value from the report of 'miniraft rescue'"
         ) from None
     if missing := next((path for path in paths if not path.is_dir()), None):
-        raise RescueError(f"there is no folder {missing.absolute()}: change into the member's data directory")
+        raise RescueError(
+            f"there is no directory {missing.absolute()}: change into the member's data directory"
+        )
     with (
         TemporaryDirectory(prefix="miniraft-rescue-", dir=scratch_dir) as scratch,
         closing(Bar()) as bar,
@@ -220,7 +229,10 @@ def _members(text: str) -> Mapping[str, Sequence[str]]:
 
 
 def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path) -> None:
-    """Refuses before the long work. A write to a damaged directory could overwrite what is left in it."""
+    """Raises RescueError if `output` exists or is not writable, or if anything would be written to an input.
+
+    A write to a damaged directory could overwrite what is left in it.
+    """
     from miniraft.etcd_files.directory import is_data_directory
 
     for path in paths:
@@ -231,12 +243,12 @@ def _check_places(paths: Sequence[Path], output: Path | None, scratch_dir: Path)
     if output and os.path.lexists(output):
         raise RescueError(f"{output} exists, and is never overwritten: name another --output")
     if output and not os.access(output.absolute().parent, os.W_OK | os.X_OK):
-        raise RescueError(f"cannot write to the folder of {output}: name another --output")
+        raise RescueError(f"cannot write to the directory of {output}: name another --output")
 
 
 def main(words: Sequence[str]) -> int:
     """Runs the command; returns the exit code."""
     os.umask(0o077)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch folder is removed
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch directory is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
     return run_command(command, "miniraft rescue", words, RescueError)

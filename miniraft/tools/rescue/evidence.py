@@ -1,4 +1,11 @@
-"""What the files still hold, and what stays in doubt. Plain data."""
+"""Plain data that describes what the damaged files still hold, and what is in doubt.
+
+- A *record* is one put or deletion in the bucket `key`. Its *place* is its revision and its position within
+  that revision, as one number. Its *mark* is a hash of key and value, which finds the same put in the log.
+- A *state* is a database as one commit left it. A file has several, because old pages remain in it.
+- A *gap* is a span of places whose records are lost, or of log indexes whose entries are lost.
+- A *loose* record is one found by scanning all pages of a file, whether or not a tree reaches them.
+"""
 
 from __future__ import annotations
 
@@ -51,19 +58,19 @@ def without(spans: Iterable[Span], removed: Iterable[Span]) -> list[Span]:
 
 
 def span_with(spans: list[Span], number: int) -> Span | None:
-    """Returns the one of these ascending spans that contains a number."""
+    """Returns the span that contains `number`, or None. `spans` must be ascending."""
     position = bisect_right(spans, (number, 2 * END)) - 1
     return spans[position] if position >= 0 and number < spans[position][1] else None
 
 
 def overlaps(spans: list[Span], other: Span) -> bool:
-    """Whether one of these ascending spans has a number in common with another span."""
+    """Whether `other` overlaps any of `spans`, which must be ascending."""
     position = bisect_right(spans, (other[1] - 1, 2 * END)) - 1
     return position >= 0 and other[0] < spans[position][1]
 
 
 def mark_of(key: bytes, value: bytes) -> int:
-    """Returns a number by which a put is recognised, in a log and in a database."""
+    """Returns the hash by which a put in a log is matched with its record in a database."""
     return hash((key, value))
 
 
@@ -80,7 +87,7 @@ class Record(NamedTuple):
 
 @dataclass(eq=False)
 class State:
-    """A database as one commit left it. Invariant: outside `gaps` it has every record that it had."""
+    """A database as one commit left it. Invariant: outside `gaps`, none of its records is lost."""
 
     file: str
     which: str  # "last commit", "previous commit", ...
@@ -100,12 +107,12 @@ class State:
 
     @property
     def has_lost_end(self) -> bool:
-        """Whether it had more revisions than can be read."""
+        """Whether the state's newest revisions are lost, so that its last revision is unknown."""
         return bool(self.gaps) and self.gaps[-1][1] == END
 
     @property
     def covered(self) -> list[Span]:
-        """The places that it can speak for."""
+        """The spans of places up to the state's revision in which no record is lost."""
         return without([(0, first_place(self.revision + 1))], self.gaps)
 
 
@@ -134,15 +141,15 @@ class MemberLog:
     commit: int = 0
     snapshots: list[int] = field(default_factory=list)  # the indexes of those that it records
     damage: list[str] = field(default_factory=list)  # before its end, in sentences
-    bad_end: str = ""  # why it may have gone on
+    bad_end: str = ""  # why later entries may be missing
     last_v2_write_index: int = 0
     has_elected: bool = False
     is_restored: bool = False  # it begins with a restore
     is_from_start: bool = False  # it begins with an empty cluster
     version: str = ""  # of the cluster, such as 3.4, if an entry sets it
     broken_file: str = ""  # etcd's copy from before a repair, if it was read in place of the segment
-    abandoned_file: str = ""  # such a copy, if it has committed entries and the member went on with others
-    has_lost_end: bool = False  # etcd has cut off an end that cannot be read, and the member went on
+    abandoned_file: str = ""  # such a copy, if it has committed entries that the member has since replaced
+    has_lost_end: bool = False  # etcd has truncated an unreadable end, and the member has written more since
 
 
 class Logged(NamedTuple):
@@ -155,10 +162,10 @@ class Logged(NamedTuple):
 
 @dataclass(eq=False)
 class Log:
-    """All members' logs as one."""
+    """The logs of all members merged into one, with a summary of its entries."""
 
     entries: Callable[[int], Iterator[Logged]]  # from this index on, or earlier; there may be gaps
-    runs: list[Span] = field(default_factory=list)
+    runs: list[Span] = field(default_factory=list)  # of consecutive indexes
     terms: list[tuple[int, int]] = field(default_factory=list)  # each with its first index
     last_committed: int = 0
     uncommitted_count: int = 0
@@ -174,11 +181,11 @@ class Log:
 
     @property
     def last_index(self) -> int:
-        """Where it ends; 0 if it is empty."""
+        """The index of the last entry; 0 if the log is empty."""
         return self.runs[-1][1] - 1 if self.runs else 0
 
     def has(self, after: int, last: int) -> bool:
-        """Whether it has all entries after `after` up to `last`."""
+        """Whether the log has every entry with an index above `after`, up to and including `last`."""
         run = span_with(self.runs, last)
         return after >= last or (run is not None and run[0] <= after + 1)
 
@@ -190,13 +197,13 @@ class Log:
 
 
 def count_between(indexes: array[int], after: int, last: int) -> int:
-    """Returns how many of these ascending indexes are after `after`, up to `last`."""
+    """Returns how many of the ascending `indexes` are above `after` and at most `last`."""
     return max(0, bisect_right(indexes, last) - bisect_right(indexes, after))
 
 
 @dataclass(eq=False)
 class Remains:
-    """What is left of one member."""
+    """What could be read from one member's data directory: its databases, log and .snap files."""
 
     name: str  # the path that the user gave
     is_etcds: bool
@@ -218,7 +225,7 @@ class Remains:
 
     @property
     def states(self) -> list[State]:
-        """Those of all its databases."""
+        """The states of all the member's databases."""
         return [state for database in self.databases for state in database.states]
 
     @property
@@ -235,7 +242,7 @@ class Remains:
 
 @dataclass(eq=False)
 class Evidence:
-    """All inputs."""
+    """Everything that was read: the members' directories, the backups, and the merged log."""
 
     members: list[Remains]
     backups: list[Database]

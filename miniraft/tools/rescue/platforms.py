@@ -1,4 +1,4 @@
-"""Tells from a cluster's keys what runs it, because each platform stops and restores etcd in its own way."""
+"""Detects a cluster's Kubernetes distribution from its keys. Each stops and restores etcd in its own way."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 class Platform(StrEnum):
-    """The Kubernetes whose objects a cluster holds."""
+    """The Kubernetes distribution whose objects a cluster holds."""
 
     NONE = ""
     KUBEADM = "kubeadm"  # with etcd as a static pod
@@ -34,5 +34,5 @@ _SIGNS = (
 
 
 def platform_of(has_prefix: Callable[[bytes], bool]) -> Platform:
-    """`has_prefix`: whether any key begins like that."""
+    """Returns the platform that the keys indicate. `has_prefix` tells whether any key has a given prefix."""
     return next((platform for platform, prefixes in _SIGNS if all(map(has_prefix, prefixes))), Platform.NONE)

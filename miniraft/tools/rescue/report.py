@@ -1,4 +1,4 @@
-"""The outcome in sentences, and as JSON."""
+"""Formats the outcome of a rescue as text or as JSON."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def _sources(saved: Saved) -> Iterator[str]:
     if base.file:
         up_to = f", up to revision {base.revision:,}" if base.rewound_from else ""
         yield f"the {base.which} of {base.file}{up_to}"
-    yield from (f"the {state.which} of {state.file}, for holes" for state in saved.plan.fillers)
+    yield from (f"the {state.which} of {state.file}, for gaps" for state in saved.plan.fillers)
     if saved.loose_count:
         yield f"{counted(saved.loose_count, 'record')} in pages that the tree does not reach"
     if saved.entry_count or not base.file:
@@ -133,7 +133,7 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
 
 
 def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict[str, Any]:
-    """Returns the report for programs."""
+    """Returns the report as the fields of its JSON form."""
     found: dict[str, Any] = {
         "verdict": verdict(outcome),
         "directories": [

@@ -1,6 +1,6 @@
 """The steps that restore a cluster from the snapshot.
 
-The new folder takes the place of the old, so that no flag and no manifest has to change.
+The restored `member` directory replaces the old one, so that no flag and no manifest has to change.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _NOT_RUN = "This follows its manual, and was not run."
 def restore_steps(
     outcome: Outcome, saved: Saved, output: Path, voters: Sequence[MemberInfo], new_cluster: Members
 ) -> list[Step]:
-    """`voters`: those to restore, unless there is a `new_cluster`."""
+    """Returns the steps that restore the cluster from the snapshot `output`.
+
+    The restored members are `new_cluster`, or `voters` if that is empty.
+    """
     cluster = new_cluster or {voter.name or f"{voter.id:x}": voter.peer_urls for voter in voters} or _DEFAULT
     snapshot = str(output.absolute())
     check = ["miniraft", "rescue", "member", f"--before-restore={seen_in(outcome.evidence)}"]
@@ -50,7 +53,7 @@ def restore_steps(
             "as root. It changes nothing. Go on only if none objects:"
         )
         found.append(Step(sentence, (shlex.join(check),), "check"))
-    # The old data stays in the folder of the restore, so a second paste fails before it changes anything.
+    # The old data stays in the restore's directory, so a second paste fails before it changes anything.
     aside = f"before-rescue-{saved.index}"
     for name in cluster:
         commands = (
@@ -100,7 +103,7 @@ def _stopping(saved: Saved, cluster: Members) -> Iterator[Step]:
 
 
 def _wants_bump(saved: Saved) -> bool:
-    """Whether clients may have seen later revisions, or keep what they have read."""
+    """Whether the restore should raise the revision, because clients may have seen or cached later ones."""
     return bool(saved.platform) or not saved.is_complete
 
 
@@ -115,7 +118,7 @@ def _restore(outcome: Outcome, saved: Saved, words: list[str], urls: Sequence[st
         f"--initial-cluster-token=rescued-{saved.index}",  # keeps out a member that was forgotten
         *(_BUMP if _wants_bump(saved) and not is_old else ()),
     ]
-    # etcdutl-py would say to start on the folder that is moved.
+    # etcdutl-py would say to start on the directory that is moved.
     return shlex.join(restore) + ("" if program == "etcdutl" else " >/dev/null")
 
 
@@ -123,7 +126,7 @@ def _afterwards(
     outcome: Outcome, saved: Saved, voters: Sequence[MemberInfo], new_cluster: Members
 ) -> Iterator[Step]:
     yield Step(
-        "If a data directory is gone or new, first create it, with an empty folder named member that "
+        "If a data directory is gone or new, first create it, with an empty directory named member that "
         "belongs to the member's user. If a member has a --wal-dir, name it after 'rescue member'; then "
         "move it away, and put the new member/wal in its place."
     )
@@ -150,7 +153,7 @@ def _afterwards(
 
 
 def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[Step]:
-    """These run etcd themselves, and keep their own record of its members."""
+    """Yields the restore steps for k3s, RKE2 and OpenShift, which manage etcd and its members themselves."""
     directory = (
         "/var/lib/etcd" if platform is Platform.OPENSHIFT else f"/var/lib/rancher/{platform}/server/db/etcd"
     )
@@ -162,7 +165,7 @@ def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[
     )
     if platform is Platform.OPENSHIFT:
         yield Step(
-            "OpenShift restores with its own cluster-restore.sh: give it a backup folder in which this "
+            "OpenShift restores with its own cluster-restore.sh: give it a backup directory in which this "
             f"snapshot replaces snapshot_*.db. A restore by hand needs {shlex.join(_BUMP)}. "
             "This was not run."
         )
@@ -170,9 +173,9 @@ def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[
     reset = [platform, "server", "--cluster-reset", f"--cluster-reset-restore-path={snapshot}"]
     reset.append("--etcd-s3=false")  # if S3 is configured, the path would name a file there
     yield Step(
-        f"{platform} restores by itself. Run this in that folder on one server that has no server URL in its "
-        "configuration; on a new machine, add the old --token. Start it as usual. Then move server/db away "
-        f"on the others, and start them. {_NOT_RUN}",
+        f"{platform} restores by itself. Run this in that directory on one server that has no server URL in "
+        "its configuration; on a new machine, add the old --token. Start it as usual. Then move server/db "
+        f"away on the others, and start them. {_NOT_RUN}",
         (f"{check} &&\n  {shlex.join(reset)}",),
     )
 

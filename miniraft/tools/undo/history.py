@@ -1,4 +1,4 @@
-"""`history`: the changes that a cluster still has, and the way back from the last deletion."""
+"""`history`: lists the changes that are not yet compacted, and prints how to undo the last deletion."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def history(call: Invocation) -> None:
 
 @contextmanager
 def _client(call: Invocation, selection: Selection) -> Iterator[Client]:
-    """With --from, the cluster is not asked; its settings are only for the command that is printed."""
+    """Yields the client to read the history from: that for --from if it is given, or else the cluster's."""
     try:
         with open_source(call, selection.keys) as source, ExitStack() as stack:
             yield source or stack.enter_context(call.cluster.requesting())
@@ -107,7 +107,7 @@ def _client(call: Invocation, selection: Selection) -> Iterator[Client]:
 
 
 class _Waiting(ExitStack):
-    """Shows progress, but not between lines on a terminal."""
+    """A progress callback that stops drawing once results are printed to a terminal."""
 
     def __init__(self, call: Invocation) -> None:
         super().__init__()
@@ -171,7 +171,7 @@ def _show(call: Invocation, events: Iterable[Event], compact_revision: int, *, i
 
 
 def _fields(call: Invocation, event: Event, *, is_partial: bool) -> dict[str, Any]:
-    """Of a deletion, the version, lease and value are those that the key had."""
+    """Returns a change as JSON fields. A deletion has the key's last version, lease and value."""
     fields = {"revision": event.revision, "change": _kind(event), **key_fields(event.key)}
     if is_partial:
         fields["may_have_failed"] = may_have_failed(event.revision)
@@ -186,7 +186,7 @@ def _fields(call: Invocation, event: Event, *, is_partial: bool) -> dict[str, An
 # Conclusions --------------------------------------------------------------------------------
 @dataclass
 class _Accident:
-    """Deletions that no put separates."""
+    """A run of deletions with no put between them, which the user may want to undo."""
 
     first: int = 0  # the revision at which it began
     last: int = 0
@@ -205,7 +205,7 @@ class _Missing(NamedTuple):
 
 
 def _series(missing: list[_Missing]) -> list[_Missing]:
-    """Returns the most keys that one revert brings back as they were, among the latest deletions."""
+    """Returns the largest set of recently deleted keys that one revert brings back with their last values."""
     recent: list[_Missing] = []
     for loss in sorted(missing, reverse=True):
         if recent and recent[-1].began - loss.deleted > _MAX_PAUSE_REVISIONS:
@@ -221,7 +221,7 @@ def _revisions(first: int, last: int) -> str:
 
 
 class _Findings:
-    """Finds the last accident among the changes.
+    """Follows the changes to find the last run of deletions, and advises how to undo it.
 
     The deletion of a Kubernetes object begins where it becomes Terminating. A later revision would bring back
     an object that Kubernetes deletes again. For a namespace, only the Namespace object counts.

@@ -1,4 +1,4 @@
-"""`revert`: shows the writes that make keys what they were, asks, and makes them."""
+"""`revert`: plans the writes that return keys to an earlier revision, asks the user, and applies them."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def _check_flags(call: Invocation, selection: Selection, *, is_json: bool) -> No
 
 @contextmanager
 def _explaining(call: Invocation) -> Iterator[None]:
-    """Converts the errors that are about the past."""
+    """Turns errors about the target revision (compacted, future, another history) into CommandError."""
     try:
         yield
     except CompactedError as error:
@@ -230,7 +230,7 @@ def _listed(keys: Sequence[bytes]) -> str:
     return ", ".join(map(values.word, keys[:_SHOWN_KEYS])) + more
 
 
-# The deed -----------------------------------------------------------------------------------
+# Applying -----------------------------------------------------------------------------------
 def _confirm(call: Invocation) -> None:
     console = call.console
     if call.flags["yes"]:
@@ -250,7 +250,10 @@ def _confirm(call: Invocation) -> None:
 def _apply(
     call: Invocation, selection: Selection, plan: RevertPlan[Sync], client: Client, report: dict[str, Any]
 ) -> None:
-    """Prints the way back before the first write, because nothing may be printed after the last."""
+    """Applies the plan, and reports the result.
+
+    The undo command is printed before the first write, because the process may be interrupted after it.
+    """
     console = call.console
     revision = client.get_range(selection.keys.start, count_only=True).revision
     words = selection.words("revert", "--to-rev", str(revision))

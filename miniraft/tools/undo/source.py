@@ -32,12 +32,12 @@ _OWN_FLAGS = {"--endpoints": "--from"} | {
 
 
 def where_to_look(call: Invocation) -> tuple[str, ...]:
-    """Returns what to do if a revision is compacted."""
+    """Returns the advice on where to find a revision that the cluster has compacted."""
     if call.flags["from"]:
         return ("For earlier revisions, open an older backup: miniraft open BACKUP --log COPY",)
     return (
         "Earlier revisions are in backups and in the members' logs. Logs are purged as they grow, so:",
-        "  1. Now, make a COPY of the folder member/wal in one member's data directory. It can keep running.",
+        "  1. Now, make a COPY of member/wal in one member's data directory. It can keep running.",
         "  2. Serve the past: miniraft open BACKUP --log COPY",
         "  3. Run this command again, with --from 127.0.0.1:2389",
         'More, also on what to do without a backup, is in "I deleted something" (docs/operating/undo.md).',

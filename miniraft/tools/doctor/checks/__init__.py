@@ -28,7 +28,10 @@ _NOT_IN_A_BACKUP = Unchecked(
 
 
 def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
-    """Runs all checks. `write` makes a line from a command."""
+    """Runs all checks, and returns their report.
+
+    `write` formats a command as the line that the user copies.
+    """
     loss = members.declared_loss(facts)
 
     def checked(command: Command) -> str:
@@ -43,7 +46,7 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
     if facts.is_backup:
         unchecked.append(_NOT_IN_A_BACKUP)
     checks = sorted(CHECKS, key=lambda check: _MODULES.index(check[0].__module__))
-    if len(facts.sides) > 1:  # the others would take one side for a sick part of the other, and discard it
+    if len(facts.sides) > 1:  # the others would take one side for a broken part of the other, and discard it
         checks = [(members.split, False)]
     for function, on_backups in checks:
         for result in function(facts) if on_backups or not facts.is_backup else ():

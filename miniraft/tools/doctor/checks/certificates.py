@@ -62,7 +62,7 @@ def _advice_on_cas(facts: Facts, start: str) -> str:
 
 @check
 def expiry(facts: Facts) -> Results:
-    """A certificate is out of date, or soon will be. Of the trusted authorities, only those in use count."""
+    """Reports certificates that are expired, not yet valid, or expire soon. Unused CAs are left out."""
     now = facts.now_unix_seconds
     issuers = {seen.certificate.issuer for seen in facts.certificates if seen.role != "authority"}
     ca_certificates = [seen for seen in facts.certificates if seen.role == "authority"]
@@ -99,7 +99,7 @@ def expiry(facts: Facts) -> Results:
 
 @check
 def mismatch(facts: Facts) -> Results:
-    """A certificate does not name the host at which it is presented, or has an unknown authority."""
+    """Reports certificates that do not name the host at which they are presented, or have an unknown CA."""
     if wrong := [seen for seen in facts.certificates if seen.host and not seen.certificate.covers(seen.host)]:
         commands = _renewal(facts, wrong)
         yield Finding(
@@ -130,7 +130,7 @@ def mismatch(facts: Facts) -> Results:
 
 @check
 def gateway(facts: Facts) -> Results:
-    """A member refuses its own JSON gateway. That needs no action where all clients use gRPC."""
+    """Reports a member that refuses its own JSON gateway. That needs no action if all clients use gRPC."""
     evidence = tuple(
         f"{member.url}/v3/ answers: {alert[0]}"
         for member in facts.answering

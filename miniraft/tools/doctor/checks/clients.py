@@ -22,7 +22,7 @@ _LARGE_ANSWER_BYTES = 4_000_000  # a smaller one is slow only on a busy machine
 
 @check
 def watches(facts: Facts) -> Results:
-    """A member has more watches than clients usually mean to have."""
+    """Reports a member with so many watches that a client probably leaks them."""
     for member in facts.answering:
         count = int(member.metrics.value("etcd_debugging_mvcc_watcher_total") or 0)
         if count < _MANY_WATCHES:
@@ -43,7 +43,7 @@ def watches(facts: Facts) -> Results:
 
 @check
 def lease_backlog(facts: Facts) -> Results:
-    """Leases expire faster than the leader revokes them."""
+    """Reports that leases expire faster than the leader revokes them."""
     leader = facts.find(facts.leader_id)
     if facts.leases is None or leader is None:
         return
@@ -66,7 +66,7 @@ def lease_backlog(facts: Facts) -> Results:
 
 @check
 def large_reads(facts: Facts) -> Results:
-    """Requests are slow just now, and the member sends much for each read."""
+    """Reports a member whose requests are slow while it sends very large responses to reads."""
     for member in facts.answering:
         slow = member.increase("etcd_server_slow_apply_total")
         reads = member.increase("grpc_server_msg_sent_total", grpc_method="Range")
@@ -78,7 +78,8 @@ def large_reads(facts: Facts) -> Results:
         yield Finding(
             "large-reads",
             True,
-            f"Clients read large ranges from {member.name}, which takes its memory and delays other requests.",
+            f"Clients read large ranges from {member.name}, which takes its memory and delays other"
+            " requests.",
             (
                 f"{slow} requests were slow just now",
                 f"meanwhile it answered {counted(reads, 'read')}, and sent {humanize_bytes(sent_bytes)}",

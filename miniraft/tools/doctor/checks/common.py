@@ -25,13 +25,13 @@ CAS_NEED_RESTART = (
 
 
 def check(function: Check) -> Check:
-    """Adds a check of running clusters."""
+    """Registers a function as a check of running clusters."""
     CHECKS.append((function, False))
     return function
 
 
 def check_also_of_backups(function: Check) -> Check:
-    """Adds a check that applies to an opened backup too."""
+    """Registers a function as a check of both running clusters and backups that `miniraft open` serves."""
     CHECKS.append((function, True))
     return function
 
@@ -51,7 +51,7 @@ def duration(seconds: float) -> str:
 
 
 def joining(facts: Facts) -> str:
-    """Returns the steps from `member add --learner` to a voting member."""
+    """Returns the advice for what follows `member add --learner`: start the member, then promote it."""
     return (
         "start it with --initial-cluster-state=existing and the --initial-cluster that 'member add' prints."
         f" Finally {facts.quoted('doctor')} prints the command that promotes it"

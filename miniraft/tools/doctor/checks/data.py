@@ -1,4 +1,4 @@
-"""Checks of the database: its room, its history, and whether all members have the same."""
+"""Checks of the database: its size and quota, its history, and whether all members have the same data."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ _DEFRAG_COST = (
 
 
 def _alarms(facts: Facts, kind: str) -> list[int]:
-    """Returns the members with an alarm, from the statuses: etcd answers `alarm list` by a log entry."""
+    """Returns the ids of the members with an alarm of this kind.
+
+    They come from the statuses, because `alarm list` would make etcd write a log entry.
+    """
     current = [member for member in facts.answering if not facts.is_behind(member)] or facts.answering
     errors = [
         error for member in current for error in member.status.errors if re.search(rf"alarm:\s*{kind}", error)
@@ -53,14 +56,14 @@ def _sizes(member: Answering) -> str:
 
 
 def _uncompressed_share(member: Answering) -> float:
-    """Of the second quota, which only miniraft has; 0 if it is unknown or off."""
+    """Returns the used fraction of miniraft's --quota-uncompressed-bytes; 0 if that is unknown or off."""
     size_bytes = member.metrics.value("miniraft_db_uncompressed_size_in_bytes") or 0
     quota_bytes = member.metrics.value("miniraft_quota_uncompressed_bytes") or 0
     return size_bytes / quota_bytes if quota_bytes > 0 else 0
 
 
 def _quota_share(member: Answering) -> float:
-    """Of the quota that is nearer."""
+    """Returns the used fraction of whichever of the member's two quotas is nearer to being full."""
     file_share = member.status.dbSize / member.quota_bytes if member.quota_bytes else 0
     return max(file_share, _uncompressed_share(member))
 
@@ -71,7 +74,10 @@ def _compact_revision(member: Answering) -> int | None:
 
 
 def _history_revisions(member: Answering) -> int | None:
-    """Returns a lower bound: each key may account for one of the revisions since the last compaction."""
+    """Returns a lower bound for the revisions that are only history; None without metrics.
+
+    Each current key may account for one of the revisions since the last compaction.
+    """
     compacted, keys = _compact_revision(member), member.metrics.value("etcd_debugging_mvcc_keys_total")
     if compacted is None or keys is None:
         return None
@@ -116,8 +122,8 @@ def _is_near_quota(facts: Facts) -> bool:
 
 
 @check
-def room(facts: Facts) -> Results:
-    """The database has reached its quota, or nearly."""
+def quota(facts: Facts) -> Results:
+    """Reports a NOSPACE alarm, or a database that has nearly reached its quota."""
     is_uncompressed = any(_uncompressed_share(member) >= _NEARLY_FULL for member in facts.answering)
     flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
@@ -155,7 +161,7 @@ def room(facts: Facts) -> Results:
 
 @check_also_of_backups
 def compaction(facts: Facts) -> Results:
-    """History is long, and no compaction was made: never, or not for a day. No request shows the flags."""
+    """Reports a long history that was never compacted, or not for a day. The API does not show the flags."""
     member = max(facts.answering, key=lambda candidate: _history_revisions(candidate) or 0, default=None)
     history = _history_revisions(member) if member else None
     if member is None or history is None or history < _LONG_HISTORY_REVISIONS:
@@ -185,7 +191,7 @@ def compaction(facts: Facts) -> Results:
 
 @check
 def fragmentation(facts: Facts) -> Results:
-    """Most of a large file is free. That needs no action, because later writes use the room."""
+    """Reports large database files that are mostly free space. That needs no action: later writes use it."""
 
     def is_fragmented(member: Answering) -> bool:
         free_bytes = member.status.dbSize - member.status.dbSizeInUse
@@ -211,7 +217,10 @@ def fragmentation(facts: Facts) -> Results:
 
 @check
 def hashes(facts: Facts) -> Results:
-    """Members have different keys at the same revision. Versions of etcd differ in what they hash."""
+    """Reports members with different data at the same revision.
+
+    Only hashes of the same etcd version are compared, because versions differ in what they hash.
+    """
     groups: dict[tuple[int, int, str], dict[int, int]] = {}
     for hashed in facts.answering:
         if hashed.hash:
@@ -242,7 +251,7 @@ def hashes(facts: Facts) -> Results:
 
 
 def _is_idle(member: Answering) -> bool:
-    """Whether a member applies nothing: only then are the two numbers of its position read together."""
+    """Whether a member has applied nothing between both readings, so its index and revision match."""
     status = member.status
     is_still = member.answered_twice and _position(member.first.status) == _position(status)
     return is_still and status.raftAppliedIndex == status.raftIndex
@@ -276,7 +285,7 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
 
 @check
 def corruption(facts: Facts) -> Results:
-    """The members' own comparison has found a difference."""
+    """Reports a CORRUPT alarm, which the members raise when their own comparison finds a difference."""
     if not (alarmed := _alarms(facts, "CORRUPT")):
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
@@ -300,7 +309,7 @@ def corruption(facts: Facts) -> Results:
 
 @check_also_of_backups
 def alarms_in_a_backup(facts: Facts) -> Results:
-    """The files were saved while an alarm was raised."""
+    """Reports the alarms that were active when an opened backup was saved."""
     for kind, meaning in (("NOSPACE", "refused writes"), ("CORRUPT", "had a member with different data")):
         if facts.is_backup and (alarmed := _alarms(facts, kind)):
             yield Finding(

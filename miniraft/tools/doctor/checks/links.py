@@ -25,7 +25,7 @@ _ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 
 
 def _fault(facts: Facts, observer: Answering, peer: Answering) -> str:
-    """Returns what a member's metrics have against its link to a peer."""
+    """Returns a sentence if the observer's metrics show that its link to a peer fails; else empty."""
     peer_id = f"{peer.id:x}"
     seconds = min(facts.uptime_seconds(member) or 0 for member in (observer, peer))
     count, total = (observer.metrics.value(f"{_ROUND_TRIPS}_{part}", To=peer_id) for part in ("count", "sum"))
@@ -42,7 +42,7 @@ def _fault(facts: Facts, observer: Answering, peer: Answering) -> str:
 
 @check
 def links(facts: Facts) -> Results:
-    """Members keep up, although connections between them fail."""
+    """Reports failing connections between members that nevertheless keep up with the leader."""
     working = [member for member in facts.answering if not facts.is_behind(member)]
     faults = {
         (observer.id, peer.id): fault
@@ -66,7 +66,10 @@ def links(facts: Facts) -> Results:
 
 
 def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
-    """etcd's metric follows the last event of either direction, so it does not say which end is at fault."""
+    """Returns the finding for failing links that cannot be blamed on one member.
+
+    etcd's metric follows the last event of either direction, so it does not say which end has the problem.
+    """
     ends = dict.fromkeys(member_id for pair in faults for member_id in pair)
     common = [member_id for member_id in ends if all(member_id in pair for pair in faults)]
     between = listed(sorted(map(facts.name_of, ends)))

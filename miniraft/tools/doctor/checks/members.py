@@ -40,7 +40,7 @@ def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
 
 
 def _is_hidden(facts: Facts, member: pb.Member) -> bool:
-    """Whether a member works for the others, and only we do not get through to it."""
+    """Whether a member is connected to its peers, but cannot be reached from this machine."""
     if any(failure.is_silent for failure in _failures(facts, member)):
         return False  # a process that hangs keeps its connections
     return facts.find(member.ID) is None and facts.is_connected(member.ID)
@@ -52,7 +52,10 @@ def _is_working(facts: Facts, member: pb.Member) -> bool:
 
 
 def _has_majority(facts: Facts) -> bool:
-    """For a while after the others have died, a survivor still names a leader."""
+    """Whether a majority of voters works.
+
+    A leader's id is no proof: a survivor still names one for a while.
+    """
     return 2 * sum(_is_working(facts, member) for member in facts.voters) > len(facts.voters)
 
 
@@ -70,7 +73,7 @@ def _sign_of_life(facts: Facts, member: pb.Member) -> str:
 
 
 def declared_loss(facts: Facts) -> Loss:
-    """Checks --lost against what the members answer."""
+    """Returns the loss that --lost declares; it is refused if, for example, a named member answers."""
     if facts.lost and not facts.members:
         return Loss(refusal="no member gave the member list. Use 'miniraft rescue' on the data directories")
     observed = [
@@ -106,7 +109,10 @@ def _may_be_removed(facts: Facts, failure: Failure) -> bool:
 
 @check
 def split(facts: Facts) -> Results:
-    """Several clusters have one id. No command chooses between them: each may have writes of its own."""
+    """Reports a split brain: several clusters with one id.
+
+    It prints no command that chooses between them, because each may have writes of its own.
+    """
     if len(facts.sides) < 2:
         return
     evidence = []
@@ -136,7 +142,7 @@ def split(facts: Facts) -> Results:
 
 @check
 def different_clusters(facts: Facts) -> Results:
-    """The given endpoints have more than one cluster id."""
+    """Reports that the given endpoints belong to more than one cluster."""
     if len(facts.clusters) > 1:
         first, urls = next(iter(facts.clusters.items()))
         yield Finding(
@@ -151,7 +157,7 @@ def different_clusters(facts: Facts) -> Results:
 
 @check
 def no_leader(facts: Facts) -> Results:
-    """Members run, and none follows a leader."""
+    """Reports that members run, but none of them knows a leader."""
     without = [member.name for member in facts.answering] + [
         failure.url for failure in facts.failures if _is_leaderless(failure)
     ]
@@ -172,7 +178,7 @@ def no_leader(facts: Facts) -> Results:
         if missing:
             declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
         advice = (
-            f"Start {listed(missing or ['the other members'])}. Only if their data is lost for good,"
+            f"Start {listed(missing or ['the other members'])}. Only if their data is permanently lost,"
             f" {declaration} shows how to go on without them."
         )
     yield Finding(
@@ -201,7 +207,7 @@ def _forcing(facts: Facts) -> str:
 
 @check
 def unreachable_members(facts: Facts) -> Results:
-    """A member that has run gives no answer."""
+    """Reports each member that has started before, but does not answer now."""
     for member in facts.members:
         if not facts.has_started(member) or facts.find(member.ID):
             continue
@@ -225,7 +231,7 @@ def unreachable_members(facts: Facts) -> Results:
         else:
             # Whatever the cause seems to be: the name of a stopped container or pod has no address.
             start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
-            advice = f"{start} Only if its data is lost for good, this command shows how to replace it:"
+            advice = f"{start} Only if its data is permanently lost, this command shows how to replace it:"
             if any(failure.other_cluster_id for failure in failures):
                 advice = (
                     f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
@@ -236,7 +242,7 @@ def unreachable_members(facts: Facts) -> Results:
 
 @check
 def unreachable_endpoints(facts: Facts) -> Results:
-    """A given endpoint fails, and is no address of a member that is missing."""
+    """Reports each given endpoint that fails and is not the address of a missing member."""
     for failure in facts.failures:
         if not failure.member_id and (facts.leader_id or not _is_leaderless(failure)):
             sentence = f"The endpoint {failure.url} does not answer."
@@ -286,7 +292,7 @@ def _is_local(url: str) -> bool:
 
 @check
 def first_peer_url(facts: Facts) -> Results:
-    """A new member cannot reach the only one that has started, whose peer URL nobody has needed so far."""
+    """Reports that the only started member has a peer URL that a newly added member cannot reach."""
     started = [member for member in facts.members if facts.has_started(member)]
     new_urls = [url for member in facts.members if member not in started for url in member.peerURLs]
     if len(started) != 1 or not new_urls:
@@ -311,7 +317,7 @@ def first_peer_url(facts: Facts) -> Results:
 
 @check
 def never_started(facts: Facts) -> Results:
-    """A member has no name, and shows no sign of running."""
+    """Reports each member that was added, but has no name yet and shows no sign of running."""
     for member in facts.members:
         if facts.has_started(member):
             continue
@@ -346,7 +352,7 @@ def never_started(facts: Facts) -> Results:
 
 @check
 def no_spare(facts: Facts) -> Results:
-    """So many voters are out that the next failure stops the cluster."""
+    """Reports that so many voters are down that one more failure would cost quorum."""
     out = [facts.name_of(member.ID) for member in facts.voters if not _is_working(facts, member)]
     count, needed = len(facts.voters), len(facts.voters) // 2 + 1
     if facts.leader_id and out and count - len(out) == needed:
@@ -361,7 +367,7 @@ def no_spare(facts: Facts) -> Results:
 
 @check
 def lagging(facts: Facts) -> Results:
-    """A member answers, but has not caught up in the time of the examination."""
+    """Reports each member that answers, but has not caught up during the examination, or was removed."""
     for lagging in facts.answering:
         if not (facts.leader_id and lagging.answered_twice and facts.is_behind(lagging)):
             continue
@@ -392,7 +398,10 @@ def lagging(facts: Facts) -> Results:
 
 @check
 def learners(facts: Facts) -> Results:
-    """A learner has caught up. With an odd number of voters it may be meant as a copy without a vote."""
+    """Reports each learner that has caught up and can be promoted.
+
+    With an odd number of voters that needs no action: it may be meant as a replica without a vote.
+    """
     for member in facts.answering:
         if member.status.isLearner and not facts.is_behind(member):
             is_even = len(facts.voters) % 2 == 0
@@ -408,7 +417,7 @@ def learners(facts: Facts) -> Results:
 
 @check
 def even_count(facts: Facts) -> Results:
-    """An even number of voters, unless a member is on its way in or out."""
+    """Reports an even number of voters, unless a learner or an unstarted member shows an ongoing change."""
     count = len(facts.voters)
     if (
         not count
@@ -438,7 +447,7 @@ def _version(member: Answering) -> str:
 
 @check
 def mixed_versions(facts: Facts) -> Results:
-    """The members run different versions. Only a metric tells the releases of miniraft apart."""
+    """Reports that the members run different versions. Only a metric tells the releases of miniraft apart."""
     members = facts.answering
     if len({member.status.version for member in members}) <= 1:
         members = [member for member in members if member.metrics]

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class _Limit(NamedTuple):
-    """A histogram, and the bound of one of its buckets."""
+    """A latency limit: the name of a histogram metric, and the upper bound of one of its buckets."""
 
     what: str
     metric: str
@@ -59,7 +59,7 @@ def _exceeds(timings: Timings, share: float, least: int) -> bool:
 
 
 def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> str:
-    """Returns the evidence that something is slow, or ""."""
+    """Returns a line of evidence if too many of a member's timings exceed `limit`; else an empty string."""
     total = member.metrics.timings(limit.metric, limit.seconds, **labels)
     recent = Timings()
     if member.first.metrics:
@@ -70,13 +70,16 @@ def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> 
     least = _MIN_IF_MOST if has_settled and total.are_mostly_slow else _MIN_SINCE_START
     if not _exceeds(total, _FREQUENT, least):
         return ""
-    # It is mended if so many were quick just now that, at the old rate, several would have been slow.
+    # It is fixed if so many were quick just now that, at the old rate, several would have been slow.
     is_fixed = not recent.slow and recent.total * total.slow >= _MIN_IF_MOST * total.total
     return "" if is_fixed else limit.evidence(member, total, "since its start")
 
 
 def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
-    """Returns the evidence that 1% is beyond a limit. miniraft's writes do not wait for its commits."""
+    """Returns a line of evidence for each limit that 1% of the timings, and at least `least`, exceed.
+
+    miniraft's database commits are left out, because its writes do not wait for them.
+    """
     return tuple(
         limit.evidence(member, timings, "since its start")
         for limit in limits
@@ -87,7 +90,7 @@ def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[
 
 @check
 def slow_disks(facts: Facts) -> Results:
-    """A disk is slow, stalls at times, or is only slower than etcd asks."""
+    """Reports each disk that is slow, stalls at times, or is only slower than etcd recommends."""
     slow = {
         member.id: tuple(filter(None, (_slowness(facts, member, limit) for limit in _SLOW)))
         for member in facts.answering
@@ -120,15 +123,15 @@ def slow_disks(facts: Facts) -> Results:
             yield Finding("disk-stalls", True, sentence, stalls[slow_member.id], urgent, commands)
         elif evidence := _beyond(slow_member, _ASKED, _MIN_FOR_A_NOTE):
             sentence = (
-                f"The disk of {slow_member.name} has been slower than etcd asks: 10 ms for 99% of the syncs, and"
-                " 25 ms for 99% of the commits."
+                f"The disk of {slow_member.name} has been slower than etcd asks: 10 ms for 99% of the"
+                " syncs, and 25 ms for 99% of the commits."
             )
             yield Finding("slow-disk", False, sentence, evidence, advice)
 
 
 @check
 def slow_peers(facts: Facts) -> Results:
-    """Round trips between members are slow. Those to a member that is gone are left out."""
+    """Reports slow round trips between members. Those to a member that does not answer are left out."""
     name = "etcd_network_peer_round_trip_time_seconds"
     evidence = tuple(
         line
@@ -151,7 +154,10 @@ def slow_peers(facts: Facts) -> Results:
 
 @check
 def frequent_elections(facts: Facts) -> Results:
-    """Most members have seen many leaders for their time: one member alone counts its own absences too."""
+    """Reports frequent leader changes.
+
+    Most members must have seen them, because a single member's count includes its own disconnections.
+    """
     rates, evidence, just_now = [], [], []
     for member in facts.answering:
         before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (member.first, member.last))
@@ -181,7 +187,7 @@ def frequent_elections(facts: Facts) -> Results:
 
 @check
 def overloaded(facts: Facts) -> Results:
-    """Requests wait long for their turn, or are refused. Only miniraft has these metrics."""
+    """Reports a member that keeps requests waiting long, or refuses them. Only miniraft has these metrics."""
     for member in facts.answering:
         if not (member.first.metrics and member.status.leader):  # without a leader, writes wait anyway
             continue
@@ -204,14 +210,15 @@ def overloaded(facts: Facts) -> Results:
 
 @check
 def open_files(facts: Facts) -> Results:
-    """A member has nearly as many files and connections open as it may."""
+    """Reports a member that is close to its limit of open files and connections."""
     for member in facts.answering:
         used, allowed = (int(member.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
         if used >= _MANY_FILES * allowed > 0:
             yield Finding(
                 "open-files",
                 True,
-                f"Member {member.name} is running out of file descriptors, and will then take no connections.",
+                f"Member {member.name} is running out of file descriptors, and will then take no"
+                " connections.",
                 (f"it has {used} open, and may have {allowed}",),
                 "Each connection takes one: look for a client that does not close its connections. Or restart"
                 " the member with a higher limit, such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in"

@@ -22,7 +22,10 @@ _DISORDER_SECONDS = 2 * 3600  # a smaller step back is no new day or year, but a
 
 
 class Clock:
-    """The seconds that have passed in one member's log. It never goes back, and stands without timestamps."""
+    """The seconds that have passed in one member's log.
+
+    It never goes back, and stays at 0 without timestamps.
+    """
 
     def __init__(self) -> None:
         self.seconds = 0
@@ -35,7 +38,10 @@ class Clock:
         return bool(self._format)
 
     def advance(self, line: str) -> None:
-        """Takes the time of the next line. Of several formats in one log, the most precise one counts."""
+        """Advances to the timestamp of the next line.
+
+        If a log has several formats, the most precise one is used.
+        """
         stamp_format, stamp = _read(line)
         if not stamp_format or stamp_format < self._format:
             return

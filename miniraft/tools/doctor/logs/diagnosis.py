@@ -63,7 +63,10 @@ class _Seen(NamedTuple):
 
 
 def diagnose(timeline: Timeline, unchecked: Sequence[Unchecked]) -> Report:
-    """Returns the report. Log text appears only in the evidence, never in advice or a command."""
+    """Returns the report on all members' logs.
+
+    Log text appears only as evidence, never in advice or commands.
+    """
     members = list(timeline.members.values())
     for member in members:
         member.finish()
@@ -129,7 +132,7 @@ def _finding(group: list[_Seen], consequences: list[_Seen]) -> Finding[str]:
 
 
 def _sentence(seen: _Seen) -> str:
-    """Only what holds at the end of the log is stated as a fact."""
+    """Returns a finding's headline. Only a problem that holds at the end of the log is stated as a fact."""
     cause = seen.message.cause
     if seen.verdict is Verdict.UNKNOWN:
         return f"Cannot tell {seen.message.doubt or f'whether this still holds: {_clause(cause)}'}"

@@ -102,14 +102,20 @@ def _lines(stream: BinaryIO, on_read: Callable[[int], None]) -> Iterator[str]:
 
 
 def _with_line_feeds(text: str) -> str:
-    """A carriage return alone ends a line only where that is the rule: a message may contain one."""
+    """Turns lone carriage returns into line feeds, if most lines end that way.
+
+    Otherwise they are message text.
+    """
     if text.count("\r") - text.count("\r\n") <= text.count("\n"):
         return text
     return re.sub(r"\r(?=[^\n])", "\n", text)
 
 
 def _encoding(head: bytes) -> str:
-    """PowerShell writes UTF-16. An excerpt of such a file lacks the byte order mark."""
+    """Returns the text encoding of a log, from its first bytes.
+
+    PowerShell writes UTF-16, and an excerpt of such a file lacks the byte order mark.
+    """
     if head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "utf-16"
     zeros = tuple(offset for offset, byte in enumerate(head[:4]) if byte == 0)

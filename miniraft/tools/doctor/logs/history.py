@@ -1,4 +1,7 @@
-"""Follows one member through its restarts, and keeps a bounded summary of each message."""
+"""Follows one member's log through its restarts, and keeps a bounded summary of each known message.
+
+A *run* is the time from one start to the next. A *sighting* sums up the lines that show one message.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _KILLED, _STOPPED, _INCOMPLETE = MESSAGES["killed"], MESSAGES["stopped"], MESSAG
 
 
 class Line(NamedTuple):
-    """A line and its place."""
+    """A log line, with its file and line number."""
 
     file: str
     number: int
@@ -42,7 +45,7 @@ class Line(NamedTuple):
 
 @dataclass
 class Sighting:
-    """The lines of one member with one message about one peer, or about none."""
+    """A summary of the lines in which a member logged one message, about one peer or about none."""
 
     message: Message
     line: Line  # the latest; a fatal one is preferred
@@ -78,14 +81,14 @@ class Member:
         self._returned_seconds: dict[str, int] = {}  # by peer
 
     def add_routine(self, kind: LineKind, text: str) -> None:
-        """Takes a line that only shows that time has passed."""
+        """Records a line that reports no problem or event. It only advances the clock."""
         self.has_info_lines |= kind.is_info
         self._unread = text
         if not self.clock.is_running:
             self.clock.advance(text)
 
     def add(self, kind: LineKind, line: Line) -> None:
-        """Takes the member's next line."""
+        """Records the member's next line: a start, readiness, a problem, or the end of a problem."""
         self._read_time(line.text)
         self.has_info_lines |= kind.is_info
         if kind.is_start:
@@ -111,7 +114,7 @@ class Member:
             self._warned(kind, line, peer)
 
     def finish(self) -> None:
-        """Takes the end of the log."""
+        """Called at the end of the log. Records a last start that neither became ready nor failed."""
         self._read_time("")
         if self._start and self.ready_run < self.run and not self._fatal:
             sighting = self._note(_INCOMPLETE, self._start)
@@ -123,7 +126,7 @@ class Member:
         self.clock.advance(text)
 
     def _set_version(self, version: str) -> None:
-        """A panic's stack may be the first to show it."""
+        """Sets the etcd version, also in this run's sightings: a panic may be the first to show it."""
         self.version = version
         for sighting in self.sightings.values():
             if sighting.run == self.run:
@@ -156,7 +159,7 @@ class Member:
         }
 
     def _stopped(self, line: Line) -> None:
-        """Counts only consecutive short runs: a restart now and then is maintenance."""
+        """Records a shutdown. Only consecutive short runs add up: an occasional restart is maintenance."""
         is_short = self._start and self.clock.seconds - self.started_seconds <= SHORT_RUN_SECONDS
         if not (is_short and self.clock.is_running):
             self.sightings.pop((_STOPPED, ""), None)
@@ -201,7 +204,10 @@ class Member:
         return sighting
 
     def _clear(self, messages: tuple[Message, ...], peer: str) -> None:
-        """One peer's return clears neither the lines about another, nor what the member says of itself."""
+        """Drops the sightings of `messages`, because a line shows that those problems are over.
+
+        One peer's return clears neither the sightings about another peer, nor those about the member itself.
+        """
         if peer and MESSAGES["peer-unreachable"] in messages:
             self._returned_seconds.pop(peer, None)
             self._returned_seconds[peer] = self.clock.seconds

@@ -57,7 +57,7 @@ _READY = ("ready to serve client requests", "published local member")  # 3.4 has
 
 
 class LineKind(NamedTuple):
-    """What a line says."""
+    """The classification of a log line."""
 
     is_etcds: bool = False  # it shows that this is a log of etcd or miniraft
     is_servers: bool = False  # and not one of their clients
@@ -77,12 +77,15 @@ class LineKind(NamedTuple):
 
 
 def classify(line: str) -> LineKind:
-    """Returns what a line says."""
+    """Classifies a log line: which program wrote it, and which problem or event it shows."""
     return _classify(_shape(line))
 
 
 def _shape(text: str) -> bytes:
-    """Drops numbers and escaping, but keeps the meaning of a container's exit code."""
+    """Normalises a line for matching: lower case, without digits and backslashes.
+
+    A container's exit code is first replaced by a word, so that its meaning stays.
+    """
     if "exited with code" in text:
         text = re.sub(r"code (?:0|143)\b", "code ok", text).replace("code 137", "code killed")
     return text.encode().translate(None, _DIGITS + b"\\").replace(b'": ', b'":').lower()
@@ -107,7 +110,7 @@ def _has_any(text: str, phrases: Sequence[str]) -> bool:
 
 
 class _Index:
-    """One column of the table, flattened for speed."""
+    """The phrases in some columns of the message table, flattened for fast searching."""
 
     def __init__(self, *columns: str) -> None:
         self._rows = [
@@ -136,7 +139,10 @@ def _by_text(text: str, index: _Index) -> Message | None:
 
 
 def _by_cause(cause: str, text: str) -> Message | None:
-    """The text counts only if the cause is vague or, as in the log of a later release, unknown."""
+    """Returns the message for a miniraft line's `cause` field.
+
+    The line's text is used only if the cause is vague or, as in the log of a later release, unknown.
+    """
     if cause in _BY_CAUSE and cause not in LINES["vague_ids"]:
         return _BY_CAUSE[cause]
     is_unknown = cause not in LINES["vague_ids"] and _WARNING.search(text)

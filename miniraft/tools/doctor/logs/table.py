@@ -25,7 +25,10 @@ class Bug:
     outlives_fix: bool = False  # it leaves data on which a later release fails
 
     def may_affect(self, version: str) -> bool:
-        """Whether to mention it for a log of this release, which may be unknown."""
+        """Whether the bug may affect this release of etcd.
+
+        True if `version` is empty, which means unknown.
+        """
         if not version:
             return True
         if self.since and _numbers(version) < _numbers(self.since):

@@ -32,7 +32,7 @@ class _Writer(NamedTuple):
 
 
 class Timeline:
-    """All members of all logs."""
+    """Assigns the lines of all logs to members, and holds each member's summary."""
 
     def __init__(self) -> None:
         self.members: dict[tuple[str, str, str], Member] = {}  # by file, place and name
@@ -43,7 +43,10 @@ class Timeline:
         self._doubtful: dict[_Writer, deque[tuple[LineKind, Line]]] = {}
 
     def add(self, file: str, number: int, text: str) -> None:
-        """Takes the next line. It counts once its writer has turned out to be a member."""
+        """Classifies the next line, and passes it to the member that wrote it.
+
+        A few lines of a program that is not yet known to be a member are held back until it is.
+        """
         self.line_count += 1
         kind = classify(text)
         if "\x1b" in text:
@@ -77,7 +80,10 @@ class Timeline:
             del self._doubtful[next(iter(self._doubtful))]
 
     def _member(self, writer: _Writer, name: str) -> Member:
-        """Tells members apart by the prefix, and in concatenated logs by the name in the last start."""
+        """Returns the member for a line's writer, and creates it if it is new.
+
+        Members are told apart by the line's prefix, and in concatenated logs by the name in the last start.
+        """
         source = (writer.file, writer.place)
         member = self._current.get(source)
         if member is not None and name in ("", member.name):

@@ -8,7 +8,8 @@ With a threshold of 10 lines in 5 minutes, over at least 20 s:
     the same, and then an hour of other lines     OVER
     50 lines in its last 2 seconds                UNKNOWN: it may be a burst
 
-A line that shows the end of a problem, such as "peer became active", has already removed its sighting.
+A sighting sums up the lines with one message (`history.py`). A line that shows the end of a problem, such as
+"peer became active", has already removed its sighting.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _CRASH_LOOP_SECONDS = 86_400  # two crashes within this time before the end: one
 
 
 class Verdict(IntEnum):
-    """From the most to the least urgent."""
+    """Whether a logged problem still exists at the end of the log, from the most to the least urgent."""
 
     HOLDS = 0
     UNKNOWN = 1  # the log cannot tell
@@ -34,7 +35,7 @@ class Verdict(IntEnum):
 
 
 def has_served_since(sighting: Sighting, member: Member) -> bool:
-    """Whether the member has restarted and served since."""
+    """Whether the member has restarted and become ready since it last logged this message."""
     return sighting.run < member.ready_run
 
 

@@ -68,7 +68,7 @@ class Invocation(Call):
         return self.unpacked(self.take(1, f"{path} requires exactly one argument")[0])
 
     def unpacked(self, name: str) -> Path:
-        """Returns the snapshot or data directory in an archive or folder; it exists until the call ends."""
+        """Returns the snapshot or data directory in an archive or directory. It lasts until the call ends."""
         from miniraft.etcd_files.packed import taken
 
         return self._scratch.enter_context(taken(Path(name)))
@@ -211,7 +211,7 @@ def export(call: Invocation) -> None:
 
 
 def _warn_of_etcds_quota(call: Invocation, size_bytes: int) -> None:
-    """A snapshot is not compressed, so it may exceed a quota that the member was far from."""
+    """Warns if a snapshot is near etcd's default quota. It is not compressed, unlike the member's store."""
     if size_bytes > _ETCDS_QUOTA_BYTES * 0.8:
         call.console.error_line(
             f"etcd's database will be as large as this file, {size_bytes / _ETCDS_QUOTA_BYTES:.0%} of its "
@@ -278,7 +278,7 @@ def restore(call: Invocation) -> None:
 
 
 def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
-    """Says what is missing if the source is etcd's data directory, or the keyspace file in one."""
+    """Warns that etcd's log was not read, if the source is etcd's data directory or its keyspace file."""
     from miniraft.datadir.layout import is_etcds_directory, keyspace_file
 
     file = (keyspace_file(source) if source.is_dir() else source).absolute()
@@ -291,7 +291,10 @@ def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
 
 
 def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_drill: bool) -> list[str]:
-    """In a drill, what the learner calls etcd is miniraft, and the kubelet starts it."""
+    """Returns the lines that report a restore, and say how to start the member.
+
+    A drill gets fewer: there, what the learner calls etcd is miniraft, and the kubelet starts it.
+    """
     from miniraft.member.identity.ids import format_id
 
     first = restored.first

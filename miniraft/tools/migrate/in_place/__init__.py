@@ -1,4 +1,4 @@
-"""Takes over the data directory of an etcd.
+"""In-place migration: converts a stopped etcd's data directory into miniraft's.
 
 `reading` opens etcd's files, `conversion` decides without I/O what the new directory holds, `obstacles`
 refuses what would not work afterwards, `directory` replaces the files, and `start` is what `miniraft` calls.
@@ -6,4 +6,4 @@ refuses what would not work afterwards, `directory` replaces the files, and `sta
 
 
 class MigrationError(Exception):
-    """etcd's directory cannot be taken over. The message says why, and what to do."""
+    """etcd's directory cannot be migrated. The message says why, and what to do."""

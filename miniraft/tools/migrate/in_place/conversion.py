@@ -41,7 +41,7 @@ _CATCHUP_BYTES = 32 << 20
 
 
 class EtcdMember(NamedTuple):
-    """What an etcd left, except for the keys, leases, users and alarms."""
+    """The state read from a stopped etcd's files, except for the keys, leases, users and alarms."""
 
     log: EtcdLog
     snap_file: SnapFile | None  # of `log.snapshot`
@@ -61,7 +61,10 @@ class Conversion(NamedTuple):
 
 
 def convert(etcd: EtcdMember, settings: ApplySettings) -> Conversion:
-    """Raises UnusableError if the keyspace and the log do not belong together."""
+    """Returns miniraft's log, applied position and members for an etcd member's state.
+
+    Raises UnusableError if the keyspace and the log do not belong together.
+    """
     log = etcd.log
     _check_fit(log, etcd.applied_index)
     term, vote, commit = log.hard_state
@@ -125,7 +128,10 @@ def _membership_at(index: int, etcd: EtcdMember, max_learners: int) -> Membershi
 
 
 def _first_kept(log: EtcdLog, applied: int) -> int:
-    """Returns the index after which the new log begins. The members there are those at `applied`."""
+    """Returns the index after which the new log begins: a little before `applied`, for lagging peers.
+
+    No membership change lies between the two.
+    """
     first, size_bytes = applied, 0
     for entry in reversed(log.between(max(log.snapshot.index, applied - _CATCHUP_ENTRIES), applied)):
         size_bytes += len(entry.data)

@@ -39,10 +39,10 @@ _ENTRIES_IN_A_WRITE = 100  # a segment is exceeded by at most one write
 
 
 class Migrated(NamedTuple):
-    """The result of a takeover."""
+    """The result of an in-place migration."""
 
     conversion: Conversion
-    original: Path  # etcd's `member` folder
+    original: Path  # etcd's `member` directory
 
 
 def migrate_in_place(
@@ -73,21 +73,21 @@ def migrate_in_place(
             check_quota(root, conversion, size_bytes, quota_bytes)
     except (BoltError, UnusableError) as error:
         raise MigrationError(
-            f"cannot take over etcd's data in {root}: {error}. Nothing was changed. If the other members "
+            f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "
             "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
             "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'. "
             "To save what is left: 'miniraft rescue'"
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""
-        raise MigrationError(f"cannot take over etcd's data in {root}: {error.message}{remedy}") from error
+        raise MigrationError(f"cannot migrate etcd's data in {root}: {error.message}{remedy}") from error
     except BlockingIOError as error:
         raise MigrationError(f"{root}: {error.strerror}") from error
     except InDoubtError as error:
         raise MigrationError(str(error)) from error
     except (OSError, DataDirectoryError) as error:
         raise MigrationError(
-            f"cannot take over etcd's data in {root}: {error}. {_advice(root, error)}"
+            f"cannot migrate etcd's data in {root}: {error}. {_advice(root, error)}"
         ) from error
     return Migrated(conversion, root / name)
 
@@ -97,8 +97,8 @@ def _advice(root: Path, error: Exception) -> str:
         return "That data is intact, but was renamed. Do not start etcd: start miniraft again, to finish"
     if isinstance(error, OSError) and error.errno == errno.EXDEV:
         return (
-            "Nothing was changed. Its folder member cannot be renamed, as in a container whose image holds "
-            "the data: copy the data directory to a volume, and start with that as --data-dir"
+            "Nothing was changed. Its directory member cannot be renamed, as in a container whose image "
+            "holds the data: copy the data directory to a volume, and start with that as --data-dir"
         )
     return (
         "Nothing was changed. This user must be able to read that data and to write beside it, and the disk "
@@ -107,13 +107,13 @@ def _advice(root: Path, error: Exception) -> str:
 
 
 def _unused_name(*directories: Path) -> str:
-    """A directory that went back to etcd may hold the original of an earlier takeover."""
+    """Returns a free name for etcd's original data. An earlier migration may have taken the first choice."""
     names = (f"{_ORIGINAL_NAME}{number if number > 1 else ''}" for number in count(1))
     return next(name for name in names if not any((directory / name).exists() for directory in directories))
 
 
 def _write(directory: DataDirectory, conversion: Conversion, keyspace: Contents, progress: OnProgress) -> int:
-    """Returns the size of the new keyspace in bytes."""
+    """Writes the new keyspace and log into `directory`. Returns the size of the keyspace in bytes."""
     log, position = conversion.log, conversion.position
     identity = None  # that of an established member: etcd has run on the directory
     with closing(directory.open_keyspace()) as store:

@@ -1,4 +1,4 @@
-"""Refuses a takeover that would succeed, but leave a member that does not work as its etcd did."""
+"""Refuses an in-place migration that would succeed, but leave a member that does not work as its etcd did."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _GROWTH = 2  # with its revisions, and in a leaf that is not full, a pair may ta
 
 
 def check_movable(root: Path, wal: Path) -> None:
-    """Raises MigrationError if a part of the folder `member` is on a disk of its own; OSError.
+    """Raises MigrationError if a part of the `member` directory is on a disk of its own; OSError.
 
     The mount or link would move to `member.etcd`. The new data would be on another disk than the operator
     chose, and after the next boot, etcd's files would be mounted over it.
@@ -36,7 +36,7 @@ def check_movable(root: Path, wal: Path) -> None:
         elif path.exists() and _is_mount_point(path):
             kind = "a mount point"
             for_log = (
-                f"Mount it outside {member}, also for the next boot, and give the log's folder as --wal-dir"
+                f"Mount it outside {member}, also for the next boot, and give the log's path as --wal-dir"
             )
             for_rest = (
                 f"Mount the volume at --data-dir instead, with {path.relative_to(member.parent)} inside it"
@@ -44,13 +44,13 @@ def check_movable(root: Path, wal: Path) -> None:
         else:
             continue
         raise MigrationError(
-            f"cannot take over etcd's data in {root}: {path} is {kind}, so the new data would not be on its "
+            f"cannot migrate etcd's data in {root}: {path} is {kind}, so the new data would not be on its "
             f"disk. Nothing was changed. {for_log if path in to_log else for_rest}"
         )
 
 
 def _is_mount_point(path: Path) -> bool:
-    """Unlike `Path.is_mount`, also sees a bind mount within one file system."""
+    """Whether a path is a mount point. Unlike `Path.is_mount`, it sees bind mounts in one file system."""
     own, parents = _mount_id(path), _mount_id(path.parent)
     return own != parents if own and parents else path.is_dir() and path.is_mount()
 
@@ -82,7 +82,7 @@ def check_quota(root: Path, conversion: Conversion, size_bytes: int, quota_bytes
     while size_bytes >= _ADVISED_SHARE * advised_bytes:
         advised_bytes *= 2
     raise MigrationError(
-        f"cannot take over etcd's data in {root}: in miniraft's format the keyspace takes up to {size_bytes} "
+        f"cannot migrate etcd's data in {root}: in miniraft's format the keyspace takes up to {size_bytes} "
         f"bytes, {100 * size_bytes // quota_bytes}% of the quota, and at 100% writes are rejected. Nothing "
         f"was changed. Start every member with --quota-backend-bytes={advised_bytes}"
     )

@@ -53,7 +53,10 @@ def locked(root: Path, wal: Path) -> Iterator[None]:
 
 @contextmanager
 def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[EtcdMember, Contents]]:
-    """Yields what an etcd left, and its keyspace. Raises MigrationError, UnusableError, BoltError, OSError."""
+    """Yields a stopped etcd's state and its open keyspace.
+
+    Raises MigrationError, UnusableError, BoltError, OSError.
+    """
     file = layout.keyspace_file(root)
     decoded = dict(filter(None, (decode_snap_file(path.read_bytes()) for path in snap_files(file.parent))))
     with ExitStack() as opened:
@@ -74,7 +77,7 @@ def _segments(root: Path, wal: Path) -> list[Path]:
             f"{root} holds the keyspace of an etcd, but its log is not in {wal}. Nothing was changed. Start "
             "with the --wal-dir that etcd had. If the keyspace is a snapshot that was copied there, move it "
             "out and restore it: 'etcdutl-py snapshot restore FILE'. If etcd never got as far as serving "
-            "here, remove its folder member"
+            "here, remove its directory member"
         )
     return [wal / segment.name for segment in segments]
 
@@ -82,7 +85,10 @@ def _segments(root: Path, wal: Path) -> list[Path]:
 def _read_log(
     segments: list[Path], decoded: dict[tuple[int, int], SnapFile] | None, progress: OnProgress
 ) -> EtcdLog:
-    """`decoded`: the snap files; None if the log may begin at a snapshot whose file is missing."""
+    """Reads etcd's log from its segments.
+
+    `decoded` has the .snap files. It is None if the log may begin at a snapshot whose file is missing.
+    """
     reader = LogReader(lambda index, term: decoded is None or (index, term) in decoded)
     done_bytes, total_bytes = 0, sum(path.stat().st_size for path in segments)
     for path in segments:

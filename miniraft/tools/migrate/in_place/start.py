@@ -1,4 +1,4 @@
-"""The takeover as the first step of a member's start: its settings, its progress and its report."""
+"""Runs the in-place migration as the first step of a member's start, and logs its progress and result."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ _SYSTEMD_PATIENCE = "EXTEND_TIMEOUT_USEC=90000000"  # its default timeout for a 
 
 
 def migrate_at_start(config: ServerConfig) -> bool:
-    """Takes over the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
-    log.event("info", "taking over the data directory of an etcd", data_dir=config.data_directory)
+    """Migrates the etcd directory in --data-dir. Blocks. Logs the reason and returns False if it fails."""
+    log.event("info", "migrating the data directory of an etcd", data_dir=config.data_directory)
     started = time.monotonic()
     previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # removes the unfinished copy
     try:
@@ -56,7 +56,7 @@ def migrate_at_start(config: ServerConfig) -> bool:
 
 
 def _logged(message: str) -> AtIntervals:
-    """Returns what logs how far a long step is, and keeps systemd waiting."""
+    """Returns a progress callback that logs `message` at intervals, and extends systemd's start timeout."""
 
     def report(done_bytes: int, total_bytes: int) -> None:
         log.event("info", message, percent=percent(done_bytes, total_bytes), bytes=total_bytes)
@@ -72,13 +72,13 @@ def _report(taken: Migrated, seconds: float) -> None:
     if conversion.has_v2_keys:
         log.event(
             "warn",
-            "keys that were written with etcd's v2 API were not taken over",
+            "keys that were written with etcd's v2 API were not migrated",
             cause="v2-keys",
             fix="if they are needed, go back to etcd with the original and copy them to the v3 API",
         )
     log.event(
         "info",
-        "took over etcd's data; the original is no longer used, and can be deleted",
+        "migrated etcd's data; the original is no longer used, and can be deleted",
         original=str(taken.original),
         cluster_id=format_id(recovered.metadata.cluster_id),
         member_id=format_id(recovered.metadata.member_id),

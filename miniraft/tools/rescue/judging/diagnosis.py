@@ -1,4 +1,4 @@
-"""Says what is wrong with a member's files, and what that does to its start."""
+"""Describes what is wrong with a member's files, and what happens if the member is started on them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NEEDS_NEWER = "A member needs a database that is as new as its last Raft snapsh
 
 
 class Finding(NamedTuple):
-    """One fault."""
+    """One problem with a member's files, and its effect."""
 
     sentence: str
     effect: str
@@ -39,7 +39,7 @@ _IN_USE = Finding(
 _STANDINGS = {
     Standing.REMOVED: Finding(
         "This member was removed from its cluster.",
-        "It stops at each start, and has only the past: the others went on without it.",
+        "It stops at each start, and its data is stale: the others have continued without it.",
     ),
     Standing.LEARNER: Finding(
         "This member is a learner.", "No leader waits for it, so the voters very likely have later writes."
@@ -56,14 +56,18 @@ _STANDINGS = {
 
 
 def circumstances(member: Remains, standing: Standing) -> list[Finding]:
-    """Returns what keeps a directory from starting or from speaking for its cluster, other than damage."""
+    """Returns the findings other than damage: the directory is in use, or its member is not a voter."""
     return [_IN_USE] * member.is_in_use + ([_STANDINGS[standing]] if standing in _STANDINGS else [])
 
 
 def diagnose(
     member: Remains, faults: Mapping[State, str], damaged_values: Mapping[str, int]
 ) -> list[Finding]:
-    """Returns nothing if the files are sound. `faults`: of states that contradict the log."""
+    """Returns a finding for each kind of damage in a member's files; none if they are intact.
+
+    `faults` has the reason for each state that contradicts the log; `damaged_values` has a count for each
+    file.
+    """
     if member.is_blank:
         return []
     findings = (
@@ -75,7 +79,7 @@ def diagnose(
         return [*findings, ONLY_A_DATABASE]
     if member.log is None:
         effect = (
-            "Without one, a member starts as a new one, or not at all. With --wal-dir, name that folder too."
+            "Without one, a member starts as a new one, or not at all. If it has a --wal-dir, name that too."
         )
         return [*findings, Finding("There is no log.", effect)]
     return [*findings, *_of_log(member.log), *_of_both(member, member.log)]
@@ -105,7 +109,7 @@ def _of_log(log: MemberLog) -> Iterator[Finding]:
     for damage in log.damage[:_MAX_FINDINGS]:
         yield Finding(f"In the log, {damage}.", _CANNOT_READ_LOG)
     if len(log.damage) > _MAX_FINDINGS:
-        yield Finding(f"The log has {len(log.damage) - _MAX_FINDINGS} more holes.", _CANNOT_READ_LOG)
+        yield Finding(f"The log has {len(log.damage) - _MAX_FINDINGS} more gaps.", _CANNOT_READ_LOG)
     if log.bad_end:
         yield Finding(f"In the log, {log.bad_end}.", _TORN if "record" in log.bad_end else _CANNOT_READ_LOG)
 

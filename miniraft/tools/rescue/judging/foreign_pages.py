@@ -1,7 +1,8 @@
-"""Finds a tree that looks whole, but has a page of another commit in it.
+"""Finds a database tree that looks intact, but contains a page of another commit, and so lacks records.
 
-Below the compacted revision, a missing number shows nothing. But a compaction keeps exactly the last put of
-each key that exists, so other commits, pages outside the tree and the log can show what a tree must have.
+A state is a database as of one commit, and a record is one put or deletion in it. Below the compacted
+revision, a missing revision proves nothing. But a compaction keeps exactly the last put of each existing key,
+so other commits, pages outside the tree and the log can show which records a tree must have.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ if TYPE_CHECKING:
 
 
 def widen_gaps(database: Database, log: Log) -> None:
-    """Adds a hole to each state that lacks a record: for all compacted revisions, or at its end."""
+    """Marks more of each state as lost if it turns out to lack a record.
+
+    The new gap covers all compacted revisions, or everything after the state's last revision, or both.
+    """
     for state in database.states if database.loose_revision else ():
         lost = []
         lacks_its_end = _lacks_its_end(state, database, log) or _ends_too_early(state, database, log)
@@ -45,6 +49,7 @@ def widen_gaps(database: Database, log: Log) -> None:
 
 
 def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
+    """Whether a page of the file has a put after the state's last revision that its index says it has."""
     if state.has_lost_end or database.loose_revision <= state.revision:
         return False
     later = database.loose([(first_place(state.revision + 1), END)])
@@ -52,7 +57,10 @@ def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
 
 
 def _ends_too_early(state: State, database: Database, log: Log) -> bool:
-    """A tree may end before its compacted revision only if that was a deletion, which older etcds drop."""
+    """Whether a state ends before its compacted revision because records are lost.
+
+    There is one harmless reason: the compacted revision was a deletion, which older etcds drop.
+    """
     compacted, end = first_place(state.compacted), first_place(state.compacted + 1)
     if state.has_lost_end or not state.compacted:
         return False
@@ -72,7 +80,7 @@ def _ends_too_early(state: State, database: Database, log: Log) -> bool:
 
 
 def _lacks_its_beginning(state: State, database: Database) -> bool:
-    """Whether another commit has a key that exists at the compacted revision, before this one's first."""
+    """Whether another commit has a put before this state's first record that its compaction must keep."""
     end = first_place(state.compacted + 1)
     first = min(
         [end, *(start for start, _ in state.gaps), *(record.place for record in islice(state.records(0), 1))]
@@ -94,7 +102,7 @@ def _lacks_its_beginning(state: State, database: Database) -> bool:
 
 
 def _is_not_as_compacted(state: State, database: Database, log: Log) -> bool:
-    """Whether it has a record that the compaction has dropped, or lacks one that it has kept."""
+    """Whether a state has a record that its compaction must have dropped, or lacks one it must have kept."""
     end = first_place(state.compacted + 1)
     kept: dict[int, int] = {}  # the last place of each key, by its hash
     for record in _records_before(end, state):
@@ -113,7 +121,11 @@ def _is_not_as_compacted(state: State, database: Database, log: Log) -> bool:
 
 
 def _has_one_survived(suspects: SortedDict[bytes, Record], state: State, log: Log) -> bool:
-    """Whether the log shows of one of these puts that nothing has written its key since, up to the state."""
+    """Whether any of the `suspects`, which are puts that the state lacks, should still be in it.
+
+    That is so if no later entry, up to the state's index, puts or deletes the key. Removes the other
+    suspects.
+    """
     for entry, _, _ in log.entries(0) if suspects else ():
         if entry.index > state.index:
             break
@@ -121,7 +133,7 @@ def _has_one_survived(suspects: SortedDict[bytes, Record], state: State, log: Lo
         for write in writes_in(request_in(entry.data)) if is_request else ():
             if isinstance(write, DeleteRangeRequest):
                 keys = [*suspects.irange(write.key, upper_bound(write.key, write.range_end), (True, False))]
-            else:  # a later put may be in a hole, or its lease may have ended
+            else:  # a later put may be in a gap, or its lease may have ended
                 is_later = write.key in suspects and index_of(suspects[write.key], log) < entry.index
                 keys = [write.key] if is_later else []
             for key in (key for key in keys if index_of(suspects[key], log) <= entry.index):

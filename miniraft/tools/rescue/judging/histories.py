@@ -1,8 +1,9 @@
-"""Keeps histories apart: those of other clusters, and those on either side of a restore.
+"""Keeps divergent histories apart: those of other clusters, and those before and after a restore.
 
-Ids, indexes and terms do not settle that, because a cluster that is restored with the same flags has the same
-ids and counts from the beginning again. So contents are compared. That also finds a commit whose pages are
-not all its own, as a power cut leaves it: it ends earlier or later than its place in the log.
+Ids, indexes and terms are not enough, because a cluster that is restored with the same flags has the same ids
+and counts from the beginning again. So the contents of states (a database as of one commit) are compared with
+each other and with the log. That also finds a commit that a power cut has left with pages of another one: its
+records end earlier or later than its applied index says.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _NOISE_BYTES, _INTACT_BYTES = 32, 32
 
 
 class Relation(Enum):
-    """What two databases have to do with each other."""
+    """Whether two states belong to the same history."""
 
     SAME = auto()
     DIFFERENT = auto()
@@ -36,14 +37,17 @@ class Relation(Enum):
 
 
 class Sorted(NamedTuple):
-    """The states that belong to the log's history, and why the others do not."""
+    """The states that belong to the log's history, and the other states, each with the reason."""
 
     states: list[State]
     left_out: dict[State, str]
 
 
 def sort_out(evidence: Evidence) -> Sorted:
-    """Raises RescueError if the members are of different histories: only the user can choose one."""
+    """Separates the states of members and backups that fit the log's history from those that do not.
+
+    Raises RescueError if the members have divergent histories, because only the user can choose one.
+    """
     _check_members(evidence)
     log, result = evidence.log, Sorted([], {})
     for database in (database for member in evidence.members for database in member.databases):
@@ -86,12 +90,15 @@ def _split_brain(finding: str) -> RescueError:
 
 
 def best_state(database: Database) -> State | None:
-    """Returns the state of which most can be read."""
+    """Returns the database's state with the fewest gaps, and the newest among equals."""
     return min(database.states, key=lambda state: (len(state.gaps), -state.index), default=None)
 
 
 def relation(one: State, other: State) -> Relation:
-    """Compares the last records that both have. Histories that have parted differ from then on."""
+    """Returns whether two states are of the same history, by comparing the last records that both have.
+
+    That is enough, because histories that have diverged differ from then on.
+    """
     last, reach = min(one.revision, other.revision), 1000
     end = first_place(last + 1)
     while True:
@@ -115,7 +122,7 @@ def relation(one: State, other: State) -> Relation:
 
 
 def looks_like_noise(one: bytes, other: bytes) -> bool:
-    """Whether two values are the same but for one block, in which they have next to nothing in common."""
+    """Whether two values are equal except for one block in which nearly all bytes differ, like damage."""
     if len(one) != len(other) or one == other:
         return False
     differs = bytes(map(ne, one, other))
@@ -126,12 +133,15 @@ def looks_like_noise(one: bytes, other: bytes) -> bool:
 
 # A state and the log --------------------------------------------------------------------------
 def index_of(record: Record, log: Log) -> int:
-    """Returns the entry that has made a put, if exactly one can have; otherwise 0."""
+    """Returns the index of the log entry that wrote a record; 0 unless exactly one entry matches it."""
     return 0 if record.key in log.kept_values else max(0, log.puts.get(record.mark, 0))
 
 
 def revision_before_log(state: State, log: Log) -> int:
-    """Returns a revision of a state up to which the log has made none. An entry makes one at most."""
+    """Returns a revision up to which all of a state's records are older than the log's first entry.
+
+    It is a lower bound, found by counting back: each entry creates at most one revision.
+    """
 
     def counted_back(revision: int, index: int) -> int:
         gaps = without([(log.runs[0][0], index + 1)], log.runs) if log.runs else []
@@ -146,7 +156,7 @@ def revision_before_log(state: State, log: Log) -> int:
 
 
 def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> str:
-    """Returns how the log contradicts a state, if it does."""
+    """Returns a sentence that says how the log contradicts a state; empty if it does not."""
     index = state.index
     if state.term and log.term_at(index) not in (0, state.term):
         return f"entry {index} has term {state.term} in it, but {log.term_at(index)} in the log"
@@ -169,7 +179,10 @@ def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> st
 
 
 def _out_of_order(states: list[State], log: Log) -> dict[State, str]:
-    """Of two commits of one file, the later cannot have fewer revisions. The log may tell which is right."""
+    """Returns the commits of one file that contradict each other, each with the reason.
+
+    A later commit cannot have fewer revisions. The earlier one is trusted if the log has its last put.
+    """
     found = {}
     for earlier, later in permutations(states, 2):
         if earlier.index <= later.index and earlier.revision > later.revision and not later.has_lost_end:
@@ -180,7 +193,7 @@ def _out_of_order(states: list[State], log: Log) -> dict[State, str]:
 
 
 def _foreign(backup: State, states: list[State], evidence: Evidence) -> str:
-    """Returns why a backup is not taken to be of the members' history, if it is not."""
+    """Returns why a backup does not seem to belong to the members' history; empty if it does."""
     relations = {relation(backup, state) for state in states}
     if Relation.DIFFERENT in relations:
         return "it has other writes at the same revisions"

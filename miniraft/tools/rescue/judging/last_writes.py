@@ -1,7 +1,7 @@
-"""Finds a write at the end of a state's log that cannot have failed, but that the state lacks.
+"""Finds a write in the log that must have succeeded, but is missing from a state that claims to include it.
 
-After its last put, a state has changed only by the deletions that it records. For all other keys, it shows
-what each later entry has found, and so whether that entry's conditions have held.
+A state is a database as of one commit. After its last put, it has changed only by the deletions that it
+records. So for all other keys it shows what each later entry saw, and whether that entry's conditions held.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class _Write(NamedTuple):
 
     @property
     def keys(self) -> set[bytes]:
-        """The keys that decide."""
+        """The keys on which the write's success depends."""
         return {self.deleted_key, *(condition.key for condition in self.conditions)} - {b""}
 
     def has_succeeded(self, pairs: dict[bytes, KeyValue]) -> bool:
@@ -50,7 +50,10 @@ class _Write(NamedTuple):
 
 
 def lacks_a_last_write(state: State, log: Log, last_put_index: int) -> bool:
-    """`last_put_index`: the entry that has made the state's last put."""
+    """Whether the log has a write that must have succeeded but that the state lacks.
+
+    Only entries after `last_put_index`, which wrote the state's last put, and up to the state's index count.
+    """
     writes = [*filter(None, map(_as_write, _allowed_requests(state, log, last_put_index)))]
     if any(not write.keys for write in writes):
         return True
@@ -63,14 +66,17 @@ def lacks_a_last_write(state: State, log: Log, last_put_index: int) -> bool:
 
 
 def has_sure_put(state: State, log: Log, after: int) -> bool:
-    """Whether the log has a put after that entry, up to the state's, that cannot have failed."""
+    """Whether the log has a put that cannot have failed, between index `after` and the state's index."""
     auth = _steady_auth(state, log, after)
     is_open = auth is not None and auth.get(b"authEnabled") != b"\1"
     return is_open and count_between(log.sure_puts, after, state.index) > 0
 
 
 def _steady_auth(state: State, log: Log, after: int) -> dict[bytes, bytes] | None:
-    """Returns the state's bucket AUTH, if it has held since that entry, and no alarm was raised."""
+    """Returns the state's AUTH bucket if it has not changed since the index `after`; None if it may have.
+
+    Also returns None if an alarm may have been active in that time.
+    """
     if state.buckets.get(Bucket.ALARM) != {} or count_between(log.rule_changes, after, state.index):
         return None
     return state.buckets.get(Bucket.AUTH)
@@ -92,7 +98,10 @@ def _allowed_requests(state: State, log: Log, after: int) -> Iterator[Request | 
 
 
 def _as_write(request: Request | None) -> _Write | None:
-    """Knows puts, deletions of a key, and transactions with one of these, such as Kubernetes's."""
+    """Returns a request as a `_Write`, or None if its outcome is too hard to predict.
+
+    It handles plain puts, deletions of one key, and transactions with one of these, such as Kubernetes's.
+    """
     if isinstance(request, PutRequest):
         return None if request.lease or request.ignore_value or request.ignore_lease else _Write([])
     if isinstance(request, DeleteRangeRequest):
@@ -112,9 +121,12 @@ def _is_simple(condition: Compare) -> bool:
 
 
 def _known_pairs(keys: set[bytes], state: State) -> dict[bytes, KeyValue]:
-    """Returns the pairs that no hole can have changed, and an empty one for a key that does not exist."""
+    """Returns the state's current pair for each of `keys`, leaving out those that a gap may have changed.
+
+    A key that is known not to exist gets an empty pair.
+    """
     last = {record.key: record for record in (state.records(0) if keys else ()) if record.key in keys}
-    # Where a compaction is complete, a hole cannot hide a later change of a key that has a record.
+    # Where a compaction is complete, a gap cannot hide a later change of a key that has a record.
     sure_from = max((end for _, end in state.gaps if revision_at(end - 1) >= state.finished), default=0)
     known = {
         key: KeyValue.FromString(record.pair) for key, record in last.items() if record.place >= sure_from

@@ -1,7 +1,8 @@
-"""Finds in the log the puts that a hole has swallowed, where no replay can reach them.
+"""Finds in the log the puts whose records were lost in a gap of the database, where a replay cannot help.
 
-Below a compaction, the state before a hole is gone. But the records on both sides of it show which entries
-lie between them. A put among those that nothing deletes later is probably one that the hole held.
+Below the compacted revision, the keyspace before a gap is gone, so there is nothing to replay the log on. But
+the records on both sides of the gap show which entries lie between them. A put among those entries whose key
+is not deleted later was probably in the gap.
 """
 
 from __future__ import annotations
@@ -24,7 +25,11 @@ if TYPE_CHECKING:
 
 
 def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
-    """Returns the last put of each key that was written in a hole. The key may exist all the same."""
+    """Returns the log's last put of each key that was written in a gap of the plan and not deleted
+    since.
+
+    The rescued keyspace may have some of these keys anyway.
+    """
     windows = _entries_of_gaps(plan, log)
     puts: SortedDict[bytes, PutRequest] = SortedDict()
     for entry, _, _ in log.entries(windows[0][0]) if windows else ():
@@ -40,7 +45,7 @@ def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
 
 
 def _entries_of_gaps(plan: Plan, log: Log) -> list[Span]:
-    """Returns the indexes around each hole, from the last record before it that the log has to the next."""
+    """Returns the span of log indexes for each gap, between the nearest records that the log has too."""
     base, gaps, windows = plan.base, deque(plan.gaps), []
     before = 0
     for record in base.records(revision_before_log(base, log)) if gaps and log.puts else ():

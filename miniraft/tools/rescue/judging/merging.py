@@ -1,8 +1,8 @@
-"""Joins the records of a plan's sources, and finds the keys that are in doubt.
+"""Merges the records (puts and deletions) of a plan's databases, and finds the keys that are in doubt.
 
-Every record was true once. The trap is a put whose deletion was compacted away: a source that was compacted
-less, or a page that was freed, still has the put. So a place belongs to one source, and a put that this
-source lacks is dropped.
+Every record was true once. The danger is a put whose deletion was compacted away: a source that was compacted
+less, or a page that was freed, still has the put. So each place (a revision and a position in it) is owned by
+one source, and a put that this source lacks is dropped.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _LEASE_TAG, _MAX_LEASE_BYTES = b"\x30", 11  # of the last field in a pair
 
 
 class Merge:
-    """One pass over a plan's sources. The attributes are final once `records` has been consumed."""
+    """Merges a plan's sources in one pass. The attributes are final once `records` has been consumed."""
 
     def __init__(self, plan: Plan, log: Log) -> None:
         base = plan.base
@@ -58,7 +58,7 @@ class Merge:
         self._logged_from = revision_before_log(base, log)
 
     def _has_deletions_since(self, state: State) -> bool:
-        """Whether the sources have all deletions that other sources have compacted, and this one has not."""
+        """Whether the sources still have all deletions between this state's compaction and the latest one."""
         missing = [(first_place(state.finished + 1), first_place(self.compacted + 1))]
         for source in self._sources:
             if source.compacted <= state.finished:
@@ -66,7 +66,7 @@ class Merge:
         return not self._plan.fillers or all(start >= end for start, end in missing)
 
     def records(self) -> Iterator[Record]:
-        """Yields the records in order."""
+        """Yields the best copy of each record, in the order of revisions."""
         streams: list[Iterator[Copy]] = [zip(state.records(0), repeat(state)) for state in self._sources]
         if database := self._plan.loose:
             streams.append(zip(database.loose(self._plan.gaps), repeat(None)))
@@ -102,7 +102,7 @@ class Merge:
         return record
 
     def _best(self, copies: list[Copy]) -> tuple[Record, str]:
-        """Returns the copy that is right, and why that is in doubt, if it is."""
+        """Returns the most credible copy of a record, and the reason if the choice is in doubt."""
         first = copies[0][0]
         if len(copies) == 1 or all(record.pair == first.pair for record, _ in copies):
             return first, ""
@@ -138,7 +138,7 @@ class Merge:
             self.leaseless[key] = lease
 
     def repairs(self) -> Iterator[tuple[bytes, bytes]]:
-        """Yields the stored keys and pairs of values that differ from the log's by a damaged block."""
+        """Yields (stored key, repaired pair) for each damaged value that has an intact copy in the log."""
         if not self._suspects:
             return
         repaired = {}

@@ -1,8 +1,9 @@
-"""Chooses the state to begin with, and what fills its holes.
+"""Makes the plans for a rescue: a base state to replay the log on, and other states that fill its gaps.
 
-The best plan begins with something that has checksums, such as a backup or the log's own beginning. The next
-best begins with a database's previous commit: a lost write can leave the last one wrong in a way that does
-not show, and the log has all that came between them.
+A state is a database as of one commit, and a gap is a range of revisions that it has lost. The best base has
+checksums, such as a backup, or is the empty keyspace before the log's first entry. The next best is a
+database's previous commit: a lost disk write can leave the last commit wrong in a way that does not show, and
+the log has everything that came between them.
 """
 
 from __future__ import annotations
@@ -38,20 +39,20 @@ if TYPE_CHECKING:
 
 LOST_LEASE_TTL_SECONDS = 3600
 _WHOLE_PLANS = 3  # that are tried; each takes as long as a restore
-_ANCHOR_REVISIONS = 1000  # how far before a hole a put is looked for that the log has
+_ANCHOR_REVISIONS = 1000  # how far before a gap to search for a put that the log has too
 _USERS = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 _NEEDED = (Bucket.LEASE, *_USERS)
 _NO_BUCKETS: dict[Bucket, dict[bytes, bytes]] = {bucket: {} for bucket in Bucket if bucket}
 
 
 class Plan(NamedTuple):
-    """A way to the newest state."""
+    """One way to rebuild the newest keyspace: a base state, the sources for its gaps, and the doubts."""
 
     base: State
-    fillers: dict[State, list[Span]]  # each with the holes of `base` that it fills
+    fillers: dict[State, list[Span]]  # each with the gaps of `base` that it fills
     gaps: list[Span]  # that remain
     others: list[State]  # to compare with: the best of each other file, and the later commit of this one
-    loose: Database | None  # whose unreached pages may have records for the holes
+    loose: Database | None  # whose unreached pages may have records for the gaps
     buckets: dict[Bucket, dict[bytes, bytes]]
     doubts: list[Doubt]
     uses_log: bool = True
@@ -65,7 +66,7 @@ def newest_logs(evidence: Evidence) -> list[MemberLog]:
 
 
 def last_known_index(evidence: Evidence, states: list[State]) -> int:
-    """Returns the last entry of which there is any trace."""
+    """Returns the highest log index that any log, state or .snap file mentions."""
     indexes = [evidence.log.last_index, *(state.index for state in states)]
     for member in evidence.members:
         indexes += member.snap_files.values()
@@ -75,7 +76,7 @@ def last_known_index(evidence: Evidence, states: list[State]) -> int:
 
 
 def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
-    """Returns the plans worth trying, the best first. All but the last promise a whole result."""
+    """Returns the plans worth trying, the best first. Only the last one can have doubts from the start."""
     log, states = evidence.log, found.states
     last_index = max(log.last_index, *(state.index for state in states), 0)
     plans = [_plan(state, states, evidence) for state in states]
@@ -107,13 +108,13 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
 
 
 def _lost_revisions(plan: Plan, states: list[State]) -> int:
-    """A hole without an end counts up to the newest revision that any state has."""
+    """Returns how many revisions a plan's gaps cover. An open-ended gap counts up to the newest revision."""
     newest = max((state.revision for state in states), default=0)
     return sum(max(0, min(revision_at(end), newest) - revision_at(start) + 1) for start, end in plan.gaps)
 
 
 def _worth_trying(ranked: list[Plan]) -> list[Plan]:
-    """Returns the best few, and the best of each other file: that may be the only sound one."""
+    """Returns the best few plans, and the best for each other file, which may be the only intact one."""
     chosen = ranked[:_WHOLE_PLANS]
     for plan in ranked:
         if all(plan.base.file != other.base.file for other in chosen):
@@ -122,7 +123,10 @@ def _worth_trying(ranked: list[Plan]) -> list[Plan]:
 
 
 def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[Plan]:
-    """No state meets the log's last piece. Returns the plan with the newest records, if there are any."""
+    """Returns a last-resort plan for when the log does not lead from any state to its end.
+
+    The plan uses the newest records that can be found. The list is empty if there are none.
+    """
     newest = max(
         plans, key=lambda plan: (plan.base.index, -_lost_revisions(plan, found.states)), default=None
     )
@@ -195,7 +199,10 @@ def _may_fill(state: State, base: State) -> bool:
 
 
 def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes, bytes]], list[Doubt]]:
-    """Takes what the base has lost besides keys from the nearest state that has it."""
+    """Returns the buckets other than `key`, and the doubts about them.
+
+    A bucket that the base has lost is taken from the state with the nearest index that has it.
+    """
     buckets, unsure = {}, set()
     nearest = sorted(states, key=lambda state: abs(state.index - base.index) if base.index else -state.index)
     for bucket in _NO_BUCKETS:
@@ -216,7 +223,10 @@ def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes,
 
 
 def _doubts_about(gaps: list[Span], base: State) -> Iterator[Doubt]:
-    """Where a compaction is complete, a key has only its last put, so no other key can be affected."""
+    """Yields a doubt for each run of adjacent gaps, which says what may be wrong with the keys.
+
+    Below a finished compaction a key has only its last put, so keys may be missing but not out of date.
+    """
     joined: list[Span] = []
     for start, end in gaps:
         is_adjacent = bool(joined) and revision_at(start) <= revision_at(joined[-1][1]) + 1
@@ -243,11 +253,11 @@ def _damaged(first: int, last: int) -> str:
     )
 
 
-# Filling a hole from the log ------------------------------------------------------------------
+# Filling a gap from the log -------------------------------------------------------------------
 def _rewound(plan: Plan, log: Log) -> Iterator[State]:
-    """Yields the base as it was before its first hole, if the log has all entries since then.
+    """Yields the base as it was before its first gap, if the log has all entries since then.
 
-    A put that only one entry can have made ties a revision to an index. The records after the hole then show
+    A put that only one entry can have made ties a revision to an index. The records after the gap then show
     whether the replay is right.
     """
     base = plan.base
@@ -270,7 +280,7 @@ def _rewound(plan: Plan, log: Log) -> Iterator[State]:
 
 
 def _leases_at(index: int, later: State, log: Log) -> dict[bytes, bytes]:
-    """A lease did not exist if the next entry about it is a grant, and did if that is a revocation."""
+    """Returns the lease bucket as of `index`, by undoing the later grants and revocations."""
     leases, seen = dict(later.buckets[Bucket.LEASE]), set()
     for entry, _, _ in log.entries(index):
         if entry.index > later.index:

@@ -1,7 +1,8 @@
-"""Decides whether a snapshot may replace a directory.
+"""Decides whether a rescued snapshot may be restored over a data directory: `rescue --before-restore`.
 
-`rescue` may reach no member, and have been given only an old directory. So each printed restore begins with
-this check, beside the directory that it would replace, and tells it what `rescue` had seen.
+`rescue` may have been given only a stale directory, and may be unable to reach any member. So each restore
+that it prints begins with this check, which runs on the directory to be replaced. The flag's value, a `Seen`,
+tells the check what the snapshot was made from.
 """
 
 from __future__ import annotations
@@ -18,18 +19,18 @@ _MARK_BYTES = 4
 _NAME_IT = "Run 'miniraft rescue' again, with a copy of this directory among the others"
 _MAY_SERVE = f"If the cluster still has a majority, start it instead of restoring it. Otherwise: {_NAME_IT}"
 _CHOOSE = (
-    "Run 'miniraft rescue' on it alone to see what it has. To give that up, move the folder member away, and "
-    "leave an empty one with the same owner"
+    "Run 'miniraft rescue' on it alone to see what it has. To give that up, move the directory member away, "
+    "and leave an empty one with the same owner"
 )
 
 
 class Seen(NamedTuple):
-    """What a snapshot was made from."""
+    """Identifies the directories that a snapshot was made from, and their newest log entry."""
 
     cluster_id: int
-    term: int  # these two: of the newest entry
+    term: int  # with `last_index`: the newest entry
     last_index: int
-    marks: tuple[int, ...]  # one for each directory; the report has said what they have lost
+    marks: tuple[int, ...]  # a fingerprint of each directory
 
     def __str__(self) -> str:
         return "-".join(
@@ -38,13 +39,13 @@ class Seen(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Seen:
-        """Raises ValueError."""
+        """Parses the value of --before-restore, as `str` writes it. Raises ValueError."""
         cluster_id, term, last_index, *marks = (int(part, 16) for part in text.split("-"))
         return cls(cluster_id, term, last_index, tuple(marks))
 
 
 def seen_in(evidence: Evidence) -> Seen:
-    """Returns what the check needs to know of the directories."""
+    """Returns the value for --before-restore that describes the directories in `evidence`."""
     members = [member for member in evidence.members if not member.is_blank]
     cluster_id = max((member.log.cluster_id for member in members if member.log), default=0)
     term, index = max(map(_newest_entry, members), default=(0, 0))
@@ -52,7 +53,10 @@ def seen_in(evidence: Evidence) -> Seen:
 
 
 def objection(member: Remains, seen: Seen, snapshot: State | None) -> str:
-    """Returns why a directory must not be replaced, and what to do. `snapshot`: only a complete one."""
+    """Returns why a directory must not be replaced, and what to do instead; empty if it may be.
+
+    `snapshot` is the rescued snapshot, or None if that may be incomplete.
+    """
     if member.is_in_use:
         return "is in use: its member runs. If the cluster serves, do not restore it. Otherwise stop it first"
     if member.is_blank or _mark(member) in seen.marks:
@@ -74,7 +78,10 @@ def objection(member: Remains, seen: Seen, snapshot: State | None) -> str:
 
 
 def _of_contents(member: Remains, snapshot: State) -> str:
-    """After a restore with the same flags, a cluster has the same ids, and counts its entries anew."""
+    """Returns an objection if a directory has other or later revisions than the snapshot; else empty.
+
+    Indexes are not enough: after a restore with the same flags, a cluster has the same ids and counts anew.
+    """
     state = best_state(member.databases[0]) if member.databases else None
     if state and relation(state, snapshot) is Relation.DIFFERENT:
         return f"has other writes than the snapshot at the same revisions. {_CHOOSE}"
@@ -87,7 +94,7 @@ def _of_contents(member: Remains, snapshot: State) -> str:
 
 
 def _newest_entry(member: Remains) -> tuple[int, int]:
-    """Returns its term and index, which is the order in which Raft compares logs (section 5.4.1)."""
+    """Returns the term and index of a member's newest entry, which compare as Raft compares logs (5.4.1)."""
     of_log = (member.log.last_term, member.log.last_index) if member.log else (0, 0)
     return max([of_log, *((state.term, state.index) for state in member.states)])
 
@@ -103,7 +110,7 @@ def _revision(member: Remains) -> int:
 
 
 def _mark(member: Remains) -> int:
-    """Returns the same number for a directory and its copy, and another once the member has gone on."""
+    """Returns a fingerprint of a directory: the same for a copy, but different once the member writes."""
     puts = [record.pair for state in member.states[:1] for record in state.last_puts]
     facts = member.id, _newest_entry(member), _committed(member), _revision(member), puts
     return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:_MARK_BYTES])

@@ -1,4 +1,4 @@
-"""Replays the log on a plan's state, and compares the result with the other states.
+"""Replays the log on a plan's base state, and compares the result with the other states.
 
 After a gap in the log, the revisions are no longer the cluster's, so conditions cannot be evaluated. Each
 transaction is then taken to have succeeded, as most do.
@@ -54,12 +54,12 @@ _GUESSED = "a write of it may have failed"
 
 
 class Replaying:
-    """The log's entries, applied to a store that holds a plan's records."""
+    """Applies the log to a store that holds a plan's merged records, and collects the doubts that arise."""
 
     def __init__(
         self, store: Store, plan: Plan, merge: Merge, release: Release | None, wrote: Callable[[], None]
     ) -> None:
-        """`wrote` lets the owner commit the store."""
+        """`wrote` is called after each write, so that the caller can commit the store."""
         self.replay = Replay(store, MAX_REVISION, wrote, commands_of(release))
         self.index = plan.base.index  # of the last entry that was applied
         self.entry_count = 0
@@ -82,7 +82,7 @@ class Replaying:
 
     @property
     def sure_revision(self) -> int:
-        """Up to here, the revisions have the cluster's numbers."""
+        """The last revision whose number is certain to be the one that it had in the cluster."""
         return self._first_revision if self.doubts or self.listed else self.replay.keyspace.revision
 
     def run(self, evidence: Evidence, progress: OnProgress) -> None:
@@ -102,7 +102,7 @@ class Replaying:
         )
 
     def add_lost_puts(self, log: Log) -> None:
-        """Writes anew the missing keys that the log has put in a hole."""
+        """Puts again, from the log, the keys that are missing because their records were in a gap."""
         keyspace = self.replay.keyspace
         for put in lost_puts(self._plan, log) if self._plan.uses_log else ():
             if keyspace.get(put.key) is None and (not put.lease or keyspace.leases.exists(put.lease)):
@@ -192,9 +192,9 @@ class Replaying:
                 self.listed.setdefault(key, reason)
 
     def compare(self, last_revision: int, progress: OnProgress) -> None:
-        """Looks for each other state's records in the result, which must not be compacted yet.
+        """Compares the result with the other states' records, and adds a doubt if they differ.
 
-        `last_revision`: the highest that any state has.
+        The result must not be compacted yet. `last_revision` is the highest that any state has.
         """
         base, origin = self._plan.base, self._plan.base.rewound_from
         if self.doubts:
@@ -236,7 +236,10 @@ def _is_request(entry: Entry) -> bool:
 
 
 def _confirms(state: State, rewound: State) -> bool:
-    """Whether a state, which has no other records than the result, has some after the holes of `rewound`."""
+    """Whether `state`, which agrees with the result, has records after the gaps of `rewound`.
+
+    Such records confirm the revisions that were rebuilt from the log.
+    """
     return rewound.gaps[-1][1] < END or (state.index >= rewound.index and not state.has_lost_end)
 
 

@@ -1,4 +1,4 @@
-"""Who is in the cluster, and whether a directory may speak for it.
+"""Works out the cluster's members from the files, and the role (`Standing`) of each directory's member.
 
 Only a voter's log shows that nothing came later: no leader waits for a learner, and none writes to a member
 that it has removed.
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class Standing(StrEnum):
-    """What a directory's member is to its cluster."""
+    """The role of a directory's member in its cluster."""
 
     VOTER = "voter"  # also if nothing shows otherwise
     LEARNER = "learner"
@@ -42,7 +42,7 @@ class Standing(StrEnum):
 
 
 class Roster(NamedTuple):
-    """The members at the end of the given files."""
+    """The cluster's members as of the last entry in the given files."""
 
     members: Sequence[MemberInfo]
     removed: frozenset[int]
@@ -56,7 +56,7 @@ class Roster(NamedTuple):
         return voters_of(self.members)
 
     def standing(self, member: Remains) -> Standing:
-        """Returns the standing of a directory."""
+        """Returns the role of a directory's member: voter, learner, joining, removed or blank."""
         if member.is_blank:
             return Standing.BLANK
         if member.id in self.removed:
@@ -72,7 +72,7 @@ def label(member: MemberInfo) -> str:
 
 
 class _Start(NamedTuple):
-    """A list of members as of an entry."""
+    """A stored member list, and the log index after which later changes must be applied to it."""
 
     is_rafts: bool  # up to etcd 3.5, the list in a database can contradict the one by which it votes
     after_index: int
@@ -80,7 +80,10 @@ class _Start(NamedTuple):
 
 
 def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
-    """`states`: those of the members' history."""
+    """Returns the members at the end of the log: the best stored list, with the log's later changes applied.
+
+    `states` must belong to the members' history.
+    """
     log, starts = evidence.log, sorted(_starts(evidence, states), key=lambda start: start.after_index)
     end = max([log.last_index, *(start.after_index for start in starts)])
     known = {member.id: member for start in starts for member in start.membership.members}
@@ -99,7 +102,7 @@ def roster_of(evidence: Evidence, states: Sequence[State]) -> Roster:
 
 
 def _with_name(member: MemberInfo, named: dict[int, MemberInfo]) -> MemberInfo:
-    """One copy of the member list can lack what a member has published."""
+    """Fills in a member's name and client URLs from `named`, because one copy of the list can lack them."""
     source = member if member.name else named.get(member.id, member)
     return member._replace(name=source.name, client_urls=source.client_urls)
 
@@ -122,7 +125,10 @@ def _starts(evidence: Evidence, states: Sequence[State]) -> Iterator[_Start]:
 
 
 def _after(start: _Start, changes: Sequence[Entry], known: dict[int, MemberInfo]) -> Membership:
-    """Applies the later changes, and notes in `known` every member on the way."""
+    """Returns the membership after the changes that follow `start`.
+
+    Adds every member that it sees to `known`.
+    """
     store = MemoryStore()
     start.membership.write(store)
     cluster = Cluster(store)

@@ -20,7 +20,7 @@ _FIX = "Run etcd 3.5.32 or a later 3.5 on every member before you upgrade: it co
 
 
 def upgrade_hazards(evidence: Evidence, roster: Roster) -> Iterator[Finding]:
-    """Yields each hazard with its effect and fix."""
+    """Yields a finding, with its fix, for each thing in the files that would break an upgrade to etcd 3.6."""
     for directory in evidence.members:
         snap_index = max([0, *directory.snap_files.values()])
         if directory.has_v2_keys or (directory.log and directory.log.last_v2_write_index > snap_index):

@@ -1,1 +1,4 @@
-"""Reads what can still be read of databases and logs. Nothing here changes a file, or judges."""
+"""Reads what can still be read of databases and logs, without changing them.
+
+`rescue/evidence.py` defines the terms, and `judging/` draws the conclusions.
+"""

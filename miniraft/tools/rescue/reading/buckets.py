@@ -1,4 +1,4 @@
-"""Tells the pairs that etcd stores from those that damage has made."""
+"""Validates the key-value pairs of a database's buckets, to tell intact pairs from damaged ones."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ _FEWEST_ZEROS = bytes(8)  # at the end of a value; fewer are common
 
 
 def place_of(stored_key: bytes) -> int | None:
-    """Returns the place that a key of the bucket `key` stands for; None if it is no revision."""
+    """Returns the revision and position in a key of the bucket `key` as one number; None if malformed."""
     if not _REVISION.fullmatch(stored_key):
         return None
     revision, position = _PLACE.unpack_from(stored_key)
@@ -45,7 +45,10 @@ def place_of(stored_key: bytes) -> int | None:
 
 
 def record_of(stored_key: bytes, pair: bytes, offset: int) -> Record | None:
-    """Returns a record of the bucket `key`, unless it contradicts itself. `offset`: of `pair` in its file."""
+    """Decodes a pair of the bucket `key`; None if it is inconsistent.
+
+    `offset` is that of `pair` in its file.
+    """
     place = place_of(stored_key)
     if place is None:
         return None
@@ -63,7 +66,7 @@ def record_of(stored_key: bytes, pair: bytes, offset: int) -> Record | None:
 
 
 def _decodes(message: Message, data: bytes) -> bool:
-    """Whether `data` is such a message, and has nothing else in it."""
+    """Parses `data` into `message`, and returns whether that worked and left no unknown bytes."""
     try:
         message.ParseFromString(data)
     except DecodeError:
@@ -78,7 +81,7 @@ def _has_zero_sector(data: bytes, offset: int) -> bool:
 
 
 def is_valid(bucket: Bucket, key: bytes, value: bytes) -> bool:
-    """Whether this can be a pair of that bucket, which is not `key`."""
+    """Whether a key and value are well-formed for `bucket`. For the bucket `key`, use `record_of`."""
     if not 0 < len(key) <= MAX_KEY_BYTES:
         return False
     if bucket is Bucket.LEASE:

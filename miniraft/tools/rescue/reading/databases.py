@@ -1,7 +1,7 @@
-"""Finds the states that a database file still holds, and the records in pages that no tree reaches.
+"""Finds the states (commits) that a database file still holds, and the records in pages no tree reaches.
 
-A page counts as lost if it cannot be decoded, or is not the one that its parent means: after a lost commit,
-an older page lies in its place. Above the compacted revision, a missing number shows a hole too.
+A page counts as lost if it cannot be decoded, or is not the one that its parent refers to: after a lost
+commit, an older page lies in its place. Above the compacted revision, a missing revision shows a gap too.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _NAMED_PAGES = 5
 
 
 class _Leaf(NamedTuple):
-    """A step of a walk: a leaf, or a part of the tree that is lost."""
+    """What a walk of a tree yields: a leaf, or a lost subtree, whose `node` is None."""
 
     number: int
     node: Node | None
@@ -56,7 +56,7 @@ class _Leaf(NamedTuple):
 
 
 class _Sequence:
-    """Finds the holes between the records of one tree."""
+    """Finds the gaps between the records of one tree."""
 
     def __init__(self, compacted: int) -> None:
         self.revision = 0
@@ -67,12 +67,15 @@ class _Sequence:
         self._keys: set[int] = set()  # their hashes
 
     def add(self, record: Record | None, low: int) -> bool:
-        """Takes the next record, or None for damage from `low` on. Returns whether it is intact."""
+        """Takes the next record, or None if the tree is damaged from place `low` on.
+
+        Returns whether the record is intact.
+        """
         if record is None or record.place <= self._last or self._is_stray(record):
             self._lost_from = min(self._lost_from, max(self._last + 1, low))
             return False
         is_next = record.place in (self._last + 1, first_place(self.revision + 1))
-        # What has swallowed an uncompacted revision may have swallowed compacted ones before it.
+        # Damage that has cost an uncompacted revision may have cost compacted ones before it.
         if not is_next and min(self._lost_from, record.place) > self._uncompacted:
             self._lost_from = self._last + 1
         if self._lost_from < record.place:
@@ -84,7 +87,7 @@ class _Sequence:
         return True
 
     def _is_stray(self, record: Record) -> bool:
-        """Whether it deletes a key that was never put, so that the key itself must be damaged."""
+        """Whether a record deletes a key that was never put, which means that its key is damaged."""
         if record.mark or not record.key or record.place < self._uncompacted:
             return False
         return not self._gaps and self._lost_from == END and hash(record.key) not in self._keys
@@ -99,7 +102,7 @@ def read_database(file: File, progress: OnProgress) -> Database:
 
 
 class _Reader:
-    """One file."""
+    """Reads the states and the damage of one database file."""
 
     def __init__(self, file: File, progress: OnProgress) -> None:
         self._file, self._progress = file, progress
@@ -191,7 +194,10 @@ class _Reader:
             stack += reversed([(*child, depth + 1) for child in children])
 
     def _fits(self, node: Node, low: bytes, high: bytes | None) -> bool:
-        """A leaf may have damaged keys after its first; `_records` finds those."""
+        """Whether a node's keys fit the range that its parent gives it.
+
+        In a leaf only the first key is checked; `_records` finds damage in the others.
+        """
         first = node.pairs[0] if node.pairs else None
         if first is None:
             return not (low or node.children)
@@ -204,7 +210,7 @@ class _Reader:
         return bool(node.children) or (low <= first.key and (high is None or first.key < high))
 
     def _roots(self, root: int) -> dict[bytes, Root]:
-        """Returns the root of each bucket. If their list is damaged, those that it lacks count as lost."""
+        """Returns the root of each bucket. If the list of buckets is damaged, a missing bucket gets None."""
         found: dict[bytes, Root] = {}
         is_whole = True
         for _, node, _ in self._walk(root):
@@ -228,7 +234,10 @@ class _Reader:
         return found
 
     def _part(self, roots: dict[bytes, Root], bucket: bytes, key: bytes) -> bytes:
-        """Looks up a part of a packed value. Keys come in order, so the last leaf often has it."""
+        """Returns one part of a packed value; empty if it is lost.
+
+        Tries the leaf of the last lookup first.
+        """
         node, root = self._last_part.get(bucket), roots.get(bucket)
         for _ in range(_MAX_DEPTH):
             pairs = [pair for pair in node.pairs if pair] if node and not node.children else []
@@ -304,7 +313,11 @@ class _Reader:
 
     # Pages that no tree reaches ---------------------------------------------------------------
     def _unreached_states(self, reached: list[State]) -> list[State]:
-        """Scans all pages. Each commit has left its list of buckets somewhere, until the page is reused."""
+        """Scans all pages, and returns the newest earlier commits that no meta page points to.
+
+        Each commit's list of buckets stays in the file until its page is reused. The scan also notes the
+        leaves for `_loose`.
+        """
         heads, indexes, budget = self._pages.heads, {}, _SCANS * self._page_count
         self._passes += 1 + _UNREACHED_STATES
         for number in range(2, self._page_count):
@@ -330,7 +343,10 @@ class _Reader:
         return states
 
     def _last_loose_revision(self) -> int:
-        """The scan has read only the keys. Noise may have changed one, so the highest are decoded."""
+        """Returns the highest revision of an intact record in any scanned leaf.
+
+        The scan has read only keys, which may be damaged, so the highest records are decoded.
+        """
         revision = 0
         for _, last, number in sorted(self._loose_leaves, key=itemgetter(1), reverse=True):
             if revision_at(last) <= revision:
@@ -340,7 +356,7 @@ class _Reader:
         return revision
 
     def _loose(self, spans: list[Span]) -> Iterator[Record]:
-        """Merges the leaves, which overlap. A place can come several times."""
+        """Yields the records in `spans` from all scanned leaves, in order. Leaves overlap, so some repeat."""
         waiting: list[Record] = []
         for first, last, number in self._loose_leaves:
             if not overlaps(spans, (first, last + 1)):
@@ -354,7 +370,10 @@ class _Reader:
 
 
 def _disagree(states: list[State]) -> bool:
-    """Whether a root may be that of another tree: commits begin alike but for a compaction, and only grow."""
+    """Whether the commits of one file contradict each other, so that a root may belong to another tree.
+
+    Commits have the same first record unless there was a compaction, and their revisions only grow.
+    """
     beginnings = {next(state.records(0), None) for state in states}
     return len(beginnings) > 1 or any(
         later.revision < earlier.revision for later, earlier in pairwise(states)

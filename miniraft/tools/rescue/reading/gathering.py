@@ -58,7 +58,10 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar:
 
 
 def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
-    """Gives the folders with only a log to the directories without one, in order, if there are as many."""
+    """Returns the members, with each separate --wal-dir joined to a data directory that has no log.
+
+    They are paired in order, and only if there are as many of one as of the other.
+    """
     without_log = [member for member in members.values() if member.log is None]
     only_log = [
         member
@@ -74,19 +77,19 @@ def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
 
 
 def _identity(place: Path) -> Path:
-    """Returns the same path for a data directory and for the folders in it."""
+    """Returns the same path for a data directory and for its subdirectories."""
     return (member_directory(place) if place.is_dir() else None) or place.resolve()
 
 
 class _Gatherer:
-    """Opens each file once."""
+    """Finds, opens and reads the input files, each only once."""
 
     def __init__(self, scratch: Path, opened: ExitStack, bar: Bar) -> None:
         self.input_count = 1
         self.files: list[File] = []
         self.logs: list[LogFiles] = []
         self._scratch, self._opened, self._bar = scratch, opened, bar
-        self._names: dict[str, str] = {}  # for the folders into which archives were unpacked
+        self._names: dict[str, str] = {}  # for the directories into which archives were unpacked
         self._seen: set[Path] = set()
 
     def inputs(self, path: Path, kind: str) -> Iterator[Path]:
@@ -107,7 +110,7 @@ class _Gatherer:
             found = [place]
         if not found:
             expected = "member/snap, member/wal or a db file" if kind == "directory" else "a snapshot"
-            raise RescueError(f"{path} has no data of etcd or miniraft: name a folder with {expected}")
+            raise RescueError(f"{path} has no data of etcd or miniraft: name a directory with {expected}")
         for path_inside in found:
             if path_inside != place and path_inside.is_file():  # it may be packed itself
                 yield from self.inputs(path_inside, kind)
@@ -135,7 +138,7 @@ class _Gatherer:
         return read_database(self._open(path), self._bar.stage("reading a database", share))
 
     def member(self, path: Path) -> Remains:
-        """`path`: a data directory, a folder in it, a copy of such a folder, or a db file."""
+        """Reads one member's files. `path` is a data directory, a part of one, or a db file."""
         if not path.is_dir():
             return Remains(self._name(path), True, [self.database(path)], True, None, {})
         member = member_directory(path)  # refuses a newer format
@@ -170,7 +173,7 @@ class _Gatherer:
         if _has_no_data(found):
             facts = untouched(log) if log else None
             found.is_blank, found.log = bool(facts or not log), facts or found.log
-        if log and not found.is_blank:  # a blank one may be of other first members than the cluster's
+        if log and not found.is_blank:  # a blank one may name other initial members than the cluster's
             self.logs.append(log)
         return found
 
@@ -196,7 +199,7 @@ def _has_no_data(member: Remains) -> bool:
 
 
 def _is_emptied(directory: Path) -> bool:
-    """Whether a folder has nothing but what a new volume has, or a member's first moments leave."""
+    """Whether a directory has only what a new volume has, or what a member creates first when it starts."""
     return all(entry.name in _OF_A_NEW_VOLUME for entry in directory.iterdir())
 
 
@@ -208,7 +211,7 @@ def _owner(path: Path) -> str:
 
 
 def _snap_file(path: Path) -> tuple[int, SnapFile]:
-    """The index is -1 if the file is damaged."""
+    """Returns the index and the contents of one of etcd's .snap files. The index is -1 if it is damaged."""
     with closing(File(path, "")) as file:
         decoded = decode_snap_file(file.read(0, _MAX_SNAP_FILE_BYTES))
     return (decoded[0][0], decoded[1]) if decoded else (-1, SnapFile(Membership(), has_v2_keys=False))

@@ -1,8 +1,8 @@
-"""Reads what is left of the members' logs, and joins them into one.
+"""Reads what is left of the members' logs, and merges them into one.
 
-Reading goes on after a hole. An entry that is not known to be committed may have been replaced within the
-hole, so it counts only if the same term goes on after it, or at the very end. There it is kept: it may have
-been acknowledged, and no majority is left to decide.
+Reading continues after a gap. An entry that is not known to be committed may have been replaced within the
+gap, so it is used only if the same term continues after it, or if it is at the very end. There it is kept
+because it may have been acknowledged, and no majority is left to decide.
 """
 
 from __future__ import annotations
@@ -56,14 +56,14 @@ class LogCandidate(NamedTuple):
 
     entry: Entry
     is_committed: bool
-    piece: tuple[MemberLog, int]  # the log, and how many holes came before
+    piece: tuple[MemberLog, int]  # the log, and how many gaps came before
 
 
 class LogFiles:
-    """The segments of one member."""
+    """The segment files of one member's log."""
 
     def __init__(self, directory: str, files: dict[Segment, File], *, is_repaired: bool = False) -> None:
-        """`is_repaired`: etcd has cut the last file itself."""
+        """`is_repaired` says that etcd itself has truncated the last file."""
         self._files, self._is_repaired = files, is_repaired
         self._is_etcds = not any(map(_is_own_segment, files.values()))
         self.size_bytes = sum(file.size_bytes for file in files.values())
@@ -71,7 +71,10 @@ class LogFiles:
         self.facts = MemberLog(directory, self._is_etcds)
 
     def entries(self, index: int, facts: MemberLog) -> Iterator[LogCandidate]:
-        """Yields entries in ascending order, from before `index` on. Notes in `facts` what it sees."""
+        """Yields entries in ascending order, starting at or before `index`.
+
+        Records what it finds in `facts`.
+        """
         commits, before_gap, gaps = Commits(), list[LogCandidate](), 0
 
         def in_order(entry: Entry, *, is_committed: bool) -> Iterator[LogCandidate]:
@@ -152,7 +155,10 @@ class LogFiles:
             facts.damage.append(bad_end)
 
     def _may_be_cut(self, size_bytes: int, written_bytes: int) -> bool:
-        """etcd always preallocates its last file. miniraft does not on macOS, or with --unsafe-no-fsync."""
+        """Whether the last file may have been truncated, because it lacks preallocated space at its end.
+
+        etcd always preallocates. miniraft does not on macOS, or with --unsafe-no-fsync.
+        """
         if self._is_repaired or size_bytes >= written_bytes + _END_BYTES:
             return False
         return self._is_etcds or size_bytes >= SEGMENT_BYTES or size_bytes % _BLOCK_BYTES == 0
@@ -180,7 +186,7 @@ def _own_headers(data: bytes, start: int) -> Iterator[int]:
 
 
 def _own_records(data: bytes, facts: MemberLog) -> Iterator[tuple[int, Record | Gap | None]]:
-    """Like `RecordReader.salvage`, for miniraft's format, in which each record can be verified alone."""
+    """Yields each record or gap in a segment of miniraft with its offset, as `RecordReader.salvage` does."""
     offset, written_end = 0, end_of_nonzero(data, 0)
     while offset < written_end:
         header = own.decode_header(data, offset)
@@ -211,7 +217,7 @@ def _note(facts: MemberLog, record: Record, *, is_after_gap: bool) -> None:
         if facts.is_etcds and _is_v2_write(record):
             facts.last_v2_write_index = record.index
         if facts.is_etcds and record.term > FIRST_TERM and not facts.has_elected:
-            # A restore leaves a marker before the first election, so there must be no hole before that.
+            # A restore leaves a marker before the first election, so there must be no gap before that.
             facts.is_from_start = facts.first_index == 1 and not (is_after_gap or facts.is_restored)
         facts.has_elected |= record.term > FIRST_TERM
     elif record.index:
@@ -242,7 +248,7 @@ def is_clients_write(entry: Entry) -> bool:
 
 
 def untouched(log: LogFiles) -> MemberLog | None:
-    """Returns the facts of a log that is intact, and to which no leader has ever written. Raises OSError."""
+    """Returns the facts of a log if it is intact and no leader has ever written to it. Raises OSError."""
     facts = MemberLog(log.facts.directory, log.facts.is_etcds)
     if any(found.entry.term > FIRST_TERM for found in log.entries(0, facts)):
         return None
@@ -253,7 +259,7 @@ def untouched(log: LogFiles) -> MemberLog | None:
 
 # All members together -------------------------------------------------------------------------
 def read_logs(members: Sequence[LogFiles], progress: OnProgress) -> Log:
-    """Reads all logs once, for their `facts` and a summary. Raises OSError."""
+    """Returns the members' logs merged into one, and fills in the `facts` of each. Raises OSError."""
 
     def again(index: int) -> Iterator[Logged]:
         streams = [member.entries(index, MemberLog("", member.facts.is_etcds)) for member in members]
@@ -298,7 +304,7 @@ def _contradict(best: LogCandidate, other: LogCandidate) -> bool:
 
 
 def _translated(entries: Iterator[LogCandidate], applied_from: int) -> Iterator[Logged]:
-    """An entry that cannot be understood leaves a gap."""
+    """Yields the entries in miniraft's encoding, skipping those that cannot be decoded."""
     for entry, is_committed, (facts, _) in entries:
         settings = ApplySettings() if entry.index >= applied_from else _ONLY_LOOKED_AT
         try:

@@ -1,7 +1,7 @@
 """Reads a log that etcd has repaired.
 
-At a start, etcd takes a hole in its last segment for a torn write. It keeps the whole file as
-NAME.wal.broken, and cuts the segment there. If that has cost committed entries, every later start writes
+At startup, etcd takes a gap in its last segment for a torn write. It keeps the whole file as
+NAME.wal.broken, and truncates the segment there. If that has cost committed entries, every later start writes
 others with the same indexes, which the member skips as long as its database is ahead.
 """
 
@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 
 def repaired_log(directory: str, files: dict[Segment, File], cut: Segment, broken: File) -> LogFiles:
-    """Returns the log as it was before the repair, unless the member has gone on. Raises OSError."""
+    """Returns the log to use for a member whose segment `cut` was truncated by etcd and kept as `broken`.
+
+    That is the log from before the repair, unless the member has since accepted other writes. Raises OSError.
+    """
     later = LogFiles(directory, files, is_repaired=cut == max(files))
     earlier_files = {segment: file for segment, file in files.items() if segment < cut} | {cut: broken}
     before, after = MemberLog(directory, is_etcds=True), MemberLog(directory, is_etcds=True)

@@ -141,7 +141,7 @@ def test_every_kind_of_request_is_kept(member, version, source, tmp_path):
         old_password = pb.AuthenticateRequest(name="ada", password="first")
         assert "authentication failed" in Session(member).refused("Auth/Authenticate", old_password)
         member.kill()
-    assert member.log().count("took over etcd's data") == 1
+    assert member.log().count("migrated etcd's data") == 1
     assert "copying etcd's keyspace" in member.log()
     assert files_in(member.data / "member.etcd") == original
     (segment,) = (member.data / "member" / "wal").iterdir()
