@@ -324,7 +324,7 @@ class RunningServer:
 
     async def _hand_over(self) -> None:
         service = self.node.service
-        if not service.leads:
+        if not service.successor():
             return
         log.event("info", "transferring leadership before stopping")
         handed_over = run(service.hand_over())

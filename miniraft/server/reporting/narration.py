@@ -51,10 +51,13 @@ class Reporter:
         """Logs what Raft has done."""
         service = self._service
         now_ms, own_name = service.host.now_ms(), service.name_of(service.member.member_id)
+        is_sole_voter = any(isinstance(seen, VoteReceived) and seen.quorum == 1 for seen in observations)
         before = None
         for observation in observations:
             level, message, fields = self.narrator.describe(observation, now_ms)
             if isinstance(observation, ElectionStarted):
+                if observation.pre_vote and is_sole_voter:
+                    level = "debug"  # it asks nobody, and the line of the real election follows at once
                 self._election_level = level
             elif isinstance(observation, VoteReceived) and observation.pre_vote:
                 level = self._election_level  # rounds that repeat are logged less and less often

@@ -75,6 +75,27 @@ def test_an_hour_of_refused_pre_votes_takes_two_dozen_lines(lines):
     assert len(lines()) == 24
 
 
+def test_a_single_member_logs_one_election_and_no_transfer(tmp_path, lines):
+    async def scenario():
+        async with TestCluster(tmp_path, 1) as cluster:
+            await cluster.servers.pop("m1").stop(hand_over=True)
+
+    asyncio.run(scenario())
+    assert [line.partition(",")[0] for line in lines() if "elect" in line or "leader" in line] == [
+        "standing for election in term 2",
+        "elected leader of term 2",
+    ]
+
+
+def test_a_leader_with_a_successor_logs_the_transfer(tmp_path, lines):
+    async def scenario():
+        async with TestCluster(tmp_path, 2) as cluster:
+            await cluster.servers.pop(await cluster.wait_for_leader()).stop(hand_over=True)
+            assert lines().count("transferring leadership before stopping") == 1
+
+    asyncio.run(scenario())
+
+
 def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_path, lines, monkeypatch):
     monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
 
