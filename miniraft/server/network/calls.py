@@ -42,11 +42,6 @@ class _Call(GrpcStream):
         self._waiter: asyncio.Future[None] | None = None
         super().__init__(*arguments)
 
-    @property
-    def incomplete_bytes(self) -> int:
-        """How much has arrived of a message that is not complete yet."""
-        return len(self._partial or b"")
-
     async def read(self) -> bytes | None:
         """Returns the next message, or None at the end of the stream."""
         while not self._messages:

@@ -149,7 +149,7 @@ class PeerServer(Application):
         """Returns the members from which more of an incomplete batch has arrived since the last call."""
         before = self._incomplete_bytes
         sizes = {
-            key: call.incomplete_bytes for key, call in self._calls.items() if key[0] != INSTALL_SNAPSHOT
+            key: call.incomplete_message[0] for key, call in self._calls.items() if key[0] != INSTALL_SNAPSHOT
         }
         self._incomplete_bytes = sizes
         return {key[1] for key, size_bytes in sizes.items() if size_bytes not in (0, before.get(key))}
