@@ -1,6 +1,6 @@
 """The client API: operations, each declared once and served by gRPC and JSON, and the monitoring pages.
 
-The files at the top are the way of a call. `application.py` routes it, `grpc.py` reads it, and `call/`
+The files at the top are the path of a call. `application.py` routes it, `grpc.py` reads it, and `call/`
 runs the operation that `operation.py` declares. `callers.py` and `current_rules.py` say who may do what.
 
     call/       one call, from its request to its response

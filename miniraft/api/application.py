@@ -132,7 +132,7 @@ class MonitoringApi:
     max_message_bytes = _MAX_PAGE_BODY_BYTES
 
     def __init__(self, service: Service | None, metrics: Metrics) -> None:
-        """`service`: None until `attach`, while the process looks for its place in a cluster."""
+        """`service`: None until `attach`, while the process is still finding its cluster."""
         self.scheduler: Scheduler | None = None  # set once the member serves clients
         self._metrics = metrics
         self._monitoring = None if service is None else Monitoring(service, metrics)

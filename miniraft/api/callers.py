@@ -12,7 +12,10 @@ if TYPE_CHECKING:
 
 
 def user_of(call: Call) -> str:
-    """Like `Call.caller`, but it neither waits nor extends the life of a token."""
+    """Returns the name of a call's user for logs and statistics, or "".
+
+    Unlike `Call.caller`, it neither waits for an unknown token nor extends the life of a known one.
+    """
     service = call.service
     if not service.authorization.enabled:
         return ""

@@ -40,7 +40,7 @@ _MAX_VERSIONS = 32  # counted separately; bounds the memory that clients can use
 
 
 class TooManyConnections(KnownError):
-    """Refuses a call without an end on a connection that cannot stay."""
+    """Refuses a long-lived call, such as a watch, because the member has too many connections."""
 
     code = Code.UNAVAILABLE
     message = "too many client connections: use another member, close some, or raise its limit on open files"

@@ -1,4 +1,4 @@
-"""Permission checks that a member which is behind cannot get wrong.
+"""Permission checks against the current users and roles (the rules), even on a member that is behind.
 
 A member that is partitioned, paused or slow knows only old users and roles. With these it may judge a read of
 its own data, which is just as old. But what changes the cluster, and what delivers later changes, must be
@@ -29,7 +29,10 @@ class _RulesChanged(KnownError):
 
 
 async def confirm_root(call: Call) -> None:
-    """Requires root by the current rules. Raises TimedOut without a majority, and as `require_root` does."""
+    """Waits for a read index, then requires the role root, so that the check uses the current rules.
+
+    Raises TimedOut without a majority, and what `require_root` raises.
+    """
     await call.service.read_index()
     await call.require_root()
 

@@ -37,7 +37,10 @@ class _GrpcCall(GrpcServerCall, Call):
         self.end(ClientGone())
 
     def _count_upload(self, *, is_waiting: bool) -> None:
-        """Tells the bound on memory what has arrived. `is_waiting`: for the message that is incomplete."""
+        """Reports the call's unprocessed bytes to `RequestMemory`, and opens its window if that allows.
+
+        `is_waiting`: the call needs the rest of its incomplete message.
+        """
         _, message_bytes = self.incomplete_message if is_waiting else (0, 0)
         if (
             self.route.scheduler.memory.receiving(self, self.unconsumed_bytes, message_bytes)
@@ -105,7 +108,10 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
             self._count_requests()
 
     def _count_requests(self) -> None:
-        """While requests wait to be processed, the client gets no more than its window."""
+        """Updates `RequestMemory` with the stream's unprocessed requests.
+
+        While complete requests wait to be processed, the client's window is not enlarged.
+        """
         if self.task is None or not (self.requests or self._partial):
             self.route.scheduler.memory.release(self)
         else:

@@ -29,7 +29,7 @@ def flag_with_wrong_dash(word: str) -> str:
 def dash_advice(name: str) -> str:
     """Returns the advice for a flag that begins with a typographic dash."""
     flag = f"--{name}" if len(name) > 1 else f"-{name}"
-    return f"{flag} is written with a typographic dash (\u2013), so it is no flag: retype it with hyphens."
+    return f"{flag} is written with a typographic dash (\u2013) instead of hyphens: retype it."
 
 
 def damage_by_copying(words: list[str], flags: Collection[str]) -> list[str]:

@@ -18,8 +18,8 @@ Only this module, with `staging.py` and `upgrade.py` which it calls, creates or 
 |           |                                 | damaged       | another member       |                   |
 | received  | and received-*                  | receiving     | `keep_received`      | file removed      |
 | recorded  | the log begins after received-* | received      | a snapshot record    | file put in place |
-| building  | restoring.tmp/                  | empty, etcd's | `new_directory`      | folder removed    |
-| undecided | restored.tmp/ and member/       | building      | `Staging.decide`     | folder removed    |
+| building  | restoring.tmp/                  | empty, etcd's | `new_directory`      | directory removed |
+| undecided | restored.tmp/ and member/       | building      | `Staging.decide`     | directory removed |
 | built     | restored.tmp/, no member/       | building,     | `Staging.decide`     | put in place      |
 |           |                                 | undecided     |                      |                   |
 | upgrading | upgrading.tmp/                  | older format  | `upgrade.py`         | step runs again   |
@@ -98,7 +98,7 @@ class DataDirectoryError(Exception):
 
 
 class DataDirectory:
-    """The folders and files of one member; locked until `release`. Methods block and raise OSError.
+    """The data directory of one member; locked until `release`. Methods block and raise OSError.
 
     Invariant: nothing is changed until the directory is known to be empty or written by this program.
     """
@@ -111,7 +111,7 @@ class DataDirectory:
         unsafe_no_fsync: bool = False,
         log: Callable[..., None] = _no_log,
     ) -> None:
-        """Locks, checks and upgrades the directory, creates missing folders, removes leftovers of a crash.
+        """Locks, checks and upgrades the directory, creates what is missing, removes leftovers of a crash.
 
         `log` is called with a level, a message and fields. Raises DataDirectoryError.
         """
@@ -161,11 +161,11 @@ class DataDirectory:
             raise
 
     def keep(self) -> None:
-        """Called once a member runs on the folder: `release` will not remove anything."""
+        """Marks the directory as in use by a member, so that `release` will not remove anything."""
         self._is_kept = True
 
     def discard(self) -> None:
-        """Called when a first start has failed: `release` will also remove the log it created."""
+        """Marks a first start as failed, so that `release` will also remove the log that it created."""
         self._is_discarded, self._is_kept = True, False
 
     def release(self) -> None:
@@ -178,14 +178,20 @@ class DataDirectory:
 
     @contextmanager
     def _creating(self) -> Iterator[None]:
-        """Wraps a step of a first start. Its thread goes on after a signal, and `release` waits for it."""
+        """Wraps a step that creates files, so that `release` waits for it. Raises OSError after `release`.
+
+        The step runs in a thread, which continues even if a signal ends the start.
+        """
         with self._creation:
             if not self._lock.is_held:
                 raise OSError(errno.EBADF, "the data directory was released", str(self.root))
             yield
 
     def _remove_unused(self) -> None:
-        """Removes the log first: without a log the next start begins from scratch, whatever else remains."""
+        """Removes the files that this start has created, unless there is a log that was not discarded.
+
+        The log goes first: without one, the next start begins from scratch, whatever else is left.
+        """
         log = segments_in([path.name for path in self.wal.iterdir()])
         if log and not self._is_discarded:
             return
@@ -256,10 +262,10 @@ class DataDirectory:
 
     # Opening the keyspace ------------------------------------------------------------------
     def open_keyspace(self, recovered: RecoveredLog | None = None) -> LmdbStore:
-        """Opens the keyspace that this log continues; without a log, the one there is, or an empty one.
+        """Opens the keyspace that belongs to the `recovered` log. Without a log, creates it if it is missing.
 
-        Finishes an installation that a crash has interrupted. Raises StoreDamaged if no keyspace reaches the
-        log.
+        Finishes the installation of a snapshot that a crash has interrupted. Raises StoreDamaged if the
+        keyspace ends before the log begins.
         """
         if recovered is None:
             with self._creating():
@@ -349,7 +355,7 @@ class DataDirectory:
         store.use_defragmented().close_when_unused()
 
     def defragment_at_start(self, store: LmdbStore, threshold_megabytes: int) -> None:
-        """Applies --bootstrap-defrag-threshold-megabytes; 0: never defragment."""
+        """Defragments the store if that frees at least `threshold_megabytes`; 0: never."""
         if not threshold_megabytes:
             return
         store.count_gaps()
@@ -425,7 +431,7 @@ class DataDirectory:
         if layout.is_etcds_directory(self.root):
             raise DataDirectoryError(
                 f"{self.root} holds the data of an etcd member. Nothing was changed. The command 'miniraft' "
-                "takes it over when it is started on it with etcd's flags"
+                "migrates it in place when it is started on it with etcd's flags"
             )
         log = segments_in([path.name for path in self.wal.iterdir()]) if self.wal.is_dir() else []
         if self.store_file.exists() or log:
@@ -453,7 +459,7 @@ class DataDirectory:
 def newest_received(root: Path, recovered: RecoveredLog) -> Path | None:
     """Returns the newest intact received keyspace from which the log continues, if any. Blocks.
 
-    The contents decide, not the name: an earlier release went on writing to such a file after a
+    The contents decide, not the name: an earlier release continued to write to such a file after a
     defragmentation, so that it can hold the only copy of the newest data.
     """
     fitting = []
@@ -484,8 +490,8 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
     The block creates keyspace and log with `open_keyspace` and `create_log`, and closes both. Every file is
     synced afterwards, so the keyspace's commits are not. `root` is locked throughout.
 
-    `root` and `wal` must be empty, unless `set_aside` is given: then the existing `member` folder is renamed
-    to that, and the log in a `wal` elsewhere moves to a subfolder of that name. A failure changes nothing.
+    `root` and `wal` must be empty, unless `set_aside` is given: then the existing `member` is renamed to
+    that, and the log in a `wal` elsewhere moves to a subdirectory of that name. A failure changes nothing.
     Blocks. Raises NotEmptyError, DataDirectoryError, OSError.
     """
     staging = Staging(root, wal)
@@ -507,7 +513,7 @@ def new_directory(root: Path, wal: Path | None = None, *, set_aside: str = "") -
             staging.decide(set_aside)
             staging.finish()
         except BaseException:
-            with suppress(OSError):  # as after a crash, the next start goes on from there
+            with suppress(OSError):  # as after a crash, the next start continues from there
                 staging.undo()
             raise
     except BaseException:

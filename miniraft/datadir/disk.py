@@ -1,4 +1,4 @@
-"""The real disk: log files in a folder, and the lock on a data directory."""
+"""The real disk: log files in a directory, and the lock on a data directory."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class RealAppendFile(AppendFile):
 
 
 class RealDisk(Disk):
-    """A folder, created if it is missing.
+    """The directory of a log on the real disk, created if it is missing.
 
     With `unsafe_no_fsync` the operating system decides when data reaches the disk: data survives a
     crash of the process, but not of the machine. No space is preallocated then: there are no syncs to
@@ -155,7 +155,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def make_directory(directory: Path) -> None:
-    """Durably creates a folder and its missing parents, accessible to this user only. Raises OSError."""
+    """Durably creates a directory and its missing parents, accessible to this user only. Raises OSError."""
     if directory.is_dir():
         return
     make_directory(directory.parent)
@@ -168,7 +168,7 @@ class DirectoryLock:
     """A lock on a data directory against other processes, held until `release`.
 
     The operating system releases it when the process ends, however that happens. Raises BlockingIOError
-    with the folder and the process that holds the lock.
+    with the directory and the process that holds the lock.
     """
 
     def __init__(self, directory: Path) -> None:

@@ -35,7 +35,7 @@ class FileView:
         return self._buffer[start - self._buffer_offset : max(start, end) - self._buffer_offset]
 
     def find(self, needle: bytes, start: int, /) -> int:
-        """Returns the first offset of `wanted` from `start` on, or -1."""
+        """Returns the first offset of `needle` from `start` on, or -1."""
         step_bytes = _BUFFER_BYTES // 16  # so that a series of searches mostly stays within the buffer
         for offset in range(start, self._size_bytes, step_bytes):
             found = self[offset : offset + step_bytes + len(needle) - 1].find(needle)

@@ -19,7 +19,7 @@ _RESTORED_BIT = 1 << 32  # above the hash, so that a restored lineage is never 0
 
 
 def read_identity(root: Path) -> DirectoryIdentity:
-    """Raises OSError, and ValueError for a damaged file."""
+    """Reads the identity of the data directory `root`. Raises OSError, and ValueError for a damaged file."""
     try:
         fields = json.loads(layout.identity_file(root).read_bytes())
         identity = DirectoryIdentity(

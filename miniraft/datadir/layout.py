@@ -1,4 +1,4 @@
-"""The names in a data directory, which follows etcd's layout, and whose directory it is.
+"""The names in a data directory, which follows etcd's layout, and whether miniraft or etcd wrote it.
 
 lock                                      locked by the process that uses the directory
 member/format                             the program and version of the layout: `FORMAT`
@@ -44,7 +44,7 @@ def keyspace_file(root: Path) -> Path:
 
 
 def keyspace_file_in(member: Path) -> Path:
-    """Returns the keyspace file in the folder `member`, or in a copy of it under another name."""
+    """Returns the keyspace file in the directory `member`, or in a copy of it under another name."""
     return member / "snap" / "db"
 
 

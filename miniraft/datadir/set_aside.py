@@ -1,4 +1,4 @@
-"""Empties a data directory that its cluster has gone on without, and keeps the last copies of its data."""
+"""Empties a data directory that its cluster no longer uses, and keeps the last copies of its data."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ class FormerData:
         return copy
 
     def bytes_to_heal(self) -> int:
-        """Returns the room that a member needs if its cluster has as much data as the largest copy.
+        """Returns the disk space that a member needs if its cluster has as much data as the largest copy.
 
-        That is room for two keyspaces: one may arrive from the leader while the member has another.
+        That is space for two keyspaces: one may arrive from the leader while the member has another.
         """
         in_member = layout.keyspace_file(self._root).relative_to(self._root / "member")
         files = [copy / in_member for copy in self.copies()]

@@ -20,7 +20,7 @@ class OutOfSpaceError(OSError):
 
 
 def free_disk_bytes(directory: Path) -> int:
-    """Returns the space that this process can use on the disk of a folder; `sys.maxsize` if unknown."""
+    """Returns the space that this process can use on a directory's disk; `sys.maxsize` if unknown."""
     try:
         space = os.statvfs(directory)
     except OSError:

@@ -50,7 +50,7 @@ class InDoubtError(OSError):
 
 
 class Staging:
-    """The staging folders of one data directory. Changes need its lock. Methods block and raise OSError."""
+    """Where one data directory's new data is built. Changes need its lock. Methods block; raise OSError."""
 
     def __init__(self, root: Path, wal: Path | None) -> None:
         self.root = root / BUILDING_NAME
@@ -81,7 +81,7 @@ class Staging:
             _check_empty("wal-dir", wal, {_LOG_NAME})
 
     def clear(self) -> None:
-        """Removes what a build has left, unless it was decided."""
+        """Removes the leftovers of an interrupted build, unless it got past the deciding rename."""
         if (self._built / "member").exists():
             if self._is_decided():
                 return
@@ -103,7 +103,7 @@ class Staging:
             _rename(self._member, self._final_root / set_aside)
 
     def finish(self) -> None:
-        """Puts the data in place, if it was decided. Continues wherever a crash has interrupted it."""
+        """Puts new data in place if it got past the deciding rename; also continues after a crash."""
         built = self._built
         if not (built / "member").exists() or not self._is_decided():
             return
@@ -132,13 +132,16 @@ class Staging:
         self._remove()
 
     def _is_decided(self) -> bool:
-        """Applies the table above."""
+        """Whether the new data in restored.tmp is to be put in place, by the module's table.
+
+        Raises InDoubtError if only the operator can tell.
+        """
         name = self._kept_name()
         is_in_place = self._member.exists()
         is_aside = not name or (self._final_root / name).exists()
         if is_in_place != is_aside:
             return is_aside
-        waiting = f"an interrupted {'takeover' if name else 'restore'} has left its data in {self._built}"
+        waiting = f"an interrupted {'migration' if name else 'restore'} has left its data in {self._built}"
         if is_in_place:
             raise InDoubtError(
                 f"{waiting}, but {self._member} was made since. Nothing was changed. Move the one that you "
@@ -146,7 +149,7 @@ class Staging:
             )
         raise InDoubtError(
             f"{waiting}, but etcd's data was removed since, and may have been newer. Nothing was changed. "
-            f"Remove that folder; or, to use it all the same, create the folder {self._final_root / name}"
+            f"Remove that directory; or, to use it anyway, create the directory {self._final_root / name}"
         )
 
     def _kept_name(self) -> str:
@@ -169,7 +172,7 @@ class Staging:
             kept.rmdir()
 
     def _remove(self) -> None:
-        """Renames first, because a part of restored.tmp could be taken for the whole."""
+        """Deletes the staging directories. restored.tmp is renamed first, so that no part passes for all."""
         rmtree(self.root, ignore_errors=True)
         if self._built.exists():
             _rename(self._built, self.root)
@@ -198,7 +201,7 @@ def _move_log(source: Path, target: Path) -> None:
     for path in sorted(source.iterdir()):
         if path.is_file() and path.suffix in (".wal", ".tmp"):
             if path.suffix == ".wal" and (target / path.name).exists():
-                raise InDoubtError(f"{source} and {target} both hold a log: move the one not wanted away")
+                raise InDoubtError(f"{source} and {target} both hold a log: move the wrong one away")
             path.rename(target / path.name)
     sync_directory(target)
     sync_directory(source)

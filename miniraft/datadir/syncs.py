@@ -1,8 +1,8 @@
 """Asynchronous fdatasync for the event loop: in a thread, or in the kernel by Linux AIO.
 
-AIO takes half the processor time: no thread is woken, and none has to reacquire the GIL from the event
-loop to report the result. With idle processors it is also faster. But the kernel runs the sync in a
-kernel thread bound to the processor of the caller, so when all processors are busy it waits its turn
+AIO takes half the CPU time: no thread is woken, and none has to reacquire the GIL from the event
+loop to report the result. With idle CPUs it is also faster. But the kernel runs the sync in a
+kernel thread bound to the CPU of the caller, so when all CPUs are busy it waits its turn
 there. `Syncs` therefore measures both ways, uses the faster one, and keeps measuring.
 
 The AIO system calls are made by number: the C library has no functions for them, and the Python

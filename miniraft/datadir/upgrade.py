@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 def _add_identity(root: Path, _wal: Path, _log: Log) -> None:
-    """Format 2 had only a marker, for a directory that no peer had accepted yet."""
+    """Writes member/identity. Format 2 had only a marker file, for a directory not yet established."""
     is_established = not (root / "member" / "unverified").exists()
     write_identity(root, new_identity(SystemRandom(), is_established=is_established))
 
@@ -38,7 +38,7 @@ def _remove_marker(root: Path, _wal: Path, _log: Log) -> None:
 
 
 def _keep_all(_root: Path, _wal: Path, _log: Log) -> None:
-    """For a format that only allows something new, which an earlier release would misread.
+    """Changes nothing: the step to a format that only allows something new, which older releases misread.
 
     In format 4 the identity may say `catching_up`. In format 5 the keyspace may hold packed values.
     In format 6 the log entry that adds a learner carries the limit on learners.

@@ -134,7 +134,10 @@ def remove_old_log(root: Path, wal: Path, _log: Callable[..., None]) -> None:
 
 
 def move_copies(root: Path, wal: Path, _log: Callable[..., None]) -> None:
-    """Puts the new files in place. The log's folder goes last: while it matters, it proves --wal-dir."""
+    """Moves the converted keyspace and log files into place.
+
+    The log's staging directory is removed last: until then, it shows that --wal-dir is the same as before.
+    """
     new_keyspaces, new_log = _copies(root, wal)
     if new_keyspaces.exists() and not new_log.is_dir():
         raise _log_is_elsewhere(wal)
@@ -150,7 +153,7 @@ def move_copies(root: Path, wal: Path, _log: Callable[..., None]) -> None:
 
 
 def _copies(root: Path, wal: Path) -> tuple[Path, Path]:
-    """Returns the folders for the new keyspace files and the new log, each on the disk of the old."""
+    """Returns the directories for the new keyspace files and the new log, each on the disk of the old."""
     return layout.keyspace_file(root).with_name(layout.UPGRADING_NAME), wal / layout.UPGRADING_NAME
 
 

@@ -1,6 +1,6 @@
 """One cluster member as a synchronous object: events in, effects out, with no I/O and no clock.
 
-The files at the top are the way of a request. It enters by `service.py`, is checked (`validation.py`),
+The files at the top are the path of a request. It enters by `service.py`, is checked (`validation.py`),
 waits (`requests.py`, `writes.py`, `reads.py`) and becomes a log entry (`proposals.py`, `commands.py`).
 Once committed, it is applied (`committed.py`, `apply.py`). `member.py` holds these parts together.
 
@@ -8,8 +8,8 @@ Once committed, it is applied (`committed.py`, `apply.py`). `member.py` holds th
     leases/       the leader renews leases and lets them expire
     membership/   the member list and its changes
     start/        the first state of a member, its restart, and when it may serve
-    identity/     recognises peers, and data directories that are wiped, foreign or old copies
+    identity/     recognises peers, and data directories that are wiped, foreign or stale
     healing/      --self-heal: replaces lost members, grows and shrinks the cluster
     maintenance/  compaction, defragmentation, alarms and corruption checks
-    monitoring/   what a member tells metrics and viewers
+    monitoring/   what a member records for metrics and viewers
 """

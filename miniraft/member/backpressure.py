@@ -29,7 +29,7 @@ _MAX_UNSTORED_BYTES = 16 * 1024 * 1024
 
 
 class Committer(Protocol):
-    """What commits the keyspace."""
+    """The part of the driver that commits the keyspace to disk."""
 
     committed: SnapshotMetadata  # the position of the last commit that is on disk
 
@@ -39,7 +39,7 @@ class Committer(Protocol):
 
 
 class Backpressure:
-    """Filters the messages from a member to its transport."""
+    """Holds back a follower's acknowledgements while its keyspace is too far behind its log."""
 
     def __init__(self, member: Member, committer: Committer, max_unstored_bytes: int = 0) -> None:
         """`max_unstored_bytes`: 0 for the default."""

@@ -76,7 +76,7 @@ class MemberConfig:
     client_urls: tuple[str, ...] = ()  # published to the cluster: --advertise-client-urls
     directory: DirectoryIdentity = field(default_factory=DirectoryIdentity)
     tick_ms: int = 100
-    alone_wait_ms: int = 0  # a sole voter waits this long for a peer that knows it to be an old copy
+    alone_wait_ms: int = 0  # a sole voter waits this long for a peer that knows its data to be stale
     commit_time_ms: int = 5000  # time allowed for a commit, in addition to two elections
     read_retry_ms: int = 500  # an unanswered read index request is retried after this time
     snapshot_count: int = 10000  # applied entries between two log compactions

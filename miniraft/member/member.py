@@ -98,7 +98,7 @@ class Member:
         self.config = config
         self.limits = config.limits
         self.metrics = metrics or MemberMetrics()
-        # Set by the driver: what it lacks room for, and whether requests that take space must be refused.
+        # Set by the driver: what it lacks space for, and whether requests that take space must be refused.
         self.shortage = ""
         self.is_full = False
 
@@ -191,7 +191,10 @@ class Member:
         self.stalls.tick()
 
     def advance_start(self, now_ms: int) -> bool:
-        """Takes the steps to readiness that would wait for the next tick; returns whether to drain."""
+        """Establishes the directory and publishes the member now, instead of at the next tick.
+
+        That shortens the start. Returns whether a proposal was made, which needs a `drain`.
+        """
         if self._stopped or not self.is_caught_up:
             return False
         self.recognition.establish_if_all_heard()
@@ -414,7 +417,7 @@ class Member:
         if keyspace.is_compacting:
             try:
                 if self.metrics.compactions.time(keyspace.compact_step, limit):
-                    # On a full disk the rest has to wait for room, but no client does.
+                    # On a full disk the rest has to wait for space, but no client does.
                     done = keyspace.compact_revision if self.shortage else keyspace.finished_compaction
                     self.requests.compacted_up_to(done)
                     return

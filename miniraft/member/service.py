@@ -116,7 +116,7 @@ class Service:
         return self.member.name_of(member_id)
 
     def has_space_for(self, cost_bytes: int) -> bool:
-        """Whether the quotas and the disk leave room for a request of this cost."""
+        """Whether the quotas and the disk leave space for a request of this cost."""
         member = self.member
         return not (member.is_full or member.limits.exceeds_a_quota(member.store, cost_bytes))
 
@@ -152,22 +152,24 @@ class Service:
     def hand_over(self) -> Future[None]:
         """Transfers leadership before this member stops, which saves the cluster an election timeout.
 
-        The target is the connected voter with the longest matching log. Resolves at once if this member is
-        not the leader or there is no such voter.
+        Resolves at once if there is no `successor`.
         """
-        raft = self.member.raft
-        successors = [
+        if successor := self.successor():
+            return self.transfer_leadership(successor)
+        done: Future[None] = Future()
+        done.resolve(None)
+        return done
+
+    def successor(self) -> int:
+        """Returns the connected voter with the longest matching log; 0 if there is none, or on a follower."""
+        voters = [
             view
-            for view in raft.progress()
+            for view in self.member.raft.progress()
             if view.member_id != self.member.member_id
             and not view.is_learner
             and self.host.connected_since_ms(view.member_id) is not None
         ]
-        if not self.leads or not successors:
-            done: Future[None] = Future()
-            done.resolve(None)
-            return done
-        return self.transfer_leadership(max(successors, key=lambda view: view.match).member_id)
+        return max(voters, key=lambda view: view.match).member_id if self.leads and voters else 0
 
     def grant_lease(self, lease_id: int, ttl_seconds: int, header: bytes = b"") -> Future[LeaseGrantResult]:
         """Grants a lease; a TTL below the minimum is raised to it. If `lease_id` is 0, an id is chosen.
@@ -324,7 +326,7 @@ class Service:
         raise UnknownMethod
 
     def cut(self, member_ids: Sequence[int]) -> None:
-        """Cuts the links to these peers, and heals all others. Raises EtcdError.
+        """Cuts the links to these peers, and restores all others (--allow-partitions). Raises EtcdError.
 
         An id need not be in the member list, which may be out of date.
         """

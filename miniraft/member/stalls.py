@@ -33,7 +33,7 @@ class StallLine(NamedTuple):
 
 
 class Stalls:
-    """The current causes of one member, each with a stable id."""
+    """The current reasons why a member delays or refuses requests, each with a stable cause id."""
 
     def __init__(self) -> None:
         self.lines: list[StallLine] = []  # to log after the last tick
@@ -48,7 +48,7 @@ class Stalls:
 
     @property
     def texts(self) -> list[str]:
-        """What the status shows."""
+        """The texts of the current stalls, for the errors in the member's status."""
         return [text for text, _ in self._current.values()]
 
     def tick(self) -> None:

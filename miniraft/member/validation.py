@@ -1,6 +1,6 @@
 """Validation of keyspace requests before they are replicated, and their cost against the quota.
 
-The checks are in etcd's order, so that clients get the same error for a request with several faults.
+The checks are in etcd's order, so that clients get the same error for a request with several mistakes.
 Loops over repeated protobuf fields use slices: a slice is a plain list, while iterating over the field
 itself ends with an exception each time, which costs more than the loop.
 """
@@ -108,7 +108,10 @@ def txn_cost(request: TxnRequest) -> int:
 def _check_operations(
     request: TxnRequest, max_operations: int, left: int, returning: list[Returning]
 ) -> tuple[Sequence[_Writes], int]:
-    """Returns what each branch writes, and how many more operations the whole transaction may have."""
+    """Validates a transaction's comparisons and operations, including nested ones. Raises EtcdError.
+
+    Returns what each branch writes, and how many more operations the whole transaction may have (`left`).
+    """
     compares, success, failure = request.compare, request.success, request.failure
     lengths = len(compares), len(success), len(failure)
     longest = max(lengths)

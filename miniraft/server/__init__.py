@@ -1,6 +1,6 @@
 """Runs a member as a process, on asyncio, with a real clock and real sockets. Its files are in `datadir/`.
 
-`server.py` starts and stops the member. `node.py` passes events to it and carries out its effects. A folder
+`server.py` starts and stops the member. `node.py` passes events to it and carries out its effects. A package
 imports only those below it in this list:
 
     start/      how a member comes to belong to a cluster, and when it is ready

@@ -67,7 +67,7 @@ class StopCause(Enum):
 
     FAILURE = auto()
     REMOVED = auto()  # it has applied its own removal
-    DISOWNED = auto()  # another member says that the cluster has gone on without it
+    DISOWNED = auto()  # another member says that the cluster has continued without it
 
 
 class Node(Host, PeerEvents):

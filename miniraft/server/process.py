@@ -26,7 +26,7 @@ _MEMORY = Path("/proc/self/statm")  # in pages: the total size, the resident siz
 
 
 def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
-    """Yields processor time, memory, file descriptors and traffic, with the metric names of Go programs."""
+    """Yields CPU time, memory, file descriptors and traffic, with the metric names of Go programs."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     file_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     space, _ = resource.getrlimit(resource.RLIMIT_AS)

@@ -122,7 +122,7 @@ class RunningServer:
         return self._ports.peer_urls
 
     def how_to_add(self) -> str:
-        """Returns how to add this member to its cluster again."""
+        """Returns the instructions for an operator to add this member to its cluster again."""
         return add_member(self._config.name, self._config.initial_advertise_peer_urls)
 
     # Start ---------------------------------------------------------------------------------
@@ -266,7 +266,10 @@ class RunningServer:
         return member
 
     def _discard_if_turned_away(self, directory: DataDirectory) -> None:
-        """Leaves the directory empty, as the remedies need it, if the member has taken no part."""
+        """Empties a newly created data directory if a peer stopped the member before it took any part.
+
+        The remedies that the member prints need an empty directory.
+        """
         is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
         if is_turned_away and not self._has_served and not self.node.transport.local.met:
             directory.discard()
@@ -413,7 +416,7 @@ def _placement_for(config: ServerConfig) -> Placement:
 async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Event) -> int | None:
     """Serves clients, then stops the server; returns the exit code. Raises StoreDamaged after stopping it.
 
-    Returns None if the member is to look for a new place in its cluster.
+    Returns None if the member is to start again and rejoin its cluster (--self-heal).
     """
     serving = asyncio.get_running_loop().create_task(server.serve())
     failed = server.node.stopped
@@ -444,7 +447,7 @@ async def _serve_until_stopped(server: RunningServer, stop_requested: asyncio.Ev
         reason += Advice(Fix(), f"to use it again, {IF_DATA_IS_SAFE}, run {server.how_to_add()}")
     if reason:
         log.event("fatal", "stopped", cause="member-failed", error=reason)
-        # As in etcd, a removal is no failure: another start could not mend it.
+        # As in etcd, a removal is no failure: another start could not fix it.
         return 1 if cause is StopCause.FAILURE else 0
     log.event("info", "stopped")
     return 0

@@ -16,7 +16,7 @@ class StopSignals:
     """Handles both signals on the running event loop."""
 
     def __init__(self, before_stop: Callable[[], Awaitable[None]] | None = None) -> None:
-        """The member runs on until `before_stop` has ended, or a second signal comes."""
+        """After a signal, `requested` is set once `before_stop` has returned, or at a second signal."""
         self.requested = asyncio.Event()
         self._before_stop = before_stop
         self._delay: asyncio.Future[None] | None = None

@@ -23,7 +23,7 @@ class Ticker:
 
     Ticks missed while the event loop was blocked are skipped. Running them all at once would look like an
     election timeout, although the leader's heartbeats are waiting in the socket. If the delay exceeds
-    `stall_threshold_ms`, `on_stall` is called with the delay of the tick and the processor time this thread
+    `stall_threshold_ms`, `on_stall` is called with the delay of the tick and the CPU time this thread
     has used since the previous tick, both in milliseconds.
     """
 

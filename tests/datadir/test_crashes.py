@@ -298,7 +298,7 @@ def test_new_data_is_in_doubt_if_the_old_was_removed(base, wal, is_wanted):
     for name in ETCDS_LOG:
         (base / wal / name).unlink(missing_ok=True)
     with pytest.raises(
-        DataDirectoryError, match=r"Remove that folder; or, .* create the folder .*member.etcd"
+        DataDirectoryError, match=r"Remove that directory; or, .* create the directory .*member.etcd"
     ):
         start(base, wal)
     if is_wanted:

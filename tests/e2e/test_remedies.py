@@ -237,7 +237,7 @@ def test_a_member_exits_if_copies_of_a_majority_have_gone_on_without_it(running)
     running.write(copied[0])
     running.start(current)
     advice = last_words(current)
-    assert "has data that its cluster no longer continues" in advice
+    assert "has data that has diverged from its cluster's" in advice
     running.replace(current, advice, copied[0])
     running.check_health()
 

@@ -16,7 +16,7 @@ _PAUSE_MS: Final = 100  # longer than a client needs to react to a response
 
 
 class Client:
-    """The urgent calls of one connection, or all its other calls."""
+    """One client of admission control. A connection has two: its urgent calls, and all its other calls."""
 
     __slots__ = ("__weakref__", "answered_ms", "caller", "flows", "upload_bytes", "waiting_bytes")
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class AdmissionLimits:
-    """None of these changes the result of a request that is served."""
+    """The time slices, windows and memory bounds of the scheduler. None changes the result of a request."""
 
     # Queueing a request costs up to a quarter as much as serving it, so a burst is served without.
     burst_seconds: float = 0.05  # of work in one turn of the event loop, before further work is queued

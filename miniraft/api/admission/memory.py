@@ -122,10 +122,10 @@ class RequestMemory:
                     self._join_line(upload)
 
     def receiving(self, call: Call, size_bytes: int, message_bytes: int) -> bool:
-        """Counts what a call holds of its client's messages. Returns whether the client may send the rest.
+        """Records that a call holds `size_bytes` of unprocessed input; returns whether it may receive more.
 
-        `message_bytes`: the most that the message can have for which the call waits; 0 if it waits for none.
-        While it does, `call.upload_granted` or `call.refuse_upload` follows a result of False.
+        `message_bytes`: the largest size of the incomplete message that the call waits for; 0 if there is
+        none. After a result of False, `call.upload_granted` or `call.refuse_upload` is called later.
         """
         upload = call.upload
         if upload is None:
@@ -142,13 +142,13 @@ class RequestMemory:
         return upload.is_arriving or upload.sender.end_throttling is None
 
     def received(self, upload: Upload) -> None:
-        """Called when a unary call has its request, which counts as waiting from now on."""
+        """Ends the upload of a unary call whose request is complete; `waiting_bytes` counts it from now."""
         upload.message_bytes = 0
         self._resize(upload, 0)
         self._stop_arriving(upload)
 
     def release(self, call: Call) -> None:
-        """Called when a call holds nothing any more. Idempotent."""
+        """Stops counting a call's upload, and frees its grant. Idempotent."""
         upload, call.upload = call.upload, None
         if upload is not None:
             del upload.sender.uploads[upload]
@@ -182,7 +182,10 @@ class RequestMemory:
             self.queued_count -= 1
 
     def _ask_for_grant(self, sender: _Sender) -> None:
-        """Without its share, one slow client could get all grants."""
+        """Queues a connection for its next grant, unless it is still sending its share of granted bytes.
+
+        Without that limit, one slow client could get all grants.
+        """
         has_share = sender.arriving_bytes > self.limit_bytes // _GRANT_SHARE
         if sender.line and sender.ticket is None and not has_share:
             sender.ticket = self._queue.add(sender.client.flows[self._queue])
@@ -255,7 +258,7 @@ class RequestMemory:
                 del self._senders[sender.client]
 
     def _refuse_excess(self) -> None:
-        """Bounds the uploads in line like waiting calls: refuses the newest beyond an equal share."""
+        """If too many uploads wait for a grant, refuses each connection's newest beyond an equal share."""
         max_count = self._limits.max_waiting_bytes // CALL_BYTES
         if self.queued_count > max_count:
             lines = [sender.line for sender in self._senders.values() if sender.line]

@@ -57,7 +57,10 @@ class Monitor:
 
 
 def heaviest(clients: Iterable[Client]) -> tuple[str, int]:
-    """Returns the heaviest connection of the heaviest host, and how many busy ones that host has."""
+    """Finds the host whose requests hold the most memory.
+
+    Returns the address of its largest connection, and the number of its connections that hold any.
+    """
     by_connection: Counter[tuple[str, int]] = Counter()
     by_host: Counter[str] = Counter()
     for client in clients:

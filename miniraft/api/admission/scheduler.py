@@ -40,7 +40,7 @@ _CHECK_MS: Final = 1000
 
 
 class Stage(Enum):
-    """What a client waits for CPU time for. Its stages take turns, so that none can block another."""
+    """The kinds of work for which a client waits for CPU time. They take turns, so none blocks another."""
 
     INPUT = auto()  # to parse received bytes
     START = auto()  # to start a call
@@ -103,7 +103,10 @@ class Scheduler:
         return True
 
     def memory_is_short(self, call: Call) -> None:
-        """Called for each call that has to wait while requests take more than `memory.limit_bytes`."""
+        """Slows clients down while requests take more than `memory.limit_bytes`; called as a call waits.
+
+        Throttles the call's connection if it is a heavy one, and queues all new calls once memory is full.
+        """
         self._schedule_check()
         if len(call.raw) > THROTTLED_WINDOW_BYTES:
             self.memory.throttle_if_heavy(call)
@@ -144,7 +147,10 @@ class Scheduler:
         return self._steps.add(client.flows[self._steps], is_first=steps_done % _STEPS_IN_A_ROW > 0)
 
     def start_calls_at_once(self, client: Client) -> None:
-        """Lets the calls in the input that is being served start within its quantum, if none is ahead."""
+        """Lets the calls in the input that is about to be parsed start without queueing, for one quantum.
+
+        Does nothing if earlier calls of this client still wait to start, or if memory is full.
+        """
         if not (Stage.START in client.flows[self._cpu].lines or self.memory.is_full):
             self.open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
 
@@ -157,12 +163,12 @@ class Scheduler:
         return window.queue.add(flow, now_ms)
 
     def window_opened(self) -> None:
-        """Called when work has ended in a window for which calls wait."""
+        """Schedules a run of the queues, because work has ended in a window for which calls wait."""
         self._schedule_run()
 
     # Serving the queues -----------------------------------------------------------------------
     def _work_arrived(self, client: Client) -> int:
-        """Returns the time."""
+        """Records that a client has new work to queue; returns the current time in milliseconds."""
         self._schedule_check()
         now_ms = self._host.now_ms()
         client.work_arrived(now_ms)

@@ -15,8 +15,9 @@ if TYPE_CHECKING:
 
 
 class ScheduledTask(Task):
-    """One event can resume thousands of calls, as a read index does. Those beyond the slice are queued.
+    """A task that asks the scheduler for CPU time before it resumes after an event.
 
+    One event, such as a read index, can resume thousands of calls. Those beyond the time slice are queued.
     Operations need not know this: to them, the event has only come later.
     """
 

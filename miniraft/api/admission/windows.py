@@ -45,7 +45,7 @@ class Window:
         self.timed: object = None  # one call at a time is timed
 
     def has_capacity(self) -> bool:
-        """Whether more work may begin. All of it may if it is only a burst, which ends the queueing."""
+        """Whether more work may begin: the window is not full, or the whole queue fits into one burst."""
         return self.used < self.size or self.used + self.queue.length * self.last_cost < self.burst_size
 
     def start_timing(self, call: object) -> None:

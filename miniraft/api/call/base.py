@@ -77,9 +77,7 @@ class Call(Holder):
     steps_done = 0  # of a long operation
     upload: Upload | None = None  # only used by calls with large requests: see `admission/memory.py`
     # Only used by calls with large responses: see `responses/memory.py`
-    is_read = (
-        False  # set by the operation: it changes nothing, so its response may be dropped and built again
-    )
+    is_read = False  # set by an operation that changes nothing: its response may be dropped and built again
     is_repeated = False  # served again after waiting for memory; its first read index is still valid
 
     # For operations ---------------------------------------------------------------------------
@@ -115,7 +113,7 @@ class Call(Holder):
         cost = write_cost(len(request), operations) if operations or len(request) >= PUT_BYTES else 1
         if window.used >= window.burst_size or window.queue.length or window.timed is None or self.window:
             await self._wait_for_window(window, cost)
-        else:  # all that it would do
+        else:  # the fast path of `_wait_for_window`
             window.used += cost
             self.window, self.window_cost = window, cost
         header = await self.proposal_header() if service.authorization.enabled else b""
@@ -140,7 +138,7 @@ class Call(Holder):
             return
         cost_bytes = cost(request)
         if cost_bytes and not service.has_space_for(cost_bytes):
-            if service.member.is_full:  # no alarm: the other members may have room
+            if service.member.is_full:  # no alarm: the other members may have space
                 raise EtcdError(Code.RESOURCE_EXHAUSTED, OUT_OF_SPACE + service.member.shortage)
             if not service.member.alarms.is_raised(service.member.member_id, NOSPACE):
                 await self._raise_alarm()
@@ -153,11 +151,14 @@ class Call(Holder):
 
     # Admission control ------------------------------------------------------------------------
     async def wait_to_write(self, size_bytes: int = 0) -> None:
-        """Call this just before proposing in another way than by `propose`. Raises TooManyRequests."""
+        """Waits for a place in the write window. Raises TooManyRequests.
+
+        `propose` does this itself; an operation that proposes in another way calls it just before.
+        """
         await self._wait_for_window(self.route.writes, write_cost(size_bytes))
 
     async def wait_to_hash_password(self) -> None:
-        """Call this just before hashing or checking a password. Raises TooManyRequests."""
+        """Waits for this call's turn to hash or check a password. Raises TooManyRequests."""
         await self._wait_for_window(self.route.scheduler.passwords, 1)
 
     async def _wait_for_window(self, window: Window, cost: int) -> None:
@@ -173,7 +174,10 @@ class Call(Holder):
         self.window, self.window_cost = window, cost
 
     async def _wait_behind_own_writes(self) -> None:
-        """If its client has writes queued, waits for its turn now, before it is decoded and validated."""
+        """Waits for a place in the write window if this client already has writes queued for it.
+
+        The call then waits before its request is decoded and validated, instead of after.
+        """
         route = self.route
         window = route.writes
         if route.client.flows[window.queue].lines:
@@ -183,7 +187,7 @@ class Call(Holder):
             self.window, self.window_cost = window, 1
 
     def leave_window(self, *, is_complete: bool = False) -> None:
-        """Makes way for other calls, once its work `is_complete` or the call has given up. Idempotent."""
+        """Gives up the call's place in its window. `is_complete`: its work has finished. Idempotent."""
         window = self.window
         if window is not None:
             self.window = None
@@ -194,14 +198,17 @@ class Call(Holder):
                 self.route.scheduler.window_opened()
 
     async def _wait_to_start(self) -> None:
-        """Raises TooManyRequests, DeadlineExceeded."""
+        """Waits in the scheduler's queue for its turn to start. Raises TooManyRequests, DeadlineExceeded."""
         route = self.route
         size_bytes = 0 if route.endpoint.is_short else len(self.raw) + CALL_BYTES  # see `_wait`
         await route.scheduler.wait_to_start(route.client, size_bytes)
         self._check_deadline()
 
     def _check_deadline(self) -> None:
-        """After a wait in a queue: the timer of the deadline may be late, or not have had its turn."""
+        """Raises DeadlineExceeded if the call's timeout has passed while it was queued.
+
+        The timer of the deadline may be late, or not have had its turn.
+        """
         if self.timeout is not None:
             context = self.route.context
             if context.service.host.now_ms() - context.waiting[self] >= parse_timeout_ms(self.timeout):
@@ -222,7 +229,7 @@ class Call(Holder):
     def reserve(self, size_bytes: int) -> None:
         """Reserves memory for the response, as counted by `memory_for`. Raises OutOfSpaceError.
 
-        A unary call is then served again once there is room, so it must not have changed anything yet.
+        A unary call is then served again once there is memory, so it must not have changed anything yet.
         """
         if not self.route.context.memory.reserve(self, size_bytes):
             raise OutOfSpaceError(size_bytes)

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Route:
-    """Cached with the headers, so that it is computed once."""
+    """A request's endpoint, metadata and scheduler client. Computed once, and cached with its headers."""
 
     __slots__ = (
         "client",

@@ -29,7 +29,9 @@ class StreamCall(Call):
     requests_have_ended: bool
     fault: EtcdError | None  # a malformed request after `requests`: no more are accepted
     incoming: Signal
-    on_incoming: Callable[[], None]  # called when requests begin to queue, after their end, or after a fault
+    on_incoming: Callable[
+        [], None
+    ]  # called when requests begin to queue, after their end, or after a bad one
     writable: Signal  # set when the client has read enough for more to be sent
     background: Task | None  # see `run_in_background`
     shares_responses = True  # with other streams that send the same bytes
@@ -110,7 +112,7 @@ class StreamCall(Call):
         return taken
 
     async def send(self, response: bytes | Message) -> None:
-        """Sends a response, then waits until the client has room for more."""
+        """Sends a response, then waits until the client has read enough for more."""
         self.send_now((response if isinstance(response, bytes) else response.SerializeToString(),))
         await self.wait_for_capacity()
 
@@ -120,7 +122,7 @@ class StreamCall(Call):
             await self.writable.wait()
 
     def send_now(self, pieces: Sequence[bytes]) -> None:
-        """Sends a response without waiting, in pieces (see `responses/pieces.py`). Check `has_capacity` first."""
+        """Sends a response, given in pieces (`responses/pieces.py`), at once. Check `has_capacity` first."""
         size_bytes = sum(map(len, pieces))
         self.route.endpoint.messages_sent += 1
         self.route.context.stream_sent(self, size_bytes)

@@ -34,7 +34,7 @@ _Who = tuple[str, str, str]  # host, user, user agent
 
 @dataclass(slots=True)
 class _Counts:
-    """See the message Counts."""
+    """One row of a tally: the fields of the message Counts in observer.proto."""
 
     requests: int = 0
     writes: int = 0
@@ -70,7 +70,7 @@ def _subject(call: Call) -> tuple[bytes | None, bool]:
 
 
 def _subject_of_transaction(request: TxnRequest) -> tuple[bytes | None, bool]:
-    """Returns the first key that it may write; else one that it compares or reads."""
+    """Returns the first key that a transaction may write, else one that it reads; and whether it writes."""
     read = request.compare[0].key if request.compare else None
     for step in (*request.success, *request.failure):
         if kind := step.WhichOneof("request"):
@@ -154,7 +154,7 @@ class Tally:
             row.sent_bytes += sent_bytes
 
     def _who(self, call: Call, requests: int) -> _Who:
-        """Returns the client, and notes its connection."""
+        """Returns the host, user and user agent of a call, and counts `requests` for its source port."""
         client, metadata = call.client, call.route.metadata
         credentials = hash((token_of(metadata), call.client_certificate()))
         user = call.user or self._users.get(credentials)

@@ -280,12 +280,12 @@ class WatchResponses:
     def in_steps(self, message: EventsMessage) -> Steps[list[list[bytes]]]:
         """Like `of`, for any message. Fragments are below the size limit, unless a single event is larger."""
         start = self._headers.field(message.revision) + _watch_id(message.watch_id)
-        room_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
+        limit_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
         responses, size_bytes, pace = [[start]], 0, Pace()
         fields: list[bytes] = []  # of this step, for the last response
         for event in message.events:
             field = _event(event, with_previous=message.with_previous)
-            if size_bytes and size_bytes + len(field) >= room_bytes:
+            if size_bytes and size_bytes + len(field) >= limit_bytes:
                 responses[-1][0] += _FRAGMENT
                 responses[-1] += fields
                 responses.append([start])

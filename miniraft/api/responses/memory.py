@@ -6,8 +6,8 @@ revision, so it cannot deadlock with other reads, and a compaction neither waits
 
     size       counted in                                   waits
     small      -                                            never
-    medium     the main part, or the lane if that is full   until one of the two has room
-    large      the main part                                until that has room; then it has the turn
+    medium     the main part, or the lane if that is full   until one of the two has capacity
+    large      the main part                                until that has capacity; then it has the turn
 
 The call that has the turn may grow up to --max-response-bytes (see `reservations.py`), so a response larger
 than the bound is answered too. The bound is exceeded by at most that response and one medium one.
@@ -43,7 +43,7 @@ _BUSY_POLL_MS: Final = 20  # while calls wait
 
 
 class OutOfSpaceError(Exception):
-    """Unwinds a call that has to wait for memory, and with it all that the call has built."""
+    """Raised when a call cannot reserve response memory. The call drops what it has built, and waits."""
 
     def __init__(self, size_bytes: int) -> None:
         self.size_bytes = size_bytes
@@ -60,7 +60,7 @@ class ResponseNotRead(KnownError):
 
 
 class Holder:
-    """What the bound has to know about a call's connection. The defaults are for a call without one."""
+    """The part of a call that `ResponseMemory` uses. The defaults are for a call without a connection."""
 
     claim: Claim | None = None
 
@@ -69,7 +69,7 @@ class Holder:
         return size_bytes
 
     def count_unread(self) -> None:
-        """Called before it is cut off because its client does not read."""
+        """Counts, for the metrics, a response that is cut off because its client does not read."""
 
     @property
     def client(self) -> Caller:
@@ -124,7 +124,7 @@ class _Part:
 
 
 class Claim:
-    """The memory of one call."""
+    """The response memory that is counted for one call, and how well its client keeps reading."""
 
     def __init__(self, call: Call, part: _Part, now_ms: int) -> None:
         self.call = call
@@ -137,7 +137,7 @@ class Claim:
         self.step_bytes = 0  # what it has to read to be seen again
 
     def resize(self, size_bytes: int, part: _Part | None = None) -> None:
-        """Changes what is counted, and possibly where."""
+        """Sets the number of bytes counted for this call, and moves them to `part` if one is given."""
         self.part.used_bytes -= self.size_bytes
         self.part = part or self.part
         self.size_bytes = size_bytes
@@ -187,7 +187,7 @@ class ResponseMemory:
 
     # For calls --------------------------------------------------------------------------------
     def reserve(self, call: Call, size_bytes: int) -> bool:
-        """Returns whether a call may hold this much in all. If so, it is reserved until `settle`."""
+        """Tries to reserve `size_bytes` in total for a call, until `settle`; returns whether it could."""
         if size_bytes <= SMALL_RESPONSE_BYTES:
             return True
         claim = self._claim(call)
@@ -213,7 +213,10 @@ class ResponseMemory:
         return None
 
     def admit_response(self, call: Call, size_bytes: int) -> None:
-        """Call this before a unary response is written, and `written` after it. Raises OutOfSpaceError."""
+        """Reserves memory for a finished unary response, if it is a read's and memory is short.
+
+        Call it before the response is written, and `written` afterwards. Raises OutOfSpaceError.
+        """
         main, size_bytes = self._main, call.memory_for(size_bytes)
         fits = not main.line and main.used_bytes + size_bytes <= main.limit_bytes
         if call.is_read and not fits:
@@ -233,7 +236,7 @@ class ResponseMemory:
         return admitted
 
     def settle(self, call: Call, size_bytes: int = 0) -> None:
-        """Ends a call's reservation and turn. `size_bytes` stay reserved: its size is known, and final."""
+        """Shrinks a call's reservation to its final `size_bytes`, ends its turn, and lets others proceed."""
         claim = self._claim(call)
         claim.reserved_bytes = size_bytes
         claim.resize(max(size_bytes, call.held_bytes))
@@ -244,18 +247,18 @@ class ResponseMemory:
         self._schedule_admission()
 
     def add(self, call: Call, size_bytes: int) -> None:
-        """Like `settle`, for a call that is going to hold `size_bytes` in all before the next poll."""
+        """Counts `size_bytes` in total for a call until the next poll, which measures what it holds."""
         self.settle(call, size_bytes)
         self._claim(call).reserved_bytes = 0
 
     def written(self, call: Call) -> None:
-        """Like `settle`, after a response was written to the call's connection."""
+        """Ends a call's reservation after it has written a response; unsent bytes are still counted."""
         if call.claim is not None or call.held_bytes:  # most responses leave at once
             self._claim(call).written(self._host.now_ms())
             self.settle(call)
 
     def ended(self, call: Call) -> None:
-        """Like `settle`, for a call that may be waiting. What it has written counts until it is sent."""
+        """Ends the wait and the reservation of a call that is over; unsent bytes are still counted."""
         self._stop_waiting(self._claim(call))
         self.settle(call)
 
@@ -284,7 +287,7 @@ class ResponseMemory:
             self._host.call_later(0, self._admit)
 
     def _admit(self) -> None:
-        """Admits one call of each line, because each starts to read at once."""
+        """Resumes the next waiting call of each part that has capacity; only one, as it reads at once."""
         self._is_admission_due = False
         main, lane = self._main, self._lane
         if main.line and main.has_capacity and self._turn is None:
@@ -328,7 +331,7 @@ class ResponseMemory:
         self._schedule_admission()
 
     def _cut_off_stalled(self, part: _Part, now_ms: int) -> None:
-        """Ends responses that are not being read, the longest stalled first, until the part has room."""
+        """Ends responses that are not being read, the longest stalled first, until the part has capacity."""
         holders = (claim for claim in self._claims if claim.part is part and claim.size_bytes)
         stalled = [claim for claim in holders if now_ms - claim.read_ms >= STALL_MS]
         for claim in sorted(stalled, key=lambda held: held.read_ms):

@@ -8,7 +8,7 @@ A response is one message, which the member holds as a whole. One that would exc
 refused by the same estimate, before anything is read or written.
 
 A write exceeds its reservation if other writes enlarge its pairs meanwhile. One whose result outgrows the
-limit stops collecting it, and goes on as on a member whose client does not wait, so the limit may differ
+limit stops collecting it, and continues as on a member whose client does not wait, so the limit may differ
 between members.
 
 The estimate also counts the values that `ignore_value` copies. A sort by value with a limit of 500 or more
@@ -90,7 +90,10 @@ async def reserve_for_read(call: Call, returning: Sequence[Returning]) -> None:
 
 
 def _may_be_too_large(member: Member, ranges: Sequence[RangeRequest]) -> bool:
-    """Spares most reads the search of the index: the whole keyspace is small enough, or their limit is."""
+    """A quick test of whether these ranges could exceed --max-response-bytes.
+
+    It spares most reads the search of the index: the whole keyspace is small enough, or their limit is.
+    """
     max_bytes = member.keyspace.max_response_bytes
     all_bytes = member.store.uncompressed_bytes() + _UNSTORED_COPIES * member.limits.max_unstored_bytes
     return len(ranges) * all_bytes > max_bytes and member.keyspace.preview(ranges, max_bytes) is None

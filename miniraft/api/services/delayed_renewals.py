@@ -40,7 +40,7 @@ class RenewalStream:
 
 
 class DelayedRenewals:
-    """The keep-alive streams of one API."""
+    """Tracks the keep-alive streams of one API, and has the leader extend leases whose renewals wait."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -51,7 +51,7 @@ class DelayedRenewals:
 
     @contextmanager
     def recording(self, call: StreamCall) -> Iterator[RenewalStream]:
-        """Surrounds the life of a stream. What is unanswered at its end is reported once more."""
+        """Tracks a stream for the duration of the block. Renewals left at its end are reported once more."""
         stream = RenewalStream(call)
         self._streams[stream] = None
         try:

@@ -171,7 +171,7 @@ async def move_leader(call: Call, request: rpc.MoveLeaderRequest) -> rpc.MoveLea
 
 @unary(_MAINTENANCE + "Downgrade", json="maintenance/downgrade")
 async def downgrade(call: Call, request: rpc.DowngradeRequest) -> rpc.DowngradeResponse:
-    """Refuses downgrades, because there is no older version: see "What differs" in the guide.
+    """Refuses downgrades, which are not supported: see docs/reference/differences.md.
 
     Invalid requests get etcd's errors, and cancelling a downgrade succeeds as in etcd.
     """

@@ -8,7 +8,7 @@ HTTP/2 setting: clients would take any answer for a sign that it works.
 Sample: adds a tally to the member's APIs for as long as the call lasts. Without one, no request is looked at.
 
 Cut: closes the links to the named peers, and refuses their calls before the identity rule sees them. The peer
-takes this neither for a fault nor for the end of the process, so Raft sees on both sides what a broken
+takes this neither for an error nor for the end of the process, so Raft sees on both sides what a broken
 network shows it. Only `Describe`, which names no caller, still passes: a member that starts empty finds its
 cluster.
 """
@@ -82,7 +82,7 @@ async def observe(call: StreamCall) -> None:
 
 @unary(_OBSERVER + "Cut", json="observer/cut", on_learner=True, before_ready=True)
 async def cut(call: Call, request: pb.CutRequest) -> pb.CutResponse:
-    """Cuts the links to the given members and heals all others. Needs --allow-partitions."""
+    """Cuts the links to the given members and restores all others. Needs --allow-partitions."""
     await call.require_root()
     call.service.cut(request.members)
     return pb.CutResponse()

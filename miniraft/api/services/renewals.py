@@ -100,7 +100,7 @@ class SharedRenewals:
         return bool(self._service.member.raft.leader) and not self._service.authorization.enabled
 
     def _tick(self) -> None:
-        """Gives up a batch once authentication is on: its clients have to log in before their leases end."""
+        """Cancels the running batch once authentication is on, so that its clients can log in in time."""
         if self._renewing is not None and self._service.authorization.enabled:
             self._renewing.cancel()
             self._renewing = None

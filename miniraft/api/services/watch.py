@@ -135,7 +135,7 @@ class _Sender:
         self._call.pending_bytes = None
 
     def send(self) -> None:
-        """Sends pending messages for as long as the client has room."""
+        """Sends pending messages for as long as the client keeps reading them."""
         call, watches, unsent = self._call, self.watches, self._unsent
         try:
             while call.has_capacity and self._long is None and not self.new_watches.are_in_doubt:
@@ -216,7 +216,7 @@ class _Sender:
         return self._granted_bytes + self.watches.queued_bytes + long_bytes + fragments_bytes
 
     async def run(self) -> None:
-        """Continues to send each time the client has room again, and encodes long messages."""
+        """Continues to send each time the client has read enough, and encodes long messages."""
         call = self._call
         while True:
             await call.writable.wait()

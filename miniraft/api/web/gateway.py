@@ -334,7 +334,7 @@ class JsonStreamCall(_JsonCall, StreamCall):
         self.requests_taken(0, 0)
 
     def _take_some(self) -> bool:
-        """Returns whether the step has ended before the received text did."""
+        """Decodes buffered requests for one step; returns whether more may be left for another step."""
         splitter, codecs, pace = self._splitter, self.known.codecs, Pace()
         while (text := splitter.next()) is not None:
             request = codecs.request.decode(text).SerializeToString()

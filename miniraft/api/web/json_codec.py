@@ -104,7 +104,10 @@ class MessageCodec:
             yield from self._convert(piece)
 
     def _convert(self, piece: bytes) -> list[tuple[str, bool, Iterable[bytes]]]:
-        """Not a generator, which would keep several copies of the piece between two steps."""
+        """Converts one piece of a message to JSON; returns its fields in the form that `_fields` yields.
+
+        Not a generator, which would keep several copies of the piece between two steps.
+        """
         fields: list[tuple[str, bool, Iterable[bytes]]] = []
         for name, value in self._plan.to_json(self._class.FromString(piece)).items():
             text, is_array = orjson.dumps(value), isinstance(value, list)

@@ -72,9 +72,9 @@ class LmdbCommit(Commit):
                 self._failure = self._store.fail_commit(error)
 
     def reclaim(self, budget_seconds: float, owed_parts: int) -> bool:
-        """Frees room on the event loop, for this long or for so many parts, whichever is more.
+        """Frees the space of compacted revisions, on the event loop; returns whether there is more to do.
 
-        Called after `open`; returns whether there is more.
+        Called after `open`. Works for `budget_seconds` or for `owed_parts` small parts, whichever is longer.
         """
         return self._advance(self._reclaiming_parts, budget_seconds, owed_parts)
 
@@ -173,7 +173,7 @@ def _make_part(
 
 
 def _delete(cursor: Any, packer: Packer | None, keys: list[bytes]) -> Iterator[None]:
-    """Yields in between if it has to read large values, to see whether they are packed."""
+    """Deletes keys, with the other parts of packed values. Yields in between if it reads large values."""
     read_bytes = 0
     for key in keys:
         if not cursor.set_key(key):

@@ -34,7 +34,7 @@ TABLE_COUNT = len(Bucket) + len(_PACKING_NAMES)
 MAP_BYTES = 64 << 30
 SMALLEST_MAP_BYTES = 64 << 20
 _INDEX_BYTES = 8
-# Where address space is limited, a map has only this much room: the rest is needed for memory.
+# Where address space is limited, a map has only this much spare space: the rest is needed for memory.
 MAP_STEP_BYTES = 64 << 20
 _LOCKS_BYTES = 8192  # LMDB's table of 126 readers
 _LIBRARY_MAJOR_VERSION = 3  # of py-lmdb, as in pyproject.toml
@@ -144,10 +144,10 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
 
 
 def _open_environment(path: Path, **options: Any) -> Any:
-    """Raises lmdb.Error, and OSError if the file is open already.
+    """Calls `lmdb.open`, and retries for a while if py-lmdb reports that the file is open already.
 
     py-lmdb knows open files by their inodes, and forgets one only after closing it. If another thread is
-    just doing that, a new file can get the same inode and be mistaken for it.
+    just doing that, a new file can get the same inode and be mistaken for it. Raises lmdb.Error, OSError.
     """
     for _ in range(_OPEN_ATTEMPTS):
         try:
@@ -185,8 +185,8 @@ def _name_with_locks(path: Path) -> Iterator[Path]:
 
 
 def _locks_elsewhere(path: Path) -> tempfile.TemporaryDirectory[str] | None:
-    """Returns a private folder with a link to the file and a lock file, if there is room for one."""
-    for parent in ("/dev/shm", None):  # noqa: S108 (the folder in it has a random name)
+    """Returns a temporary directory on another disk, with a link to the file and a lock file; or None."""
+    for parent in ("/dev/shm", None):  # noqa: S108 (the directory in it has a random name)
         directory = None
         try:
             directory = tempfile.TemporaryDirectory(prefix="miniraft-", dir=parent)
@@ -283,7 +283,10 @@ def checked_runs(
 
 
 def lacks_checksums(transaction: Any, meta: Any) -> bool:
-    """Whether a file has the format `miniraft 1`, judging by its table `meta`: a copy has no other sign."""
+    """Whether a keyspace file has the format `miniraft 1`, which has no checksums.
+
+    That is told from the size of a value in its table `meta`, because a copied file has no other sign.
+    """
     return len(transaction.get(b"consistent_index", b"", meta)) == _INDEX_BYTES
 
 

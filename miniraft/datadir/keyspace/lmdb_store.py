@@ -9,7 +9,7 @@ Power loss. LMDB syncs the pages of a commit before it writes the meta page that
 then syncs that page. So a crash leaves the last commit or the one before, never a mix
 (tests/datadir/keyspace/test_power_loss.py). With syncing off it can leave a mix, which is corrupt.
 
-Room. Large values of the bucket KEY are compressed and cut up in the file (packing.py). Callers never see
+Space. Large values of the bucket KEY are compressed and cut up in the file (packing.py). Callers never see
 that: only `size_bytes` and `size_in_use_bytes` count the packed bytes. Compacted revisions are dropped by
 the commits, a few pages at a time (reclaiming.py).
 
@@ -277,7 +277,7 @@ class LmdbStore(CheckedStore):
 
     # Commits ------------------------------------------------------------------------------
     def begin_commit(self) -> LmdbCommit | None:
-        """See `Store.begin_commit`. Raises OutOfSpaceError if the map cannot grow; the changes stay pending."""
+        """See `Store.begin_commit`. Raises OutOfSpaceError if the map cannot grow; nothing is lost then."""
         if self.failure is not None:
             raise self.refusal()
         if self._commit is not None or self.is_changing or self._defragmented:
@@ -299,7 +299,7 @@ class LmdbStore(CheckedStore):
         return commit
 
     def can_reclaim(self) -> bool:
-        """Whether a commit would free room, or prepare for that, even without pending changes.
+        """Whether a commit would free space, or prepare for that, even without pending changes.
 
         While a thread reads, no page that is copied becomes free. So each reader lets one such commit pass,
         unless a client waits for the compaction: then the file grows instead.
@@ -391,13 +391,13 @@ class LmdbStore(CheckedStore):
         return converted
 
     def _begin_with_file(self) -> None:
-        """Raises StoreDamaged."""
+        """Prepares the reclaimer and the reader for a file that was just opened. Raises StoreDamaged."""
         with self._file.environment.begin() as transaction:
             self._reclaimer.use(self._file.tables, transaction)
         self._begin_reader()
 
     def _begin_reader(self) -> None:
-        """Raises StoreDamaged."""
+        """Begins the read transaction on the last commit, and updates the sizes. Raises StoreDamaged."""
         self._reader: Any = self._file.environment.begin()
         self._databases = self._file.tables.buckets
         try:
@@ -420,7 +420,7 @@ class LmdbStore(CheckedStore):
     def _grow_map_for(self, changed_bytes: int) -> bool:
         """Grows the map well before a commit could fill it; LMDB copies each page that it changes.
 
-        Returns whether there is enough room: the map cannot grow while a thread reads. Raises OutOfSpaceError.
+        Returns whether it is large enough now: it cannot grow while a thread reads. Raises OutOfSpaceError.
         """
         needed = self._size_bytes + 4 * changed_bytes + SMALLEST_MAP_BYTES // 4
         if needed <= self._file.map_bytes:
@@ -429,7 +429,7 @@ class LmdbStore(CheckedStore):
             return False
         step_bytes = MAP_STEP_BYTES if is_address_space_limited() else self._file.map_bytes
         grown_bytes = max(needed, self._file.map_bytes + step_bytes)
-        # Asked first, because LMDB gives up the old map before it finds that there is no room for the new.
+        # Asked first, because LMDB gives up the old map before it finds that there is no space for the new.
         if not has_address_space(grown_bytes - self._file.map_bytes + _SPARE_ADDRESS_BYTES):
             raise no_address_space(self._path, grown_bytes)
         self._file.map_bytes = -(-grown_bytes >> 20) << 20  # whole pages

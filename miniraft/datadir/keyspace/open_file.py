@@ -20,7 +20,7 @@ class OpenFile:
     """LMDB's environment and tables for one file, and the states that are being read."""
 
     def __init__(self, path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> None:
-        """Raises OSError, including StoreDamaged."""
+        """Opens and checks the file. Raises OSError, including StoreDamaged."""
         self.environment, self.map_bytes = open_file(path, map_bytes, unsafe_no_fsync=unsafe_no_fsync)
         try:
             check_length(self.environment, path)

@@ -72,7 +72,10 @@ class PackedValues:
                 self.count, self.added_bytes = _TOTALS.unpack_from(totals)
 
     def unpack(self, key: bytes, head: bytes) -> bytes:
-        """Returns the verified value, with its checksum, for a verified one that begins with the marker."""
+        """Reassembles and decompresses a packed value from its `head`, whose checksum was verified.
+
+        Returns the plain value with its checksum, verified too.
+        """
         if len(head) == CHECKSUM_BYTES:  # an empty value: the marker is a byte of its checksum
             return head
         _, flags, size_bytes = HEADER.unpack_from(head)
@@ -166,7 +169,7 @@ class Packer(PackedValues):
             put(key, part, db=table)
 
     def remove(self, key: bytes, stored: bytes) -> None:
-        """Removes the other parts of what the table `key` holds, if that is a head."""
+        """Deletes the parts of a packed value in `key.pages` and `key.halves`. Ignores a plain value."""
         if len(stored) <= CHECKSUM_BYTES or stored[0] != MARKER:
             return
         if extend(crc32c(key), stored):
@@ -204,7 +207,10 @@ def storing(packer: Packer | None, values: Sequence[bytes]) -> Callable[[bytes, 
 
 
 def _has_long_key(pair: bytes) -> bool:
-    """Such a pair is not compressed: the index keeps all keys in memory, and only the quota limits that."""
+    """Whether a serialized KeyValue has a key of 512 bytes or more.
+
+    Such a pair is not compressed: the index keeps all keys in memory, and only the quota limits that.
+    """
     # A KeyValue begins with a tag and the length of the key, seven bits in each byte.
     return (
         len(pair) > _LONG_KEY_BYTES

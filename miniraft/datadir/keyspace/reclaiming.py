@@ -1,4 +1,4 @@
-"""Frees the room of compacted revisions, a bounded number of pages in each commit.
+"""Frees the space of compacted revisions, a bounded number of pages in each commit.
 
 LMDB copies every page that a commit changes, and can use the old page again only two commits later. A
 compaction that was committed at once would therefore double the file. The work has three stages:
@@ -8,7 +8,9 @@ compaction that was committed at once would therefore double the file. The work 
 3. Refill: if a table has many more leaves than it needs, write its records again (`leaves.py`).
 
 Each stage advances with the writes (`copy_allowance_bytes`, `parts_owed`), not only with the clock. So a
-member that is short of processor time takes fewer writes, and does not fall behind.
+member that is short of CPU time takes fewer writes, and does not fall behind.
+
+A place is the key of a revision in the table `key`. Gaps are the unused space within leaves.
 
 A file that was just opened begins at the second stage. None of this state is stored: after a crash, the
 keyspace drops again what is left of an unfinished compaction.
@@ -52,7 +54,7 @@ _SPARSEST: Final = 3  # a leaf may take this many times the size of its records
 
 
 def copy_allowance_bytes(file_bytes: int, free_bytes: int, changed_bytes: int) -> int:
-    """Returns how much a commit may copy to free room. It grows with the other changes, to keep up."""
+    """Returns how much a commit may copy to free space. It grows with the other changes, to keep up."""
     reused_bytes = min(free_bytes // 4, _MAX_REUSED_BYTES)
     return max(_MIN_COPIED_BYTES, int(file_bytes * _COPIED_SHARE), reused_bytes, 2 * changed_bytes)
 
@@ -69,7 +71,10 @@ def no_work(_transaction: Any) -> Iterator[None]:
 
 @dataclass(slots=True)
 class _Count:
-    """A running count. It leaves out what is written after it has begun, or it might never end."""
+    """The progress of counting how many leaves a table's records need (stage 2).
+
+    It leaves out what is written after it has begun, or it might never end.
+    """
 
     needed: LeafCount
     leaves: int = 0  # that the table had at the beginning
@@ -92,7 +97,7 @@ class _Table:
 
 
 class Reclaimer:
-    """The work that remains on one store. `work` runs in a commit, and `committed` or `failed` follows."""
+    """Tracks the three stages for one store. `work` runs in a commit, then `committed` or `failed`."""
 
     def __init__(self) -> None:
         self._places: list[bytes] = []  # to drop, in ascending order
@@ -135,7 +140,7 @@ class Reclaimer:
             )
 
     def gap_bytes(self, transaction: Any) -> int:
-        """Returns the room in the leaves that writing the file anew would free, as far as it is known."""
+        """Returns the space in the leaves that writing the file anew would free, as far as it is known."""
         gaps = 0
         for table in self._tables:
             leaves = min(table.leaves, transaction.stat(table.handle)["leaf_pages"])  # later ones are full
@@ -168,7 +173,7 @@ class Reclaimer:
         self._look_for_work()
 
     def committed(self) -> None:
-        """Called when the commit with the last `work` is on disk."""
+        """Records that the commit with the last `work` is on disk, so that its drops are done."""
         del self._places[: self._dropped]
         self._dropped = 0
         if not self._awaits_places and not any(table.count for table in self._tables):
@@ -176,7 +181,10 @@ class Reclaimer:
         self._look_for_work()
 
     def failed(self) -> None:
-        """Called when that commit has found no room. A refill can wait for the next compaction."""
+        """Records that the commit with the last `work` ran out of space.
+
+        Its drops are repeated. A refill is given up: it can wait for the next compaction.
+        """
         self._dropped = 0
         for table in self._tables:
             table.refill_end = None
@@ -214,7 +222,10 @@ class Reclaimer:
         packer.finish()
 
     def _pass_kept(self, cursor: Any, place: bytes, jump_bytes: int) -> int:
-        """Moves towards a place; returns the room of the records in between, or at least `jump_bytes`."""
+        """Advances the cursor over the records that are kept, towards the next `place` to drop.
+
+        Returns the estimated space of those records; stops early once that reaches `jump_bytes`.
+        """
         copied_bytes = 0
         while key := cursor.key():
             if key >= place:
@@ -228,7 +239,7 @@ class Reclaimer:
         return max(copied_bytes, jump_bytes)
 
     def _count_all(self, transaction: Any, used_bytes: int) -> Iterator[None]:
-        """May be abandoned after any part: the next call goes on from there."""
+        """Continues the running counts of all tables. May be abandoned after any part, and called again."""
         for table in self._tables:
             if table.count:
                 yield from self._count(transaction, table, table.count, used_bytes)
@@ -269,7 +280,7 @@ class Reclaimer:
     def _next_piece(
         self, cursor: Any, table: _Table, most_bytes: int
     ) -> Generator[None, None, tuple[list[Record], int]]:
-        """Returns the next records, and the room they need. A value with pages of its own ends the piece."""
+        """Returns the next records to refill, and their size. A value with its own pages ends the piece."""
         records: list[Record] = []
         size_bytes = 0
         for key, value in cursor.iternext() if cursor.set_range(table.refilled_to) else ():

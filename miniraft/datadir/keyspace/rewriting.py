@@ -113,7 +113,10 @@ def _fill(path: Path, runs: Runs, *, packs: bool = True) -> None:
 
 
 def _runs_of(source: Path, parent: int) -> Runs:
-    """Ends the process if the member is gone: its successor may be using the same file names by then."""
+    """Yields all pairs of the keyspace file `source`, in the child process.
+
+    Exits if the member is gone: its successor may be using the same file names by then.
+    """
     try:
         size_bytes = source.stat().st_size
         environment = lmdb.open(

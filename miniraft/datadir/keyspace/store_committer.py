@@ -1,10 +1,10 @@
 """Decides when the keyspace is committed, and runs the commits in a thread.
 
 A commit begins `interval_ms` after its first change, or earlier when enough changes are pending.
-While the store frees the room of a compaction, one commit follows the other.
+While the store frees the space of a compaction, one commit follows the other.
 Copies for followers and hashes are made concurrently, in other threads.
 
-A commit that finds no room is tried again later. Its changes stay in memory, and the log keeps them durable.
+A commit that finds no space is tried again later. Its changes stay in memory, and the log keeps them durable.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class StoreCommitter:
         can_reclaim = store.can_reclaim()
         if not operations and not can_reclaim:
             if self._idle.is_set():
-                self.shortage = None  # what found no room was a refill, which has been given up
+                self.shortage = None  # what found no space was a refill, which has been given up
             return
         is_batch_full = operations >= policy.operation_limit or store.pending_bytes() >= policy.bytes_limit
         if self.shortage is not None:
@@ -178,7 +178,7 @@ class StoreCommitter:
         return await asyncio.shield(reading)  # a thread cannot be stopped
 
     def _read_ended(self, reading: asyncio.Future[Any]) -> None:
-        """Notes damage even if the caller no longer waits."""
+        """Marks the store as failed if a finished copy or hash found damage, even if nobody awaits it."""
         self._reads.discard(reading)
         if not reading.cancelled() and isinstance(error := reading.exception(), StoreDamaged):
             self.store.failure = error
@@ -299,7 +299,10 @@ class StoreCommitter:
             await asyncio.to_thread(commit.release)
 
     async def _reclaim(self, commit: LmdbCommit) -> None:
-        """Takes as much of the event loop's time as all other work, and more if the writes call for it."""
+        """Frees the space of compacted revisions within a commit, in slices on the event loop.
+
+        It takes as much time as all other work together, and more if needed to keep up with the writes.
+        """
         budget_seconds, paid_parts, store = _RECLAIMING_PAUSE_SECONDS, 0, self.store
         while True:
             owed_parts = parts_owed(store.pending_operations(), store.pending_bytes())

@@ -52,7 +52,7 @@ class Authorization:
 
     @property
     def version(self) -> tuple[int, bool]:
-        """Differs after every change of the rules. The revision alone misses that they are enabled."""
+        """A value that changes with every change of users or roles, and when authentication is enabled."""
         return self.users.revision, self.enabled
 
     # Checks of users --------------------------------------------------------------------------
@@ -96,7 +96,7 @@ class Authorization:
             self.check_inverted(caller, [InvertedRange(key, range_end, is_write=False)])
 
     def check_inverted(self, caller: Caller, ranges: Iterable[InvertedRange]) -> None:
-        """Refuses the inverted ranges that etcd may refuse.
+        """Raises PermissionDenied for an inverted range (one that ends below its key) that etcd may refuse.
 
         A write is checked for this before it is proposed, and not at apply: earlier releases allow these
         ranges, and all members have to apply a log in the same way.

@@ -27,7 +27,7 @@ def is_inverted(key: bytes, range_end: bytes) -> bool:
 
 
 def inverted_ranges(request: DeleteRangeRequest | TxnRequest) -> Iterator[InvertedRange]:
-    """Yields those of a deletion, or of a transaction's comparisons and both its branches."""
+    """Yields the inverted ranges of a deletion, or of a transaction's comparisons and both its branches."""
     if isinstance(request, DeleteRangeRequest):
         if is_inverted(request.key, request.range_end):
             yield InvertedRange(request.key, request.range_end, is_write=True)

@@ -83,7 +83,10 @@ class JwtTokens:
         return caller
 
     def _decode(self, token: str) -> tuple[Caller, float, float]:
-        """Checks the signature and the claims that etcd reads; it ignores all others."""
+        """Verifies a token; returns its user and the times between which it is valid.
+
+        Raises InvalidAuthToken. As in etcd, claims other than username, revision, nbf and exp are ignored.
+        """
         if len(token) > _MAX_TOKEN_LENGTH:
             raise InvalidAuthToken
         try:
@@ -112,7 +115,7 @@ class _AnySecret(HMACAlgorithm):
         return bytes(key)
 
     def check_key_length(self, key: Any) -> None:
-        """A short secret is reported at the start instead."""
+        """Accepts a secret of any length; the server warns of a short one at startup instead."""
 
 
 def _signatures(method: str) -> jwt.PyJWS:

@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 
 
 async def set_root_password(service: Service, password: str) -> bool:
-    """Returns whether anything had to change. Raises EtcdError, also if another member was faster."""
+    """Creates root or sets its password, and turns authentication on; returns whether anything changed.
+
+    Raises EtcdError, also if another member has made one of these changes first.
+    """
     users, credentials = service.authorization.users, service.credentials
 
     async def propose(kind: CommandKind[Any, None], request: Message) -> None:

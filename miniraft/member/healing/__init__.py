@@ -1,4 +1,4 @@
-"""--self-heal: `decisions.py` says what to do, and `healer.py` looks around and does it."""
+"""--self-heal: `decisions.py` decides what to do, and `healer.py` probes the members and does it."""
 
 from typing import TYPE_CHECKING
 

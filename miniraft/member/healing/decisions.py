@@ -1,14 +1,19 @@
-"""The decisions of --self-heal: how a member gets its place, and which change a leader makes next.
+"""The decisions of --self-heal: how a member starts, and which membership change a leader makes next.
 
-Both follow from the wanted members and from what answers at their addresses. `healer.py` asks and acts.
+Both follow from the desired members and from probing their addresses. `healer.py` probes and acts. Terms:
 
-Flags describe a member's first start, and the cluster may have changed since. So the voters of today are
-wanted too, and a member that has called an empty one counts like one in its flags.
+    sighting   the answer of a member to a probe
+    holding    a summary of this member's own data directory
+    place      the decision about a start: wait, bootstrap, join, resume, or set the directory aside
+    disowned   the cluster has a leader and has permanently continued without a data directory
 
-Only the first wanted member founds a cluster, alone, and only when all others say that they are empty. So
-founding is one write to one disk, and no crash leaves it half done. Every other member begins as a learner
-and is promoted after the log has recorded its directory. An empty directory can therefore never pass for a
-voter that was added here, whatever outdated member list it finds.
+Flags describe a member's first start, and the cluster may have changed since. So the current voters are
+desired too, and a member that has called an empty one counts like one in its flags.
+
+Only the first desired member bootstraps a cluster, alone, and only when all others say that they are empty.
+So a bootstrap is one write to one disk, and no crash leaves it half done. Every other member begins as a
+learner and is promoted after the log has recorded its directory. An empty directory can therefore never pass
+for a voter that was added here, whatever outdated member list it finds.
 """
 
 from __future__ import annotations
@@ -39,7 +44,7 @@ if TYPE_CHECKING:
 
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 LOST_MAJORITY = (
-    "start the missing members with their data. If a majority has lost it for good: create the file "
+    "start the missing members with their data. If a majority has lost it permanently: create the file "
     f"{FORCE_FILE} in the data directory of the member with the newest data, empty the directories of all "
     "others, and restart that member; writes that only the others had are lost"
 )
@@ -49,20 +54,20 @@ class DesiredMembers(NamedTuple):
     """The members that a cluster should have. None at all: it is being shut down, and keeps those it has."""
 
     members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
-    statefulset: str = ""  # if set, its other pods are not wanted; otherwise nobody is unwanted
-    leaving: Mapping[str, tuple[str, ...]] = {}  # not wanted, but may have data: such pods, and callers
-    is_complete: bool = False  # no other member is wanted, and these only at these URLs
+    statefulset: str = ""  # if set, its other pods are to be removed; otherwise nobody is
+    leaving: Mapping[str, tuple[str, ...]] = {}  # not desired, but may have data: surplus pods, callers
+    is_complete: bool = False  # no other member is desired, and these only at these URLs
     # Under Compose, n4 and n5. They may vanish at any time, so the others must be a majority without them.
     optional: Collection[str] = ()
     retired: Collection[str] = ()  # the optional members that are to be removed
 
     def name_of(self, member: MemberInfo) -> str:
-        """Returns the name under which a listed member is wanted, or ""."""
+        """Returns the name of the desired member that `member` matches, by URL or else by name; or ""."""
         there = (name for name, urls in self.members.items() if not set(urls).isdisjoint(member.peer_urls))
         return next(there, member.name if member.name in self.members else "")
 
     def is_listed_elsewhere(self, member: MemberInfo) -> bool:
-        """Whether this is a wanted pod, and the member list has none of that pod's URLs."""
+        """Whether this is a desired pod, and the member list has none of that pod's URLs."""
         urls = self.members.get(member.name) if self.statefulset else None
         return urls is not None and set(urls).isdisjoint(member.peer_urls)
 
@@ -75,7 +80,10 @@ class DesiredMembers(NamedTuple):
 
 
 def addresses_to_keep(members: Sequence[MemberInfo]) -> dict[str, tuple[str, ...]]:
-    """Returns the members that --self-heal wants even if the flags lack them: all but operators' learners."""
+    """Returns the peer URLs, by name, of the listed members that are desired even if the flags lack them.
+
+    These are all members with a unique name, except learners that an operator has added.
+    """
     counts = Counter(member.name for member in members)
     return {
         member.name: member.peer_urls
@@ -92,7 +100,10 @@ def ordinal_of(name: str, statefulset: str) -> int | None:
 
 
 def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, running: int = 0) -> DesiredMembers:
-    """Returns what a StatefulSet wants. `own`: name and peer URLs of one pod; `running`: how many exist."""
+    """Returns the desired members of a StatefulSet with `replicas` pods, of which `running` exist.
+
+    `own` is the name and the peer URLs of one pod, from which those of the others are derived.
+    """
     own_name, own_urls = own
 
     def addresses(ordinals: range) -> dict[str, tuple[str, ...]]:
@@ -103,9 +114,9 @@ def pods(statefulset: str, own: tuple[str, Sequence[str]], replicas: int, runnin
 
 
 class Sighting(NamedTuple):
-    """What a member says about itself. One that is still loading its data is not empty and lists nobody."""
+    """A member's answer to a probe. One that is still loading its data is not empty and lists nobody."""
 
-    is_empty: bool = False  # it has no log, and waits for a place
+    is_empty: bool = False  # it has no log, and waits to be added
     cluster_id: int = 0
     lineage: int = 0
     has_leader: bool = False
@@ -114,7 +125,7 @@ class Sighting(NamedTuple):
 
 
 class Holding(NamedTuple):
-    """What a member's own data directory holds."""
+    """A summary of a member's own data directory: its ids, its log position and its membership."""
 
     cluster_id: int
     member_id: int
@@ -127,7 +138,7 @@ class Holding(NamedTuple):
 
     @classmethod
     def of(cls, member: Member) -> Holding:
-        """Returns what this member's directory holds."""
+        """Returns the summary of a running member's data directory."""
         return cls(
             member.cluster_id,
             member.member_id,
@@ -140,7 +151,7 @@ class Holding(NamedTuple):
 
     @classmethod
     def on_disk(cls, log: RecoveredLog, store: Store, directory: DirectoryIdentity) -> Holding:
-        """Returns what a directory holds on which no member runs."""
+        """Returns the summary of a data directory from its log and store, before a member runs on it."""
         (cluster_id, member_id), cluster = log.metadata, Cluster(store)
         is_alone = [listed.id for listed in cluster.members()] == [member_id]
         indexes = (load_position(store).index, log.last_index)
@@ -148,19 +159,22 @@ class Holding(NamedTuple):
 
     @property
     def is_unused_restore(self) -> bool:
-        """Whether it was restored as a cluster of one and has not run. To start it is to found a cluster."""
+        """Whether it was restored as a cluster of one and has not run, so that starting it is a bootstrap."""
         is_new = self.directory.lineage != 0 and not self.directory.is_established
         return is_new and self.is_alone and self.last_index == RESTORED_INDEX
 
     @property
     def may_give_way(self) -> bool:
-        """Whether it yields even to a cluster with another history: no other member has depended on it."""
+        """Whether the directory may be set aside even for a cluster with another id or lineage.
+
+        That is safe if no other member depends on it: it is new, removed or optional.
+        """
         is_new = not self.directory.is_established and (self.is_alone or not self.applied_index)
         return is_new or self.is_removed or self.is_optional
 
 
 def is_disowned(held: Holding, seen: Sighting) -> bool:
-    """Whether a cluster with a leader has gone on without this directory, for good."""
+    """Whether the cluster in `seen` has a leader, and has permanently continued without this directory."""
     if not seen.has_leader:
         return False
     if (seen.cluster_id, seen.lineage) != (held.cluster_id, held.directory.lineage):
@@ -173,7 +187,7 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
 
 # A member that starts ---------------------------------------------------------------------------
 class Start(Enum):
-    """How a member goes on."""
+    """What a starting member does next."""
 
     WAIT = auto()
     BOOTSTRAP = auto()  # a cluster of one
@@ -183,7 +197,7 @@ class Start(Enum):
 
 
 class Place(NamedTuple):
-    """A decision about a start."""
+    """The decision about a member's start, with the cluster to join or the reason to wait."""
 
     start: Start
     cluster: Sighting = Sighting()
@@ -195,9 +209,9 @@ class Place(NamedTuple):
 def place_for_empty(
     name: str, desired: DesiredMembers, sightings: Sightings, *, may_bootstrap: bool
 ) -> Place:
-    """Decides for a member without a log."""
+    """Decides whether a member without a log bootstraps a cluster, joins one, or waits."""
     if name not in desired.members:
-        return _unwanted(name)
+        return _not_desired(name)
     clusters = [seen for seen in sightings.values() if seen.members]
     if not clusters:
         if reason := _why_not_bootstrap(name, desired, sightings):
@@ -211,7 +225,7 @@ def place_for_empty(
     own = next(
         (member for member in cluster.members if set(member.peer_urls) == set(desired.members[name])), None
     )
-    # A sole voter is the founder. It has run, even if this list is from the first entry and does not say so.
+    # A sole voter is the bootstrap member. It has run, even if this list is too old to say so.
     has_run = own is not None and (own.has_run or list(voters_of(cluster.members)) == [own])
     # A voter that has never run was added by hand or by flags, and the others may need it for a leader.
     if own is not None and not has_run and (cluster.has_leader or not own.is_learner):
@@ -223,12 +237,15 @@ def place_for_empty(
     fix = "see the leader's log; it needs --self-heal too"
     if own is None:
         command = f"etcdctl member add {quote(name)} --peer-urls={quote_urls(desired.members[name])}"
-        fix += f", and {name} among its wanted members. Or run '{command}'"
+        fix += f", and {name} among its desired members. Or run '{command}'"
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 
 def place_for_bootstrap_member(desired: DesiredMembers, kept_claims: Sequence[str] | None) -> Place:
-    """Decides for a pod that would found a cluster. `kept_claims`: of the pods that do not run, if known."""
+    """Decides whether a pod that would bootstrap may do so: only if no other volume can have data.
+
+    `kept_claims`: the volume claims of the pods that do not run; None if they are not known.
+    """
     if kept_claims is None:
         return Place(Start.WAIT, reason="it is not known whether other volumes have data")
     if not kept_claims:
@@ -243,12 +260,15 @@ def place_for_bootstrap_member(desired: DesiredMembers, kept_claims: Sequence[st
 
 
 def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, held: Holding) -> Place:
-    """Decides for a member whose directory may be of no use: turned away, just restored, or never filled."""
+    """Decides whether a member that has a log resumes with it, sets it aside, or waits.
+
+    Called if the directory may be of no use: peers have refused it, or it was just restored, or never filled.
+    """
     if (cluster := next((seen for seen in sightings.values() if is_disowned(held, seen)), None)) is not None:
-        return Place(Start.SET_ASIDE, cluster) if name in desired.members else _unwanted(name, cluster)
+        return Place(Start.SET_ASIDE, cluster) if name in desired.members else _not_desired(name, cluster)
     if held.is_unused_restore:
         if name not in desired.members:
-            return _unwanted(name)
+            return _not_desired(name)
         if reason := _why_not_bootstrap(name, desired, sightings):
             fix = "to go on with their data, start the others; to start from the backup, empty their volumes"
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
@@ -258,11 +278,13 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
         if seen.cluster_id == held.cluster_id and seen.members:
             return Place(Start.RESUME, seen)
     reason = f"no member of cluster {format_id(held.cluster_id)} answers, which this one has begun to join"
-    return Place(Start.WAIT, reason=reason, fix="start them; if they are gone for good, empty this directory")
+    return Place(
+        Start.WAIT, reason=reason, fix="start them; if they are gone permanently, empty this directory"
+    )
 
 
-def _unwanted(name: str, cluster: Sighting = Sighting()) -> Place:  # noqa: B008 (it is immutable)
-    return Place(Start.WAIT, cluster, reason=f"{name} is not among the wanted members")
+def _not_desired(name: str, cluster: Sighting = Sighting()) -> Place:  # noqa: B008 (it is immutable)
+    return Place(Start.WAIT, cluster, reason=f"{name} is not among the desired members")
 
 
 def _why_not_bootstrap(name: str, desired: DesiredMembers, sightings: Sightings) -> str:
@@ -276,19 +298,19 @@ def _why_not_bootstrap(name: str, desired: DesiredMembers, sightings: Sightings)
 
 def _fix_for_outsiders(desired: DesiredMembers, sightings: Sightings) -> str:
     if outsiders := sorted(desired.leaving.keys() - desired.members.keys() - sightings.keys()):
-        return f"start {', '.join(outsiders)}; if they are gone for good, restart this member"
+        return f"start {', '.join(outsiders)}; if they are gone permanently, restart this member"
     return ""
 
 
 # The leader -------------------------------------------------------------------------------------
 class Change(Enum):
-    """What a leader does."""
+    """The kinds of change that a self-healing leader makes."""
 
     NONE = auto()
     ADD = auto()  # a learner
     PROMOTE = auto()
     REMOVE = auto()
-    MOVE = auto()  # to its wanted peer URLs
+    MOVE = auto()  # to its desired peer URLs
     HAND_OVER = auto()
 
 
@@ -302,7 +324,10 @@ class Step(NamedTuple):
 
 
 class Situation(NamedTuple):
-    """What a leader knows. It had this member list before it got the sightings, or they could be older."""
+    """What a leader knows when it chooses its next step.
+
+    `members` must be read before the `sightings` are made: a member seen empty earlier may have joined since.
+    """
 
     leader_id: int
     members: Sequence[MemberInfo]
@@ -314,9 +339,9 @@ class Situation(NamedTuple):
 
 
 def next_step(desired: DesiredMembers, now: Situation) -> Step:
-    """Returns one change towards the wanted members, after which the active voters are still a majority."""
+    """Returns one change towards the desired members, after which the active voters are still a majority."""
     leader = next((member for member in now.members if member.id == now.leader_id), None)
-    if leader is None or not leader.has_run:  # a founder too is recorded before anyone depends on it
+    if leader is None or not leader.has_run:  # first the log records the leader's own directory
         return Step(Change.NONE)
     kinds = (_replacements, _moves, _promotions, _additions, _departures)
     steps = [step for kind in kinds for step in kind(desired, now)]
@@ -350,7 +375,7 @@ def _moves(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
         name = desired.name_of(member)
         may_move = desired.is_complete or name in now.moved
         if name and may_move and set(member.peer_urls) != set(desired.members[name]):
-            yield Step(Change.MOVE, name, member.id, "it is wanted at another address")
+            yield Step(Change.MOVE, name, member.id, "its desired address has changed")
 
 
 def _promotions(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
@@ -376,7 +401,7 @@ def _additions(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
             yield Step(Change.NONE, name, reason=f"it joins after {', '.join(awaited)}")
             continue
         if len(learners) < now.max_learners:
-            yield Step(Change.ADD, name, reason="it is wanted, and its data directory is empty")
+            yield Step(Change.ADD, name, reason="it is a desired member, and its data directory is empty")
             continue
         for learner in learners:
             if learner.id in now.absent and desired.name_of(learner):
@@ -392,7 +417,7 @@ def _departures(desired: DesiredMembers, now: Situation) -> Iterable[Step]:
     ]
     reason = f"the StatefulSet has {len(desired.members)} replicas"
     if not desired.statefulset:
-        reason = f"the wanted members are {', '.join(desired.members)}"
+        reason = f"the desired members are {', '.join(desired.members)}"
     # The leader goes first, to a member that stays: so the one that commits a removal is there to tell of it.
     if leader := next((member for member in surplus if member.id == now.leader_id), None):
         for voter in voters_of(now.members):

@@ -1,4 +1,8 @@
-"""Carries out --self-heal: looks around, lets `decisions.py` decide, and acts. The simulator runs it too."""
+"""Carries out --self-heal: probes the members, lets `decisions.py` decide, and acts.
+
+`decisions.py` defines the terms sighting, holding, place and disowned. A run is one start of the member
+within its process. The simulator runs this code too.
+"""
 
 from __future__ import annotations
 
@@ -30,16 +34,16 @@ if TYPE_CHECKING:
     Addresses = dict[str, tuple[str, ...]]  # peer URLs, by name
 
 MAX_LEAVE_MS = 45_000  # a pod has 60 s to stop
-LISTEN_MS = 3_000  # before a founding; members call a missing peer every second, and give a call two seconds
+LISTEN_MS = 3_000  # before a bootstrap; members call a missing peer every second, with a timeout of two
 _MAX_CALLERS, _MAX_CALLER_URLS, _MAX_NAME_LENGTH = 32, 8, 253  # a caller can claim anything
-_BUSY_MS, _IDLE_MS = 200, 1_000  # between two looks
+_BUSY_MS, _IDLE_MS = 200, 1_000  # between two rounds of probes
 _BUSY_FOR_MS = 10_000  # after a start or a change
 ABSENT_MS = 30_000  # until a learner that does not answer loses its turn
 _RETRY_MS = 5_000  # before a member that was turned away runs again
 _SIZE_WAIT_MS = 5_000  # for the size of the StatefulSet, after a signal
 _QUIET_MS, _REPEAT_MS = 10_000, 300_000  # until a wait is a warning, and between two equal warnings
 
-_DEEDS = {
+_CHANGE_TEXTS = {
     Change.ADD: "adding {} as a learner",
     Change.PROMOTE: "promoting {} to a voter",
     Change.REMOVE: "removing {}",
@@ -49,7 +53,7 @@ _DEEDS = {
 
 
 class Surroundings(Protocol):
-    """What a healer needs, also before there is a member."""
+    """The clock, log and probes that a healer uses. Unlike `Host`, they exist before the member runs."""
 
     def now_ms(self) -> int:
         """See `Host`."""
@@ -61,30 +65,33 @@ class Surroundings(Protocol):
         """See `Host`."""
 
     def read_desired(self) -> Awaitable[DesiredMembers | None]:
-        """Returns the members that are wanted now; None, after logging why, if that cannot be read."""
+        """Returns the current desired members; None, after logging why, if that cannot be read."""
 
     def look_at(self, name: str, urls: Sequence[str]) -> Awaitable[Sighting | None]:
-        """Returns what the member of this name says at one of these URLs; None if it does not answer soon."""
+        """Probes the member of this name at these URLs; returns its answer, or None if none comes soon."""
 
     def read_kept_claims(self) -> Awaitable[Sequence[str] | None]:
-        """Returns the claims of pods beyond the StatefulSet's size; None, after logging why, if unknown."""
+        """Returns the volume claims of pods beyond the StatefulSet's size; None, logged, on a failure."""
         none: Future[Sequence[str] | None] = Future()
         none.resolve(())
         return none
 
 
 class Healer:
-    """Outlives the runs of a member in one process."""
+    """Decides how one member starts, and changes the membership while that member leads.
+
+    One healer serves all runs of the member in a process.
+    """
 
     def __init__(self, name: str, around: Surroundings, *, may_bootstrap: bool = True) -> None:
         self.is_empty = False  # what it tells others: see `Sighting`
-        self.is_running = False  # its member runs, so it names itself when it looks at others
+        self.is_running = False  # its member runs, so it names itself when it probes others
         self._was_turned_away = False
         self._name = name
         self._around = around
         self._may_bootstrap = may_bootstrap
         self._may_be_listed = True
-        self._callers: Addresses = {}  # no cluster is founded until these are empty too
+        self._callers: Addresses = {}  # no cluster is bootstrapped until these are empty too
         self._with_data: Addresses = {}  # nor until these are
         self._last_listed: Addresses = {}  # the last member list that it has had or seen
         self._replaced: dict[str, MemberInfo] = {}  # by name: removed by this leader, and not added again yet
@@ -93,19 +100,20 @@ class Healer:
 
     # A start ----------------------------------------------------------------------------------
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:
-        """Notes that a member of some cluster has called while this one does not run."""
+        """Records a peer that has called before this member runs. A bootstrap needs it to be empty too."""
         has_capacity = name in self._callers or len(self._callers) < _MAX_CALLERS
         if has_capacity and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
             self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
 
     def note_turned_away(self) -> None:
-        """Notes that the last run has ended because of its data directory."""
+        """Records that the last run ended because the cluster refused the member's data directory."""
         self._was_turned_away = True
 
     async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
-        """Waits until the member can go on, without a time limit.
+        """Probes the other members until it is clear how this one starts, and returns that decision.
 
-        `held`: None for an empty directory. `has_former_data`: it has set data aside before.
+        There is no time limit. `held` is None for an empty directory. `has_former_data`: the member has set a
+        data directory aside before.
         """
         if held is not None and held.applied_index and not (self._was_turned_away or held.is_unused_restore):
             return Place(Start.RESUME)
@@ -136,7 +144,7 @@ class Healer:
             if held is not None and held.applied_index and not held.is_unused_restore:
                 return Place(Start.RESUME)
             return Place(Start.WAIT, reason="the size of the StatefulSet is not known")
-        sightings = await self._survey_all(desired)
+        sightings = await self._probe_all(desired)
         others = {**desired.leaving, **self._with_data, **_without_pods(self._callers, desired)}
         desired = desired._replace(leaving=others)
         if held is not None:
@@ -151,14 +159,14 @@ class Healer:
             return Place(Start.WAIT, reason=reason, fix=fix)
         return place
 
-    async def _survey_all(self, desired: DesiredMembers) -> dict[str, Sighting]:
-        """Looks at the wanted members, and wherever else it has heard of a cluster."""
+    async def _probe_all(self, desired: DesiredMembers) -> dict[str, Sighting]:
+        """Probes the desired members and all others that this one has heard of; returns answers by name."""
         heard_of = (_without_pods(self._callers, desired), _without_pods(self._last_listed, desired))
         addresses: Addresses = {}
         for source in (desired.members, desired.leaving, self._with_data, *heard_of):
             for name, urls in source.items():
                 addresses[name] = tuple(dict.fromkeys((*addresses.get(name, ()), *urls)))
-        sightings = await self._survey(addresses)
+        sightings = await self._probe(addresses)
         clusters = {name: seen for name, seen in sightings.items() if seen.members}
         self._with_data |= {name: addresses[name] for name in clusters}
         if clusters:
@@ -166,7 +174,7 @@ class Healer:
             self._last_listed = decisions.addresses_to_keep(newest.members)
         return sightings
 
-    async def _survey(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Sighting]:
+    async def _probe(self, addresses: Mapping[str, Sequence[str]]) -> dict[str, Sighting]:
         async def look_at(name: str) -> Sighting | None:
             return await self._around.look_at(name, addresses[name])
 
@@ -179,7 +187,10 @@ class Healer:
 
     # A running member -------------------------------------------------------------------------
     async def run(self, service: Service) -> str:
-        """Makes changes while the member leads. Returns a reason to stop once its cluster has disowned it."""
+        """Heals the cluster whenever this member leads. Runs for as long as the member does.
+
+        Returns, with a reason to stop, only if the cluster has continued without this data directory.
+        """
         self._callers.clear()
         self._with_data.clear()
         self._last_listed = {}
@@ -207,7 +218,7 @@ class Healer:
                 return "its cluster has a leader, and has gone on without this data directory"
 
     async def _note_members(self, members: Sequence[MemberInfo]) -> None:
-        """Remembers where the cluster is. Warns if the flags alone would not find it."""
+        """Remembers the addresses in the member list, and warns if --initial-cluster lacks some members."""
         for member in members:
             if member.name in self._replaced and member.id != self._replaced[member.name].id:
                 del self._replaced[member.name]
@@ -221,13 +232,17 @@ class Healer:
             self._around.log(
                 "warn",
                 f"self-heal: --initial-cluster lacks {', '.join(missing)}. If this member loses its data "
-                "while they are down, it may found a second cluster",
+                "while they are down, it may bootstrap a second cluster",
                 cause="doubtful-setting",
                 fix="restart it with --initial-cluster-state=existing, or list all members",
             )
 
     async def _lead(self, service: Service, committed: int) -> bool:
-        """Returns whether there was something to change. `committed`: the commit index a moment ago."""
+        """Probes the missing members, and makes the next membership change if one is due.
+
+        Returns whether to check again soon. Followers that have reached `committed`, the commit index of a
+        moment ago, count as active.
+        """
         member, host = service.member, service.host
         desired = await self._around.read_desired()
         if desired is None:
@@ -240,8 +255,8 @@ class Healer:
         kept = {} if desired.statefulset or desired.is_complete else self._addresses_to_keep(members)
         desired = _with_members(desired, kept)
         present = {desired.name_of(listed) for listed in members if is_connected(listed.id)}
-        desired, sightings = await self._look_for_missing(desired, present, kept)
-        moved = await self._look_for_moved(desired, members, service)
+        desired, sightings = await self._probe_missing(desired, present, kept)
+        moved = await self._probe_moved(desired, members, service)
         if _is_outdated(members, service):
             return True
         sightings |= dict.fromkeys(present, Sighting())  # they answer, however far behind they are
@@ -259,14 +274,16 @@ class Healer:
             self._report(step.reason and f"{step.name}: {step.reason}")
             return False
         self._report("")
-        deed = _DEEDS[step.change].format(step.name or format_id(step.member_id))
-        self._around.log("info", f"self-heal: {deed}", reason=step.reason)
+        action = _CHANGE_TEXTS[step.change].format(step.name or format_id(step.member_id))
+        self._around.log("info", f"self-heal: {action}", reason=step.reason)
         if step.change is Change.REMOVE and not desired.is_surplus(step.name):
             self._replaced |= {listed.name: listed for listed in members if listed.id == step.member_id}
         try:
             await _carry_out(service, step, desired)
         except EtcdError as error:
-            self._around.log("info", f"self-heal: {deed} has failed, and is tried again", error=error.message)
+            self._around.log(
+                "info", f"self-heal: {action} has failed, and is tried again", error=error.message
+            )
             await self._around.sleep(_IDLE_MS)
         return True
 
@@ -274,34 +291,41 @@ class Healer:
         replaced = decisions.addresses_to_keep(list(self._replaced.values()))
         return replaced | decisions.addresses_to_keep(members)
 
-    async def _look_for_missing(
+    async def _probe_missing(
         self, desired: DesiredMembers, present: Container[str], kept: Addresses
     ) -> tuple[DesiredMembers, dict[str, Sighting]]:
-        """A member that has moved since the flags were written is wanted where it answers."""
+        """Probes the desired members that are not `present`; returns the desired members and the answers.
+
+        One that is silent at its desired URLs is also tried at those in `kept`, because it may have moved
+        since the flags were written. If it answers there, these become its desired URLs.
+        """
         missing = {name: urls for name, urls in desired.members.items() if name not in present}
-        sightings = await self._survey(missing)
+        sightings = await self._probe(missing)
         silent = [name for name in missing if name not in sightings and name in kept]
-        moved = await self._survey(
+        moved = await self._probe(
             {name: kept[name] for name in silent if set(kept[name]) != set(missing[name])}
         )
         members = {**desired.members, **{name: kept[name] for name in moved}}
         return desired._replace(members=members), sightings | moved
 
-    async def _look_for_moved(
+    async def _probe_moved(
         self, desired: DesiredMembers, members: Sequence[MemberInfo], service: Service
     ) -> list[str]:
-        """A pod that does not answer at its new address may still run at the listed one."""
+        """Returns the pods that answer at their desired URLs, but have other URLs in the member list.
+
+        A pod that does not answer at its new address is left out: it may still run at the listed one.
+        """
         moving = {
             member.name: desired.members[member.name]
             for member in members
             if desired.is_listed_elsewhere(member)
         }
-        sightings = await self._survey(moving) if moving else {}
+        sightings = await self._probe(moving) if moving else {}
         found = {name for name, seen in sightings.items() if seen.cluster_id == service.member.cluster_id}
         return [name for name in moving if name in found or name == self._name]
 
     def _absent(self, silent: Sequence[int]) -> list[int]:
-        """Returns those of the members that are silent now which have been so for long."""
+        """Records which members do not answer now; returns those that have not answered for ABSENT_MS."""
         now_ms = self._around.now_ms()
         self._silent_since_ms = {
             member_id: self._silent_since_ms.get(member_id, now_ms) for member_id in silent
@@ -313,11 +337,15 @@ class Healer:
         ]
 
     async def _is_disowned(self, service: Service) -> bool:
-        """For a member without a leader, whose own list may have none of the present members."""
+        """Probes the desired members; returns whether their cluster has continued without this directory.
+
+        Called while this member has no leader: its own member list may have none of the current members.
+        If it is not disowned, logs what keeps the cluster from electing a leader.
+        """
         desired = await self._around.read_desired()
         if desired is None or not desired.members:
             return False
-        sightings = await self._survey(desired.members)
+        sightings = await self._probe(desired.members)
         member = service.member
         if member.raft.leader:
             return False
@@ -330,15 +358,19 @@ class Healer:
             fix = f"scale the StatefulSet to {size}, wait until its pods are ready, then scale it down"
             if desired.retired:
                 fix = "start all five members with docker-compose.five.yml, then shrink the cluster again"
-            self._report(f"there is no leader, and {', '.join(surplus)} are still voters", fix)
+            still_voters = "is still a voter" if len(surplus) == 1 else "are still voters"
+            self._report(f"there is no leader, and {', '.join(surplus)} {still_voters}", fix)
         elif empty := sorted(name for name, seen in sightings.items() if seen.is_empty):
-            reason = f"there is no leader to give the empty members a place: {', '.join(empty)}"
+            reason = f"there is no leader to add the empty members: {', '.join(empty)}"
             self._report(reason, decisions.LOST_MAJORITY)
         return False
 
     # A stop -----------------------------------------------------------------------------------
     async def leave(self) -> None:
-        """Returns when a member that was asked to stop may: at once, unless it has to be removed first."""
+        """After a signal to stop, waits for the leader to remove this member if it is no longer desired.
+
+        Returns at once for a desired member, and after MAX_LEAVE_MS at the latest.
+        """
         around, is_surplus = self._around, False
         began_ms = around.now_ms()
         while self._may_be_listed:
@@ -380,7 +412,7 @@ def _would_bootstrap(place: Place, held: Holding | None) -> bool:
 
 
 def _without_pods(addresses: Addresses, desired: DesiredMembers) -> Addresses:
-    """Kubernetes says which pods there are today, so hearsay about them does not count."""
+    """Returns `addresses` without the pods of the StatefulSet: only Kubernetes says which of those exist."""
     return {
         name: urls
         for name, urls in addresses.items()
@@ -389,7 +421,7 @@ def _without_pods(addresses: Addresses, desired: DesiredMembers) -> Addresses:
 
 
 def _with_members(desired: DesiredMembers, kept: Addresses) -> DesiredMembers:
-    """Adds the members that the flags know neither by name nor by address."""
+    """Returns `desired` plus the members in `kept` that it has neither by name nor by address."""
     known_urls = {url for urls in desired.members.values() for url in urls}
     others = {
         name: urls
@@ -400,9 +432,9 @@ def _with_members(desired: DesiredMembers, kept: Addresses) -> DesiredMembers:
 
 
 def _is_outdated(members: Sequence[MemberInfo], service: Service) -> bool:
-    """Whether answers that were asked for with this member list must be dropped.
+    """Whether leadership or the member list has changed since `members` was read.
 
-    A member that said that it was empty may have joined since, and would be removed for that.
+    Probe results must be dropped then: a member that was empty may have joined since, and would be removed.
     """
     return not service.leads or members != service.member.cluster.members()
 

@@ -32,7 +32,7 @@ class Pod(NamedTuple):
 
 
 class Rollout(NamedTuple):
-    """What a StatefulSet wants of its pods."""
+    """The desired state of a StatefulSet's pods: their number and their revision."""
 
     name: str
     replicas: int  # 0 also if it is deleted
@@ -41,7 +41,7 @@ class Rollout(NamedTuple):
 
     @property
     def names(self) -> list[str]:
-        """The names of the wanted pods."""
+        """The names of the desired pods."""
         return [f"{self.name}-{ordinal}" for ordinal in range(self.replicas)]
 
 
@@ -81,10 +81,10 @@ def awaited(
 
 
 def stuck(name: str, rollout: Rollout, pods: Mapping[str, Pod]) -> list[str]:
-    """Returns the outdated pods that serve nobody, and that Kubernetes does not replace before this one.
+    """Returns the unready pods of an outdated revision that the pod `name` should delete.
 
-    A pod that runs and was ready in this one's lifetime is spared: it may only lack a majority for a moment,
-    and the new revision may be broken.
+    Kubernetes would not replace them before this one. A pod that runs and has been ready since this one was
+    created is spared: it may only lack a majority for a moment, and the new revision may be broken.
     """
     if not rollout.revision or name not in pods:
         return []

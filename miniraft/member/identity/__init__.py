@@ -1,7 +1,7 @@
-"""A member is its data directory: how wiped, foreign and old copies of one are recognised.
+"""Recognises data directories that were wiped, belong to another cluster, or are stale copies.
 
-Peers exchange an `introduction.py`, in which `stale_directories.py` finds what a member has forgotten. `rules.py`
-says what each difference means, and `recognition.py` acts.
+Peers exchange an `introduction.py`, in which `stale_directories.py` finds what a member has forgotten.
+`rules.py` says what each difference means, and `recognition.py` acts.
 """
 
 from typing import TYPE_CHECKING

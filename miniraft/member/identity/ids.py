@@ -30,7 +30,7 @@ class DirectoryIdentity(NamedTuple):
     The default describes a member of an earlier release.
     """
 
-    id: int = 0  # drawn when the directory is made
+    id: int = 0  # random, generated when the directory is created
     lineage: int = 0  # changed by a restore and by --force-new-cluster; 0 until then
     is_established: bool = True  # False until its cluster has accepted it
     is_catching_up: bool = False  # it may have forgotten votes and entries: `raft/recovery.py`
@@ -42,7 +42,10 @@ def new_identity(random: Random, lineage: int = 0, *, is_established: bool = Fal
 
 
 def forced_identity(directory_id: int, random: Random) -> DirectoryIdentity:
-    """Returns the identity of a directory after --force-new-cluster. `directory_id`: 0 if it is unknown."""
+    """Returns a directory's identity after --force-new-cluster: the same id, and a new random lineage.
+
+    If `directory_id` is 0 (unknown), a new id is generated too.
+    """
     return DirectoryIdentity(directory_id or new_identity(random).id, random.getrandbits(64) or 1, True)
 
 
@@ -87,7 +90,7 @@ def cluster_id(member_ids: Iterable[int]) -> int:
 def first_request_id(member_id: int, random: Random) -> int:
     """Returns the number from which a new process counts its requests.
 
-    As in etcd, it begins with 16 bits of the member id. The rest is random, with room for 2**47 requests.
+    As in etcd, it begins with 16 bits of the member id. The rest is random, with 2**47 ids to spare.
     """
     return (member_id & 0xFFFF) << 48 | 1 + random.getrandbits(47)
 

@@ -1,11 +1,13 @@
-"""What two members tell each other before any Raft message, and why they may then not talk.
+"""The introduction that two members exchange before any Raft message, and the differences that it reveals.
 
 Cluster and member ids are computed from flags, so a directory that was wiped, restored or copied returns
 under a name whose votes and acknowledgements it does not know. Therefore each directory has a random id and a
-lineage (`DirectoryIdentity`), and each member publishes its directory id and how far it has committed.
-`recognition.py` says what a member does about a difference.
+lineage (`DirectoryIdentity`), and each member publishes its directory id and how far it has committed (its
+held index). The member list keeps these as the member's record.
 
-The limit: only a peer that has applied what a member published can contradict it.
+In a comparison, the subject is the member being checked, and the witness is the one whose records are used.
+`recognition.py` says what a member does about a difference. The limit: only a peer that has applied what a
+member published can contradict it.
 """
 
 from __future__ import annotations
@@ -62,7 +64,7 @@ class Introduction(NamedTuple):
         return next((record for record in self.records if record.member_id == member_id), None)
 
     def record_for(self, receiver: Introduction) -> Record | None:
-        """Like `record_of`, for a receiver that may have another id there: its address counts then."""
+        """Returns the sender's record of `receiver`: by its id, or else that of the member at its address."""
         return self.record_of(receiver.member_id) or self.record_of(self.expected_id)
 
     def __str__(self) -> str:
@@ -77,12 +79,12 @@ class Difference(StrEnum):
     LINEAGE = "wrong-lineage"
     DIRECTORY = "wrong-directory"
     ENTRIES = "other-entries"
-    STALE_DIRECTORY = "old-copy"  # that does not know it yet
+    STALE_DIRECTORY = "old-copy"  # of a member that is not catching up yet
     REMOVED = "removed-member"
 
 
 class Verdict(NamedTuple):
-    """A difference as one of the two members sees it."""
+    """Why two members must not talk, with a message for the operator, and whether this one must stop."""
 
     difference: Difference
     text: str  # the cause and the remedy
@@ -176,7 +178,7 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
 
 
 def is_replaced(subject: Introduction, record: Record | None) -> bool:
-    """Returns whether a record is that of another directory than the subject's."""
+    """Returns whether `record` shows that the subject's member has run with another data directory."""
     if record is None:
         return False
     if record.directory_id:

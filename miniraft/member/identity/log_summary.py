@@ -1,8 +1,8 @@
-"""What a member tells a peer about its log, so that two histories with the same ids are not merged.
+"""The summary of its log that a member sends to a peer, so that logs that have diverged are never merged.
 
-Raft takes an equal index and term to mean an equal entry. That fails once old copies have elected a leader
-among themselves, for a term that had one already. So an introduction has fingerprints of a few entries, and
-a peer that has entries at those indexes compares them.
+Raft takes an equal index and term to mean an equal entry. That fails once members on stale data directories
+have elected a leader among themselves, for a term that had one already (split brain). So an introduction has
+fingerprints of a few entries, and a peer that has entries at those indexes compares them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _REQUEST_ID_BYTES = 8  # at the start of a proposal; no two requests have the sa
 
 
 class Fingerprint(NamedTuple):
-    """Identifies one entry."""
+    """The index, term and checksum of one log entry."""
 
     entry_index: int
     term: int
@@ -30,7 +30,7 @@ class Fingerprint(NamedTuple):
 
 
 class LogSummary(NamedTuple):
-    """The defaults describe a member of an earlier release, about whose log nothing is known."""
+    """A log's term, commit position and last fingerprints. The defaults stand for an earlier release."""
 
     term: int = 0
     commit_index: int = 0
@@ -54,7 +54,7 @@ def summarise(raft: Raft) -> LogSummary:
 
 
 def contradicts(log: RaftLog, other: LogSummary) -> bool:
-    """Returns whether the two logs cannot belong to one history, as far as this one has the entries."""
+    """Returns whether a fingerprint in `other` proves that the peer's log has diverged from `log`."""
     committed_in_both = min(log.committed, other.commit_index)
     for theirs in other.fingerprints:
         if log.first_index <= theirs.entry_index <= log.last_index:
@@ -66,7 +66,10 @@ def contradicts(log: RaftLog, other: LogSummary) -> bool:
 
 
 def are_out_of_order(one: LogSummary, other: LogSummary) -> bool:
-    """Returns whether one has committed fewer entries, but of a later term: in one log, terms never fall."""
+    """Returns whether one log has a lower commit index but a higher commit term than the other.
+
+    That proves that they have diverged, because terms never decrease within one log.
+    """
     if 0 in (one.commit_term, other.commit_term):
         return False
     return (one.commit_index - other.commit_index) * (one.commit_term - other.commit_term) < 0

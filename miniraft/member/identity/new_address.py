@@ -29,7 +29,10 @@ def find_move(
     advertised_urls: Sequence[str],
     initial_cluster: Mapping[str, Sequence[str]],
 ) -> Move | None:
-    """Returns None unless the member list has none of the URLs that this member advertises."""
+    """Returns which members have moved according to the flags, and the commands that record it.
+
+    Returns None if this member has not moved: the member list has one of the URLs that it advertises.
+    """
     own = next((member for member in members if member.id == member_id), None)
     if own is None or not set(own.peer_urls).isdisjoint(advertised_urls):
         return None

@@ -1,8 +1,8 @@
-"""A member is its data directory: applies the table in `rules.py` whenever it meets a peer.
+"""Checks each peer's introduction against this member's, and acts as the table in `rules.py` says.
 
-A directory is established once the cluster has recorded it and all peers have had their say, or a moment to
-start; only then are clients served. A member that founded a cluster alone has no peers, although it may be
-the wiped first member of a larger cluster. So it counts as new for its first minutes, in which it does serve.
+A new data directory is established once the cluster has recorded its id and every peer has had the chance to
+object; only then are clients served. A member that bootstrapped a cluster alone has no peers, although it may
+be the wiped first member of a larger cluster. So it counts as new for its first minutes, but does serve.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ ABSENT_PEER_WAIT_MS = 2_000  # members that are started together come up within 
 _STARTING_PEER_WAIT_MS = 60_000  # for one that is loading its data
 _MAX_CONTRADICTED = 64  # callers can claim any id
 
-_LAST_WORDS = {
+_STOP_MESSAGES = {
     Action.STOP_REMOVED: stop_messages.removed,
     Action.STOP_REPLACED: stop_messages.replaced,
     Action.STOP_LEFT_OUT: stop_messages.left_out,
@@ -52,7 +52,7 @@ def facts_in(own: Introduction, peer: Introduction) -> Fact:
     """Returns the facts that follow from two introductions."""
     place, known = peer.record_for(own), own.record_of(peer.member_id)
     record = peer.record_of(own.member_id)
-    return _those(
+    return _true_facts(
         (Fact.NEW, not own.directory.is_established),
         (Fact.RESTORED, own.directory.lineage != 0),
         (Fact.EMPTY, own.last_index <= 1),
@@ -63,7 +63,7 @@ def facts_in(own: Introduction, peer: Introduction) -> Fact:
         (Fact.PEER_ESTABLISHED, peer.directory.is_established),
         (Fact.PEER_RESTORED, peer.directory.lineage != 0),
         (Fact.PEER_HAS_LEADER, peer.has_leader),
-        (Fact.HAS_PLACE, place is not None),
+        (Fact.LISTS_THIS_MEMBER, place is not None),
         (Fact.AWAITED, record is not None and not record.has_run),
         (Fact.REPLACED, is_replaced(own, record)),
         (Fact.FORGOT, is_stale(own, peer)),
@@ -75,19 +75,19 @@ def _is_recorded(directory: DirectoryIdentity, recorded_id: int) -> bool:
     return recorded_id != 0 and recorded_id == directory.id
 
 
-def _those(*facts: tuple[Fact, bool]) -> Fact:
+def _true_facts(*facts: tuple[Fact, bool]) -> Fact:
     return Fact(sum(fact.value for fact, holds in facts if holds))
 
 
 def objection(own: Introduction, own_urls: Sequence[str], peer: Introduction) -> str:
-    """Returns why a listed peer stops a first start, or ""."""
+    """Returns why this member must not make its first start, given a running peer's introduction; or ""."""
     verdict = compare(own, peer)
     action = action_for(verdict.difference if verdict else None, facts_in(own, peer) | Fact.LISTED)
-    return _LAST_WORDS[action](own, peer, own_urls) if action in _LAST_WORDS else ""
+    return _STOP_MESSAGES[action](own, peer, own_urls) if action in _STOP_MESSAGES else ""
 
 
 def keep_in_memory(_directory: DirectoryIdentity) -> bool:
-    """The `StoreIdentity` of a member without a data directory."""
+    """Stores nothing and reports success: the `StoreIdentity` of a member without a data directory."""
     return True
 
 
@@ -124,12 +124,12 @@ class Recognition:
         self._first_tick_ms: int | None = None
         self._heard: set[int] = set()  # the peers that have answered
         self._starting: set[int] = set()  # those whose process is up, but could not answer yet
-        self._gone: dict[int, bool] = {}  # the peers in another history, and whether it has a leader
+        self._gone: dict[int, bool] = {}  # peers whose data has diverged -> whether they have a leader
         self._contradicted: set[int] = set()  # those whose last introduction this log contradicts
 
     @property
     def may_be_expected(self) -> bool:
-        """Whether the member founded a cluster alone, so recently that another one may still claim it."""
+        """Whether this member has just bootstrapped a cluster alone, and so may be another's wiped member."""
         directory = self.directory
         return not directory.is_established and not directory.lineage and len(self._cluster.members()) == 1
 
@@ -151,8 +151,9 @@ class Recognition:
         )
 
     def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
-        """Returns why this member must not talk to a peer, or None.
+        """Checks a peer's introduction and acts on it; returns why the two must not talk, or None.
 
+        The action may be to start a recovery, to adopt the peer's lineage, or to stop (`Verdict.must_stop`).
         `is_listed`: the peer has answered at an address in the member list. `listed_id`: the member that is
         listed there, if the peer may have another id.
         """
@@ -160,11 +161,11 @@ class Recognition:
         self._check_entries(peer)
         own = self.introduce(peer.member_id)
         verdict = compare(own, peer)
-        facts = facts_in(own, peer) | _those(
+        facts = facts_in(own, peer) | _true_facts(
             (Fact.LISTED, is_listed),
             (Fact.JUST_BOOTSTRAPPED, self.may_be_expected),
             (Fact.SERVING, self._served_from is not None),
-            (Fact.WENT_ON, self._served_from not in (None, self._revision())),
+            (Fact.WROTE_SINCE_SERVING, self._served_from not in (None, self._revision())),
             (Fact.HAS_WRITES, self._revision() > 1),
         )
         action = action_for(verdict.difference if verdict else None, facts)
@@ -181,8 +182,8 @@ class Recognition:
             self._gone[listed_id] = peer.has_leader
             if self._is_outnumbered():
                 reason = stop_messages.outnumbered(own, peer, self._own_urls())
-        elif action in _LAST_WORDS:
-            reason = _LAST_WORDS[action](own, peer, self._own_urls())
+        elif action in _STOP_MESSAGES:
+            reason = _STOP_MESSAGES[action](own, peer, self._own_urls())
         if not reason:
             return compare(own._replace(directory=self.directory), peer)
         self.is_turned_away, self.is_removed = True, action is Action.STOP_REMOVED
@@ -191,7 +192,10 @@ class Recognition:
         return Verdict(verdict.difference, reason, must_stop=True)
 
     def _check_entries(self, peer: Introduction) -> None:
-        """Notes whether the peer's log contradicts this one. The peer may lack the entries to tell."""
+        """Records whether the peer's log contradicts this one, for this member's next introduction to it.
+
+        The peer itself may lack the entries to find that out.
+        """
         self._contradicted.discard(peer.member_id)
         if self._raft is not None and contradicts(self._raft.log, peer.log):
             if len(self._contradicted) >= _MAX_CONTRADICTED:
@@ -205,7 +209,10 @@ class Recognition:
             self.record_recovery(is_catching_up=True)  # if that fails, the member's next drain stops it
 
     def record_recovery(self, *, is_catching_up: bool) -> str:
-        """Records that Raft has begun or ended a recovery. Returns a reason to stop, or ""."""
+        """Stores in the directory's identity that a recovery has begun or ended.
+
+        Returns a reason to stop if its beginning could not be stored, and otherwise "".
+        """
         changed = self.directory._replace(is_catching_up=is_catching_up)
         if not self._change(changed) and is_catching_up:
             return stop_messages.CANNOT_RECORD
@@ -219,7 +226,7 @@ class Recognition:
         return is_stored
 
     def _is_outnumbered(self) -> bool:
-        """Whether so many voters are in another history, which has a leader, that the rest is no majority."""
+        """Whether so many voters follow a leader with diverged data that the rest are no majority."""
         voters = [voter.id for voter in voters_of(self._cluster.members())]
         have_leader = [self._gone[voter] for voter in voters if voter in self._gone]
         if not self.directory.is_established or not any(have_leader):
@@ -238,7 +245,10 @@ class Recognition:
             self._starting.discard(member_id)
 
     def tick(self, now_ms: int) -> str:
-        """Establishes a directory that its cluster has recorded. Returns a reason to stop, or ""."""
+        """Marks a new directory as established once the cluster has recorded it and no peer has objected.
+
+        Returns a reason to stop if the cluster has recorded another directory for this member, or else "".
+        """
         if self._first_tick_ms is None:
             self._first_tick_ms = now_ms
         own = self._cluster.member(self._member_id)
@@ -257,7 +267,7 @@ class Recognition:
         return ""
 
     def establish_if_all_heard(self) -> None:
-        """Does not wait for the next tick if the cluster has recorded the directory, and no peer is left."""
+        """Establishes a new directory before the next tick, if it is recorded and all peers have answered."""
         own = self._cluster.member(self._member_id)
         is_recorded = own is not None and _is_recorded(self.directory, own.directory_id)
         if is_recorded and not (self.directory.is_established or self.is_turned_away or self._wait_ms()):

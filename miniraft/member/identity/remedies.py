@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _FORCE_BY_HAND = (
-    "if a majority of the members is lost for good: stop all members, start the one with the newest data "
+    "if a majority of the members is lost permanently: stop all members, start the one with the newest data "
     "once with --force-new-cluster, then add each of the others with 'etcdctl member add' and start it with "
     "an empty data directory and --initial-cluster-state=existing"
 )
@@ -33,7 +33,7 @@ RESTORE_ALIKE = (
 
 
 def quote_urls(urls: Sequence[str]) -> str:
-    """Returns URLs as one word of a command: zsh would take the brackets of IPv6 for a pattern."""
+    """Returns URLs as one shell word, quoted if needed: zsh would take the brackets of IPv6 for a pattern."""
     text = ",".join(urls)
     return f'"{text}"' if "[" in text else text
 

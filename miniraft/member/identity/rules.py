@@ -1,8 +1,8 @@
-"""What a member does about a peer, given how they differ (`introduction.py`): one table. No I/O.
+"""What a member does about a peer, given how their introductions differ: one table. No I/O.
 
 The first row applies whose differences include the one found, whose `when` facts all hold, and whose `unless`
-facts all do not. If none applies, the member goes on: it talks to a peer that does not differ, and refuses
-any other.
+facts all do not. If none applies, the member continues: it talks to a peer that does not differ, and refuses
+any other. A leftover is a caller without a leader, which may remain from an earlier cluster.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ from miniraft.member.identity.introduction import Difference
 
 
 class Fact(Flag):
-    """What is known when two members meet."""
+    """The conditions that the rules test: about this member, the peer, and what the peer has recorded."""
 
     NONE = 0
     # This member
     NEW = auto()  # its directory is not established: the cluster has not accepted it yet
     RESTORED = auto()  # it has a lineage
     EMPTY = auto()  # its log has no entry beyond the first
-    JUST_BOOTSTRAPPED = auto()  # it founded a cluster alone, minutes ago: it may be a wiped first member
+    JUST_BOOTSTRAPPED = auto()  # alone, minutes ago: it may be the wiped first member of another cluster
     SOLE_VOTER = auto()
     HAS_LEADER = auto()
     SERVING = auto()  # this process has served clients
-    WENT_ON = auto()  # and has applied writes since
+    WROTE_SINCE_SERVING = auto()  # and has applied writes since
     HAS_WRITES = auto()  # its keyspace was ever written to
     # The peer
     LISTED = auto()  # it has answered at an address in the member list; a caller may be anyone
@@ -35,7 +35,7 @@ class Fact(Flag):
     PEER_RESTORED = auto()
     PEER_HAS_LEADER = auto()
     # What the peer says about this member
-    HAS_PLACE = auto()  # it lists this member, or another one at its address
+    LISTS_THIS_MEMBER = auto()  # it lists this member, or another one at its address
     AWAITED = auto()  # as one that has never run
     REPLACED = auto()  # with another directory
     FORGOT = auto()  # with entries that this member lacks
@@ -73,27 +73,27 @@ _OTHER_ORIGIN: Final = _CLUSTER + _LINEAGE
 _OTHER_HISTORY: Final = _OTHER_ORIGIN + _DIRECTORY + _ENTRIES
 
 RULES: Final[dict[str, Rule]] = {
-    # An old copy. A caller is believed if no listed peer may be left to tell.
+    # A stale data directory. A caller is believed if no listed peer may be left to tell.
     "a leftover does not stop a sole voter that serves": Rule(
         _SAME_HISTORY, Action.GO_ON, Fact.FORGOT | Fact.SOLE_VOTER | Fact.SERVING, unless=Fact.PEER_HAS_LEADER
     ),
-    "an old copy that took writes alone gives way to its cluster": Rule(
+    "a stale member that took writes alone gives way to its cluster": Rule(
         _SAME_HISTORY,
         Action.STOP_FORKED,
-        Fact.FORGOT | Fact.SOLE_VOTER | Fact.WENT_ON,
+        Fact.FORGOT | Fact.SOLE_VOTER | Fact.WROTE_SINCE_SERVING,
         unless=Fact.PEER_IS_MEMBER,
     ),
-    "an old copy catches up": Rule(_SAME_HISTORY, Action.CATCH_UP, Fact.FORGOT | Fact.LISTED),
-    "an old copy without a leader believes a caller": Rule(
+    "a stale member catches up": Rule(_SAME_HISTORY, Action.CATCH_UP, Fact.FORGOT | Fact.LISTED),
+    "a stale member without a leader believes a caller": Rule(
         _SAME_HISTORY, Action.CATCH_UP, Fact.FORGOT, unless=Fact.HAS_LEADER
     ),
-    "an old copy that leads alone believes a caller": Rule(
+    "a stale member that leads alone believes a caller": Rule(
         _SAME_HISTORY, Action.CATCH_UP, Fact.FORGOT | Fact.SOLE_VOTER
     ),
     "a sole voter with other entries gives way to its cluster": Rule(
         _ENTRIES,
         Action.STOP_FORKED,
-        Fact.SOLE_VOTER | Fact.HAS_PLACE | Fact.PEER_HAS_LEADER,
+        Fact.SOLE_VOTER | Fact.LISTS_THIS_MEMBER | Fact.PEER_HAS_LEADER,
         unless=Fact.PEER_IS_MEMBER,
     ),
     # Callers
@@ -135,7 +135,7 @@ RULES: Final[dict[str, Rule]] = {
     "a new cluster does not form at the address of a member": Rule(
         _OTHER_ORIGIN,
         Action.STOP_LEFT_OUT,
-        Fact.NEW | Fact.HAS_PLACE | Fact.PEER_ESTABLISHED,
+        Fact.NEW | Fact.LISTS_THIS_MEMBER | Fact.PEER_ESTABLISHED,
         unless=Fact.RESTORED,
     ),
     # Peers that have left this member's history. A new one may still give way.
@@ -143,7 +143,7 @@ RULES: Final[dict[str, Rule]] = {
         _CLUSTER, Action.GO_ON, unless=Fact.PEER_RESTORED
     ),
     "a peer of another history is gone": Rule(
-        _OTHER_HISTORY, Action.COUNT_AS_GONE, Fact.LISTED | Fact.HAS_PLACE | Fact.PEER_ESTABLISHED
+        _OTHER_HISTORY, Action.COUNT_AS_GONE, Fact.LISTED | Fact.LISTS_THIS_MEMBER | Fact.PEER_ESTABLISHED
     ),
 }
 
@@ -157,6 +157,6 @@ def rule_for(difference: Difference | None, facts: Fact) -> str | None:
 
 
 def action_for(difference: Difference | None, facts: Fact) -> Action:
-    """Returns what the table says."""
+    """Returns the action of the first row that applies, or GO_ON if none does."""
     name = rule_for(difference, facts)
     return Action.GO_ON if name is None else RULES[name].action

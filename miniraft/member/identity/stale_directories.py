@@ -1,4 +1,7 @@
-"""Recognises an old copy of a data directory, and a cluster that went on from one, by two introductions."""
+"""Detects a stale data directory, and a split brain that began with one, by comparing two introductions.
+
+The subject is the member being checked; the witness is the peer whose member list is the evidence.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ def is_stale(subject: Introduction, witness: Introduction) -> bool:
 
 
 def _was_added_unseen(subject: Introduction, witness: Introduction) -> bool:
-    """Only a sole voter can add a member. If it does not know the witness, it has forgotten doing so."""
+    """Returns whether the subject takes itself for the only voter, and has forgotten adding the witness.
+
+    The witness has recorded the subject's directory, so the subject must have committed that addition.
+    """
     if not subject.log.is_alone or subject.is_receiver_removed:
         return False
     record = witness.record_of(subject.member_id)
@@ -31,7 +37,7 @@ def _was_added_unseen(subject: Introduction, witness: Introduction) -> bool:
 
 
 def has_forked(subject: Introduction, witness: Introduction) -> bool:
-    """Returns whether the two have committed different entries."""
+    """Returns whether the two members have committed different entries at the same index."""
     if witness.has_other_entries or are_out_of_order(subject.log, witness.log):
         return True
     # The subject has committed past the entry that added the witness, and has another one there.

@@ -1,4 +1,8 @@
-"""Why a member stops for its data directory, and what to do. `urls` are its own peer URLs."""
+"""The messages of a member that stops because of its data directory: the cause, and what to do.
+
+`own` and `peer` are the introductions of this member and of the peer that has reported the problem. `urls`
+are this member's peer URLs.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ CANNOT_RECORD = Advice(
 
 
 def removed(own: Introduction, _peer: Introduction, urls: Sequence[str]) -> str:
-    """For a member that is no longer in the member list."""
+    """Returns the message for a member that has been removed from the cluster."""
     return Advice(
         Cause("removed"),
         f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused",
@@ -35,7 +39,7 @@ def removed(own: Introduction, _peer: Introduction, urls: Sequence[str]) -> str:
 
 
 def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
-    """For a new directory of a member that has run with another."""
+    """Returns the message for a member that starts with a new directory, but has run with another before."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=peer.has_leader)
     return Advice(
         Cause("already-bootstrapped"),
@@ -52,7 +56,7 @@ def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
 
 
 def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
-    """For a new member whose place is in a cluster that runs already."""
+    """Returns the message for a member that would bootstrap, although a running cluster lists its address."""
     record = peer.record_for(own) or Record(own.member_id)
     if record.has_run:
         join = remedies.replace_member(record.member_id, own.name, urls, has_leader=peer.has_leader)
@@ -74,7 +78,7 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
 
 
 def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
-    """For a member whose voters have gone on with another history."""
+    """Returns the message for a member whose data has diverged from that of a majority with a leader."""
     record = peer.record_for(own) or Record(own.member_id)
     if not record.has_run and peer.directory.lineage:
         join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
@@ -82,7 +86,7 @@ def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> s
         join = remedies.replace_member(record.member_id, own.name, urls, has_leader=True)
     return Advice(
         Cause("log-lost"),
-        f"{own} has data that its cluster no longer continues: a majority of the members was restored or "
+        f"{own} has data that has diverged from its cluster's: a majority of the members was restored or "
         f"started with other data directories, and has a leader (reported by {peer.name}). Nothing was "
         "changed here",
         Fix(". "),
@@ -93,7 +97,7 @@ def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> s
 
 
 def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
-    """For an old copy of a sole voter that has committed entries of its own."""
+    """Returns the message for a former sole voter that has committed entries on a stale data directory."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
     return Advice(
         Cause("log-lost"),
@@ -108,11 +112,11 @@ def forked(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
 
 
 def contradicted(own: Introduction, cause: str, urls: Sequence[str]) -> str:
-    """For a member whose leader has other entries than those that it knows to be committed."""
+    """Returns the message for a member whose committed entries conflict with its leader's log."""
     replace = remedies.replace_member(own.member_id, own.name, urls, has_leader=True)
     return Advice(
         Cause("log-lost"),
-        f"{own} has data that its cluster no longer continues ({cause}): the leader was elected by members "
+        f"{own} has data that has diverged from its cluster's ({cause}): the leader was elected by members "
         "that run on stale data directories",
         Fix(". "),
         _TO_JOIN,

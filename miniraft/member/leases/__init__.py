@@ -1,1 +1,1 @@
-"""The time of leases, which only the leader keeps. `storage/leases.py` has the leases and their keys."""
+"""Lease expiry and renewal, which only the leader tracks. `storage/leases.py` has the leases and keys."""

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class LeaseClock:
-    """Runs for at most `max_silence_ms` after the last tick by which a working quorum had replied."""
+    """A clock that stops `max_silence_ms` after the last tick by which a working quorum had replied."""
 
     __slots__ = ("_last_ms", "_left_ms", "_max_silence_ms", "_now_ms", "_ticks")
 

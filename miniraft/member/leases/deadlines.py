@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from miniraft.storage.leases import Lease
 
-MAX_EXPIRIES_PER_SECOND = 750  # among the leases that a new leader takes over; see `_spread`
+MAX_EXPIRIES_PER_SECOND = 750  # among the leases that a new leader inherits; see `_spread`
 _SECOND_MS = 1000
 _CHECKPOINTS_PER_TTL = 20
 _MAX_CHECKPOINT_INTERVAL_MS = 300_000
@@ -68,7 +68,7 @@ class TimedLease:
         self.checkpoint_interval_ms = min(interval_ms, _MAX_CHECKPOINT_INTERVAL_MS)
         self.deadline_ms = deadline_ms
         self.revoke_ms = 0  # the earliest time of a revocation, if one has failed
-        self.renewed_ms = now_ms  # or granted, or taken over by a new leader
+        self.renewed_ms = now_ms  # or granted, or inherited by a new leader
         self.checkpoint_ms = now_ms + self.checkpoint_interval_ms  # when the next one is due
         self.checkpoint_in_log = 0  # request id of the latest proposed checkpoint; 0: there is none to clear
         self.gone = False  # revoked

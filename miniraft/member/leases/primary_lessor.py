@@ -159,7 +159,7 @@ class PrimaryLessor:
     def ask(
         self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: Unpack[LeaseFlags]
     ) -> None:
-        """Adds a question; `what` are the flags of LeaseQuestion."""
+        """Queues a request to renew leases or to read their TTL; `what` are the flags of LeaseQuestion."""
         self._asked.append(LeaseQuestion(future, lease_ids, now_ms + self._timeout_ms, **what))
         if what["renew"]:
             self.extend(lease_ids, now_ms)
@@ -180,7 +180,7 @@ class PrimaryLessor:
             self._questions.ask(raft, now_ms)
 
     def confirmed(self, states: Sequence[ReadState], now_ms: int) -> None:
-        """Handles Raft's confirmations."""
+        """Handles Raft's read index responses, which confirm that this member was still the leader."""
         self._questions.answered(states, now_ms)
 
     def answer(self, applied: int, now_ms: int) -> None:
@@ -211,9 +211,10 @@ class PrimaryLessor:
         return Draft(lease_ids, *self._renew(lease_ids, self._clock.read(now_ms), None), self._epoch)
 
     def settle(self, draft: Draft, now_ms: int) -> LeaseAnswers:
-        """Returns the final answers, the draft's own list if it still holds. Raises NotPrimaryLessor.
+        """Returns the final answers to drafted renewals; renews again if the draft is outdated.
 
-        A question that was asked after the renewals had arrived must have been answered before.
+        The leader must have been confirmed since the renewals arrived, by the answer to a later question.
+        Raises NotPrimaryLessor.
         """
         if not self._term:
             raise NotPrimaryLessor
@@ -225,7 +226,10 @@ class PrimaryLessor:
     def _renew(
         self, lease_ids: Sequence[int], clock_ms: int, waiting: LeaseQuestion | None
     ) -> tuple[list[LeaseTimes | None], int]:
-        """Returns the answers and the number of renewed leases. `waiting`: may wait for log entries."""
+        """Renews leases; returns the answer for each, and how many were renewed.
+
+        A renewal that needs a log entry makes `waiting` wait for it. Without `waiting`, it gets AWAITS_ENTRY.
+        """
         answers: list[LeaseTimes | None] = []
         renewed = []
         for timed in map(self._deadlines.find, lease_ids):

@@ -22,7 +22,10 @@ MAX_CALLS = 16
 
 
 class SharedQuestions:
-    """Questions of one kind. Each call ends at its timeout at the latest, and takes the oldest questions."""
+    """Batches a follower's lease requests of one kind into at most MAX_CALLS concurrent calls.
+
+    Each call takes the oldest requests, and ends at its timeout at the latest.
+    """
 
     def __init__(self, call: Callable[[Sequence[int]], Coroutine[Any, None, LeaseAnswers]]) -> None:
         self._call = call

@@ -1,1 +1,1 @@
-"""What keeps a member's data small and sound, and the entries that a member proposes by itself."""
+"""What keeps a member's data small and intact, and the entries that a member proposes by itself."""

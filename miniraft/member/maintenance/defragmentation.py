@@ -41,7 +41,7 @@ _QUIET_CHECKS = 5  # before a reason to wait is logged: an election or a restart
 
 
 class _DegradedError(Exception):
-    """The cluster is not whole. The message says why."""
+    """A member is down, behind or otherwise unhealthy, so none should defragment. The message says which."""
 
 
 def is_far_below_quota(size_bytes: int, quota_bytes: int, request_bytes: int) -> bool:
@@ -75,7 +75,7 @@ def has_turn(member_id: int, leader: int, answers: Answers) -> bool:
 
 
 def trouble_of(answer: SpaceAnswer, leader: int, commit_index: int) -> str:
-    """Returns why a member makes the cluster degraded, or nothing."""
+    """Returns what is wrong with the member that gave `answer`, such as "is behind"; "" if it is healthy."""
     if not answer.leader or answer.leader != leader:
         return "has no leader, or another one"
     if answer.applied_index + _MAX_LAG_ENTRIES < commit_index:
@@ -84,7 +84,7 @@ def trouble_of(answer: SpaceAnswer, leader: int, commit_index: int) -> str:
 
 
 class Defragmenter:
-    """One member's part. Without the flag it only answers the others."""
+    """Defragments this member when it is its turn. Without --auto-defragment, it only answers the others."""
 
     def __init__(self, service: Service, metrics: StorageMetrics) -> None:
         self._service = service
@@ -99,7 +99,7 @@ class Defragmenter:
         return self._own().SerializeToString()
 
     async def run(self) -> None:
-        """Checks until it is cancelled."""
+        """Checks every second whether to defragment or to disarm NOSPACE, until it is cancelled."""
         self._is_on, host = True, self._service.host
         last_reason, checks = "", 0
         while True:
@@ -113,7 +113,10 @@ class Defragmenter:
                 host.log("warn", "--auto-defragment waits", cause="defrag-waits", reason=reason)
 
     async def _check(self) -> str:
-        """Does what is due. Returns what keeps NOSPACE raised, if that may need an operator."""
+        """Defragments if it is due and this member's turn, and disarms NOSPACE if all members have space.
+
+        Returns why NOSPACE stays raised if that may need an operator, and otherwise "".
+        """
         member, is_due = self._service.member, self._is_due()
         # The members finish a compaction at different moments: a leader that began at once might be first.
         was_due, self._was_due = self._was_due, is_due

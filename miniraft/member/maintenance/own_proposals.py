@@ -30,7 +30,7 @@ _HELD_INDEX_INTERVAL_MS = 60_000  # between two reports of it, while clients wri
 
 
 class OwnProposals:
-    """Makes these proposals when they are due."""
+    """Makes a member's own proposals when they are due, and repeats them until they are applied."""
 
     def __init__(self, config: MemberConfig, writes: WriteRequests, start_index: int) -> None:
         """`start_index`: the commit index with which the member starts."""
@@ -71,7 +71,10 @@ class OwnProposals:
         return CompactionDue(target, keyspace.revision)
 
     def tick(self, raft: Raft, cluster: Cluster, revision: int, now_ms: int) -> bool:
-        """Makes the other proposals, each again after a request timeout. Returns whether it made any."""
+        """Proposes the cluster version, this member's attributes and its alarms, where they are due.
+
+        Each is repeated after a request timeout. Returns whether anything was proposed.
+        """
         if not raft.leader:
             return False
         due: list[tuple[int, bytes]] = []
@@ -105,7 +108,7 @@ class OwnProposals:
             config.directory.id,
         ):
             return True
-        # The held index lets peers recognise an old copy of the directory: one made before this start, or
+        # The held index lets peers recognise a stale copy of the directory: one made before this start, or
         # some time ago while the member ran.
         if not own.directory_id or len(raft.config.members) == 1:
             return False

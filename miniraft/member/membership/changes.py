@@ -106,7 +106,7 @@ class MembershipChanges:
             raise
 
     async def make_planned(self, change: ConfigChange) -> None:
-        """Makes a change for --self-heal. It is always checked, but connections need not have lasted.
+        """Proposes a change for --self-heal. The quorum checks always apply, but accept new connections.
 
         The leader has seen the members keep up with its log, which says more than the age of a connection.
         """

@@ -32,7 +32,7 @@ class Recorded(NamedTuple):
 
 
 class History:
-    """See the module's docstring. The driver calls `record` and `heard_from`."""
+    """A member's latest events, and when it last heard from each peer. The driver records both."""
 
     def __init__(self, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms

@@ -58,7 +58,7 @@ _PUT, _DELETE = 2, 3
 
 
 class Report:
-    """What one viewer is told: each response has the whole state, and the events since the one before."""
+    """Builds the responses for one viewer: each has the whole state, and the events since the last one."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -119,7 +119,7 @@ def _state(service: Service) -> pb.State:
 
 
 def election_timer(service: Service, now_ms: int) -> pb.Timer | None:
-    """Returns the member's election timer, or None if it cannot stand."""
+    """Returns the member's election timer, or None if it is the leader or not a voter."""
     raft, tick_ms = service.member.raft, service.member.config.tick_ms
     if raft.role == Role.LEADER or raft.member_id not in raft.config.voters:
         return None

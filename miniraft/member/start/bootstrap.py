@@ -165,7 +165,8 @@ def find_own_member(
     raise BootstrapError(
         Advice(
             Cause("member-list-mismatch"),
-            f"the running cluster has no member with peer URLs {','.join(sorted(advertised))} (it has {known})",
+            f"the running cluster has no member with peer URLs {','.join(sorted(advertised))} "
+            f"(it has {known})",
             Fix("; "),
             f"add it first with `etcdctl member add {name} "
             f"--peer-urls={remedies.quote_urls(sorted(advertised))}`,"
@@ -219,7 +220,7 @@ def plan_new_cluster(recovered: RecoveredLog, store: Store, max_learners: int) -
                 "removed id cannot be used again",
                 Fix(". "),
                 "To start a new cluster with its data, run 'etcdutl-py snapshot "
-                "restore DATA-DIR --skip-hash-check --data-dir NEW-FOLDER' with the DATA-DIR of this member",
+                "restore DATA-DIR --skip-hash-check --data-dir NEW-DIR' with the DATA-DIR of this member",
             )
         )
     others = tuple(member for member in cluster.members() if member.id != member_id)

@@ -46,7 +46,7 @@ class CatchUp:
             raft.read_index(self._next_context())
 
     def answered(self, states: Sequence[ReadState], now_ms: int) -> None:
-        """Handles Raft's responses. Any will do: Raft passes on only those to requests since the start."""
+        """Takes the read index from Raft's responses. Any will do: all are to requests since the start."""
         for _, index in states:
             if self._read_index is None and index != FAILED:
                 self._read_index, self._ask_at_ms = index, now_ms + self._timeout_ms

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 _TOKEN_TTL_SECONDS = 300  # also what 0 means, as in etcd
 _MAX_APPEND_BYTES = 1024 * 1024
 _MIN_PROGRESS_INTERVAL_MS = 100  # as in etcd
-# Of a connection. What is on its way cannot be throttled, so it is large only while a client uses it.
+# The least and the most for a connection's flow-control window. Bytes in flight cannot be throttled, so the
+# window is large only while a client uses it.
 _CLIENT_WINDOW_BYTES = (256 * 1024, 4 * 1024 * 1024)
 _MIN_PING_INTERVAL_SECONDS = 1.0  # as in etcd
 
@@ -176,8 +177,9 @@ def peer_tls(config: ServerConfig) -> TlsOptions:
 
 
 def first_forward_number(member_id: int) -> int:
-    """Returns the number of the first message that forwards writes, as releases up to 0.6.0 computed it.
+    """Returns the first sequence number for this process's ForwardProposals messages.
 
-    Only a leader of those releases needs it to grow from start to start, and so depends on this clock.
+    It is derived from the wall clock, as in releases up to 0.6.0. Only a leader of those releases needs it
+    to grow from one start to the next.
     """
     return (member_id & 0xFFFF) << 48 | (int(time.time() * 1000) & (1 << 40) - 1) << 8

@@ -261,7 +261,10 @@ def _check_usages(side: _Side, certificate: x509.Certificate, warnings: Warnings
 
 
 def _rehearse(side: _Side) -> Refusal | None:
-    """Tries a handshake with the listener's certificate. The lists of allowed names are about others."""
+    """Tries an in-memory handshake with the listener's certificate; returns why it failed, or None.
+
+    The revocation list and the allowed names are left out: they apply to the certificates of others.
+    """
     tls = replace(side.tls, crl_file="", allowed_hostnames=(), allowed_common_names=())
     if not (side.prefix and tls.trusted_ca_file):  # which CA the other end trusts is not known
         tls = replace(tls, trusted_ca_file=tls.cert_file, require_client_certificate=False)

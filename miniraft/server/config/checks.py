@@ -125,7 +125,10 @@ def _directory_error(config: ServerConfig, directory: str, number: int | None) -
 
 
 def _check_writable(config: ServerConfig) -> None:
-    """A member would start without these permissions, and fail at its next log file or snapshot."""
+    """Raises ConfigError if the directories of the log or the snapshots are not writable.
+
+    Otherwise the member would start, and fail only at its next log file or snapshot.
+    """
     for directory in (config.wal_directory, f"{config.data_directory}/member/snap"):
         if os.path.isdir(directory) and not os.access(directory, os.R_OK | os.W_OK | os.X_OK):  # noqa: PTH112 (never raises)
             is_read_only = os.statvfs(directory).f_flag & os.ST_RDONLY
@@ -133,7 +136,7 @@ def _check_writable(config: ServerConfig) -> None:
 
 
 def _check_encoding(config: ServerConfig) -> None:
-    """Checks the values that are stored, or sent to other members."""
+    """Raises ConfigError if a value that is stored, or sent to other members, is not valid UTF-8."""
     for name in _STORED:
         try:
             "".join(getattr(config, FLAGS[name].field)).encode()
@@ -344,7 +347,10 @@ def _check_advertised_given(
 
 
 def _check_self_heal(config: ServerConfig) -> None:
-    """The wanted members count at every start, not only at the first."""
+    """Checks the flags that go with --self-heal and --statefulset.
+
+    They define the desired members at every start, so they are checked even if the member has data.
+    """
     if not (config.self_heal or config.statefulset):
         return
     if config.discovery_srv or config.discovery_endpoints:
@@ -414,7 +420,10 @@ def _initial_members(config: ServerConfig) -> dict[str, tuple[str, ...]]:
 
 
 def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
-    """Returns the members of a new cluster. Raises ConfigError if this one is missing or has other URLs."""
+    """Checks this member's entry in --initial-cluster, and returns the peer URLs of all members by name.
+
+    Raises ConfigError if the entry is missing, or its URLs are not the advertised ones.
+    """
     members = _initial_members(config)
     if config.name not in members:
         raise ConfigError(

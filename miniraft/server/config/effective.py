@@ -1,4 +1,8 @@
-"""Replaces values that stand for others, as etcd does, and values beyond a limit; warns where it matters."""
+"""Computes the effective configuration: fills in derived defaults, and replaces unusable values.
+
+As in etcd, some invalid values fall back to a default or a limit instead of preventing the start. Each such
+replacement is logged as a warning.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +81,7 @@ def _replacements(config: ServerConfig) -> Iterator[tuple[str, Any, str]]:
 
 
 def _own_peer_urls(config: ServerConfig) -> tuple[str, ...]:
-    """Returns the peer URLs of a member that advertises none."""
+    """Returns the peer URLs to advertise if --initial-advertise-peer-urls is not set."""
     written: tuple[str, ...] = ()
     with contextlib.suppress(ValueError):  # reported by the checks
         written = config.initial_members.get(config.name, ()) if config.initial_cluster else ()

@@ -23,7 +23,7 @@ _REMEDIES = {
 
 
 def remedy(number: int | None, *directories: str) -> str:
-    """Returns what to do about an errno in the member's folders; empty if nothing general can be said."""
+    """Returns what to do about an errno in the member's directories; empty if there is no general advice."""
     if number not in (errno.EACCES, errno.EPERM):
         return _REMEDIES.get(number or 0, "")
     quoted, user = shlex.join(filter(None, directories)), os.geteuid()

@@ -87,8 +87,8 @@ class ServerConfig:
     name: str = flag(
         TEXT, "default", "Name of this member; must match its entry in --initial-cluster.", section="Member"
     )
-    data_dir: str = flag(TEXT, "", "Folder for this member's data; empty: ${name}.etcd.")
-    wal_dir: str = flag(TEXT, "", "Separate folder for the Raft log.")
+    data_dir: str = flag(TEXT, "", "Directory for this member's data; empty: ${name}.etcd.")
+    wal_dir: str = flag(TEXT, "", "Separate directory for the Raft log.")
     snapshot_count: int = flag(
         COUNT, 10000, "Applied entries between two Raft snapshots.", zero_is_default=True
     )
@@ -203,7 +203,7 @@ class ServerConfig:
     service_account_dir: str = flag(
         TEXT,
         "/var/run/secrets/kubernetes.io/serviceaccount",
-        "Folder with token, namespace and ca.crt, for --statefulset. Not in etcd.",
+        "Directory with token, namespace and ca.crt, for --statefulset. Not in etcd.",
     )
     allow_partitions: bool = flag(
         BOOLEAN,
@@ -347,7 +347,7 @@ class ServerConfig:
         DURATION,
         5.0,
         "Interval of the downgrade check.",
-        ignored="there is no older storage format",
+        ignored="downgrades are not supported",
     )
     auto_defragment: bool = flag(
         BOOLEAN, False, "Defragment when it is worth it, one member at a time, and disarm NOSPACE."
@@ -366,7 +366,7 @@ class ServerConfig:
 
     @property
     def wal_directory(self) -> str:
-        """The effective folder of the Raft log."""
+        """The effective directory of the Raft log."""
         return self.wal_dir or f"{self.data_directory}/member/wal"
 
     @property

@@ -1,6 +1,6 @@
-"""The kinds of value a flag can have, parsed like in Go's flag package and etcd.
+"""The types of value a flag can have, parsed like in Go's flag package and etcd.
 
-A kind parses text (from the command line or environment) and YAML values. Both raise ValueError with a
+A `ValueType` parses text (from the command line or environment) and YAML values. Both raise ValueError with a
 reason that can follow `invalid value "x" for flag -name: `.
 """
 
@@ -65,7 +65,7 @@ Value = TypeVar("Value")
 
 
 class ValueType(NamedTuple):
-    """One kind of value."""
+    """A type of flag value: its name, and how it is parsed from text and from YAML."""
 
     name: str  # for the help
     from_text: Callable[[str], Any]
@@ -210,7 +210,7 @@ GATES = ValueType("Name=bool,...", features, _LISTED)
 
 
 def choice(*choices: str) -> ValueType:
-    """Returns a kind whose value is one of the given words."""
+    """Returns a value type that accepts only the given words."""
 
     def read(text: str) -> str:
         if text not in choices:

@@ -98,7 +98,10 @@ def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warn
 
 
 def _likely_mistake(content: bytes, error_line: int) -> str:
-    """Looks for what editors and pasting leave behind; the parser may notice it only some lines later."""
+    """Returns advice for a syntax error, by searching the lines up to it for tabs and pasting mistakes.
+
+    The parser may report such a mistake only some lines later.
+    """
     lines = content.decode(errors="replace").split("\n")[:error_line]
     for number, line in reversed(list(enumerate(lines, 1))):
         for pattern, fix in _MISTAKES:
@@ -133,7 +136,10 @@ _Entries = dict[str, tuple[int, yaml.Node]]  # key -> its line and value
 
 
 def _entries(group: yaml.Node, path: str, warnings: Warnings, known: dict[int, _Entries]) -> _Entries:
-    """Returns the keys of a mapping, with those merged by `<<`. `known`: each mapping is read only once."""
+    """Returns the line and value of each key of a mapping, including the keys merged by `<<`.
+
+    `known` caches the results by node, so that each mapping is read only once.
+    """
     if id(group) in known:
         return known[id(group)]
     if not isinstance(group, yaml.MappingNode):

@@ -91,7 +91,10 @@ class Maintenance:
         )
 
     async def _wait_for_compaction(self) -> None:
-        """A running compaction is about to free more space. It cannot go on without room on the disk."""
+        """Waits for a running compaction, which is about to free more space.
+
+        Stops waiting if the disk is full, because the compaction cannot continue then.
+        """
         member, revision = self._member, self._member.keyspace.compact_revision
         if member.keyspace.finished_compaction < revision:
             member.store.is_drop_awaited = True

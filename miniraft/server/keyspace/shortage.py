@@ -1,7 +1,7 @@
-"""Keeps a member whose disk is full running for as long as its log has room.
+"""Keeps a member whose disk is full running for as long as its log has space.
 
 The log's current segment is preallocated, and changes that the keyspace cannot commit stay in memory. So a
-full disk only has to be reported at first. When little of that room is left, the member refuses its clients'
+full disk only has to be reported at first. When little of that space is left, the member refuses its clients'
 puts and keeps the rest for what an operator needs: deletions, compactions, elections. It recovers by itself
 once there is space again. Entries that other members accept still arrive, and may yet make it stop.
 """
@@ -44,12 +44,15 @@ class ShortageWatch:
         self._is_preallocated = is_preallocated
 
     def log_written(self) -> None:
-        """Checks near the end of a segment, because large writes can use up the rest between two ticks."""
+        """Called after each write to the log; runs `check` if the current segment is nearly full.
+
+        Large writes could use up the rest of the segment between two ticks.
+        """
         if self._wal.segment_free_bytes < KEPT_LOG_BYTES:
             self.check()
 
     def check(self) -> None:
-        """Called on every tick."""
+        """Checks the free disk space, updates the member's state and logs a change. Called on every tick."""
         member, of_log = self._member, self._of_log()
         error = of_log or self._committer.shortage
         # It stays full during further attempts to commit, in which nothing is pending.

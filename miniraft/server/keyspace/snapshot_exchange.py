@@ -63,7 +63,7 @@ class SnapshotExchange:
         self._postponed: list[Persist] = []  # until the installation has ended
         self._waiting: tuple[InstallSnapshot, Path] | None = None  # received during an installation
 
-    # Out -----------------------------------------------------------------------------------
+    # Sending -------------------------------------------------------------------------------
     def send(self, messages: list[InstallSnapshot]) -> None:
         """Copies the store and sends a copy with each message, in the background."""
         for message in messages:
@@ -115,7 +115,7 @@ class SnapshotExchange:
         error = "" if is_sent else "the copy could not be made or sent: see the log of that member"
         return peer_pb2.KeyspaceAnswer(error=error).SerializeToString()
 
-    # In ------------------------------------------------------------------------------------
+    # Receiving -----------------------------------------------------------------------------
     def received(self, message: InstallSnapshot, path: Path) -> None:
         """Offers a received snapshot to the member, which decides whether to install it."""
         if self._installing:

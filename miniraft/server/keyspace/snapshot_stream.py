@@ -7,9 +7,9 @@
   the member holds a `CommittedState`, however many commits follow.
 - The file is sent while it is being written. The export does not wait for a slow client, because the store
   must keep all old pages, and cannot grow its map, until the export has finished reading.
-- A backup is needed most when the disk is full. Without ample room for the file, the process writes to a
+- A backup is needed most when the disk is full. Without ample space for the file, the process writes to a
   socket instead, at the client's pace, and a client that stops reading is cut off. Changes that the store had
-  no room to commit are passed to the process too.
+  no space to commit are passed to the process too.
 """
 
 from __future__ import annotations
@@ -131,7 +131,10 @@ async def _from_socket(
 
 
 def _in_small_parts(changes: list[Part]) -> Iterator[Part]:
-    """Serializing a part copies it, and memory may be what the member lacks."""
+    """Splits uncommitted changes into parts of about BLOB_BYTES.
+
+    Serializing a part copies it, and the member may be short of memory.
+    """
     for bucket, values in changes:
         some: dict[bytes, bytes | None] = {}
         some_bytes = 0

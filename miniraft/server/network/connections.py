@@ -157,7 +157,7 @@ class SocketConnection(asyncio.Protocol):
 
     # Timeouts ---------------------------------------------------------------------------------
     def check_timeouts_in(self, seconds: float) -> None:
-        """Schedules the next check for that time, instead of after the usual interval."""
+        """Schedules the next call of `check_timeouts` in `seconds`, in place of the one that is pending."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._loop.call_later(seconds, self.check_timeouts)

@@ -1,12 +1,13 @@
 """Divides the process's file descriptors, so that no kind of connection can take those of another.
 
     the member's own    its files, connections to its peers, the processes that write backups
-    strangers           connections to the peer port that have not said who they are
-    spare               short visits of clients while the regular slots are taken
+    strangers           connections to the peer port that have not identified themselves
+    spare               short-lived client connections, while all regular slots are taken
     regular             client connections
 
 A spare connection is served like any other, so that an operator can still ask for the status, compact or take
-a backup. But it cannot stay: calls without an end are refused, and it gives way to newer connections.
+a backup. But it cannot stay: long-lived calls such as watches are refused, and it is closed when newer
+connections wait for a slot.
 """
 
 from __future__ import annotations
@@ -82,7 +83,10 @@ class Slot:
         self.since_seconds = time.monotonic()
 
     def give_way(self) -> None:
-        """Closes the connection if it has had its time."""
+        """Closes a spare connection that has been open for a while, to free its slot for a newer one.
+
+        The first attempt is graceful. Later it is aborted, unless it is sending a backup.
+        """
         seconds, connection = time.monotonic() - self.since_seconds, self.connection
         if seconds < _VISIT_SECONDS:
             return
@@ -104,7 +108,7 @@ class ClientSlots:
         self._quiet_until_seconds = 0.0
 
     def admit_connection(self) -> bool:
-        """Returns whether a connection may be accepted now. If not, spare ones are asked to give way."""
+        """Returns whether a connection may be accepted now. If not, begins to close older spare ones."""
         shares = Shares.of(self._limit())
         self._promote(shares)
         if sum(slot.descriptors for slot in self._spare) < shares.spare:
@@ -141,7 +145,7 @@ class ClientSlots:
             del self._spare[slot]
 
     def may_stay(self, caller: Caller) -> bool:
-        """Returns whether a connection may begin a call without an end. If not, it is closed gracefully."""
+        """Returns whether a connection may begin a long-lived call. A spare one may not, and is closed."""
         if self._spare:
             self._promote(Shares.of(self._limit()))
         for slot in self._spare:

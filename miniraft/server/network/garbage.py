@@ -25,13 +25,13 @@ def tune_collection() -> None:
 
 
 class Arrivals:
-    """Counts the bytes that may have become garbage, and collects it once they are many."""
+    """Counts received bytes, which may have become garbage, and runs the collector after many of them."""
 
     def __init__(self) -> None:
         self._left_bytes = _allowed_bytes()
 
     def count(self, size_bytes: int) -> None:
-        """May run a full collection."""
+        """Counts received bytes; runs a full garbage collection if enough have arrived since the last."""
         self._left_bytes -= size_bytes
         if self._left_bytes < 0:
             if gc.isenabled():

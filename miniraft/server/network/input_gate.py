@@ -18,7 +18,10 @@ _MAX_HELD_BYTES = 64 * 1024  # from here on, the socket is not read
 
 
 class InputGate:
-    """Holds received bytes until their connection's turn. Invariant: it has a ticket if it holds any."""
+    """Buffers the bytes that a connection has received until the scheduler lets it parse them.
+
+    Invariant: while it holds bytes, it has a ticket in the scheduler's queue.
+    """
 
     __slots__ = ("_client", "_held", "_process", "_scheduler", "_ticket")
 
@@ -35,7 +38,10 @@ class InputGate:
         return len(self._held) >= _MAX_HELD_BYTES
 
     def holds(self, data: bytes) -> bool:
-        """Returns False if the caller may process the bytes now. Otherwise `process` gets them later."""
+        """Buffers `data` and returns True if it has to wait; the `process` callback then gets it later.
+
+        Returns False if the caller may process the data now.
+        """
         scheduler = self._scheduler
         if self._ticket is None:
             if scheduler.clock() < scheduler.open_until or scheduler.may_run():
@@ -45,7 +51,7 @@ class InputGate:
         return True
 
     def take_all(self) -> bytes:
-        """Returns what it holds, which is then not processed."""
+        """Removes and returns the buffered bytes, and leaves the scheduler's queue."""
         if self._ticket is not None:
             self._ticket.remove_callback()
             self._ticket = None

@@ -298,7 +298,7 @@ class Listener:
             self._log_rejection(":".join(map(str, caller[:2])) if caller else "a Unix socket", error)
 
     async def _uses_tls(self, accepted: socket.socket, address: Url) -> bool:
-        """Where an address is served with and without TLS, the client's first byte decides."""
+        """Returns whether a new connection uses TLS. On a port that serves both, its first byte decides."""
         if not any(share_a_socket(address, other) for other in self._addresses):
             return address.is_secure
         await _until_readable(accepted)
@@ -318,7 +318,11 @@ class Listener:
         _log.log(level, text, kind, reason, caller, extra={"cause": tls_cause(error)})
 
     def admits(self, remote: Caller) -> bool:
-        """Whether a client may send requests: with neither a certificate nor a login, anybody could write."""
+        """Whether a client may send requests; logs a refusal.
+
+        With --client-cert-optional, a client without a certificate is refused while authentication is off:
+        otherwise anybody could write.
+        """
         if remote.certificate or not (remote.is_secure and self._needs_certificate) or self.asks_for_login():
             return True
         reason = (
@@ -328,7 +332,7 @@ class Listener:
         return False
 
     def opened(self, connection: AcceptedConnection) -> None:
-        """Called by a new connection."""
+        """Registers a new connection, and aborts the oldest unidentified ones if there are too many."""
         self._connections[connection] = None
         if self.options.max_unidentified_connections:
             unidentified = [other for other in self._connections if other.is_unidentified]
@@ -336,7 +340,7 @@ class Listener:
                 other.transport.abort()
 
     def closed(self, connection: AcceptedConnection) -> None:
-        """Called by a connection that was closed."""
+        """Unregisters a closed connection, and frees its slot."""
         self._connections.pop(connection, None)
         self._shrink(connection.slot, 0)
         if not self._connections:
@@ -344,7 +348,7 @@ class Listener:
 
 
 async def _until_readable(accepted: socket.socket) -> None:
-    """Raises TimeoutError if the client sends nothing, and OSError if the connection is broken."""
+    """Waits for a client's first byte. Raises TimeoutError, and OSError if the connection is broken."""
     with contextlib.suppress(BlockingIOError):
         accepted.recv(1, socket.MSG_PEEK)
         return  # usually so on a busy member, where waiting would cost two turns
@@ -419,7 +423,7 @@ class AcceptedConnection(SocketConnection):
         return data
 
     def release(self) -> None:
-        """Handles the bytes that were held."""
+        """Processes the bytes that arrived while the listener was holding clients back (`is_holding`)."""
         if self._early and not self.transport.is_closing():
             self.data_received(b"")
 
@@ -431,10 +435,11 @@ class AcceptedConnection(SocketConnection):
             self._hasten_tls_close()
 
     def _hasten_tls_close(self) -> None:
-        """Aborts once all is written, because an idle client answers TLS's close only at its next call.
+        """Aborts a closing TLS connection once all its output is written.
 
-        The buffer below TLS is hidden. It is empty if the socket keeps having room; having room once may only
-        mean that the client has just read.
+        An idle client would answer TLS's close_notify only at its next call. The buffer below TLS is hidden.
+        It is empty if the socket stays writable; being writable once may only mean that the client has just
+        read.
         """
         self._checks_while_writable = self._checks_while_writable + 1 if self._is_writable() else 0
         if self._checks_while_writable > _TLS_CLOSE_CHECKS:

@@ -43,7 +43,10 @@ _lock = threading.Lock()  # members in one process may have event loops in diffe
 
 
 def _start(ask: Callable[[str], Any], subject: str) -> Future[Any]:
-    """Returns the lookup that is running or was kept, or else a new one. It fails with an OSError."""
+    """Starts `ask(subject)` in a thread and returns its future, which fails with an OSError.
+
+    If the same lookup is running or its answer is still cached, returns that one instead.
+    """
 
     def run(lookup: _Lookup) -> None:
         try:
@@ -181,7 +184,7 @@ def match_urls(urls: Collection[str], candidates: Sequence[Collection[str]]) -> 
 
 
 async def find_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """`match_urls` for the event loop."""
+    """Runs `match_urls` in a thread, so that its lookups do not block the event loop."""
     return await asyncio.to_thread(match_urls, urls, candidates)
 
 
@@ -195,7 +198,7 @@ def wait_for_match(urls: Collection[str], candidates: Sequence[Collection[str]])
 
 
 async def await_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """`wait_for_match` for the event loop; it can be cancelled."""
+    """Like `wait_for_match`, but does not block the event loop, and can be cancelled."""
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := await find_match(urls, candidates)).unresolved and time.monotonic() < deadline:
         _log_wait(match, deadline)
@@ -217,7 +220,7 @@ def describe_unresolved(match: Match) -> str:
 
 
 def _hosts_by_port(urls: Collection[str]) -> dict[tuple[bool, int] | str, set[str]]:
-    """Groups hosts by what else must be equal. Other URLs, such as sockets, are compared as text."""
+    """Groups the hosts of URLs by (TLS, port). A URL without a host, such as a socket's, is its own key."""
     found: dict[tuple[bool, int] | str, set[str]] = {}
     for text in urls:
         with suppress(ValueError):
@@ -229,7 +232,7 @@ def _hosts_by_port(urls: Collection[str]) -> dict[tuple[bool, int] | str, set[st
 
 
 def _resolve_all(hosts: Collection[str]) -> tuple[dict[str, set[str]], dict[str, str]]:
-    """Returns the spellings of each host, which are itself and its addresses, and the errors."""
+    """Looks up all hosts at once. Returns each host's name and addresses, and the errors, both by host."""
     spellings, errors = {host: {host} for host in hosts}, {}
     deadline = time.monotonic() + LOOKUP_TIMEOUT_SECONDS
     for host, lookup in {host: _start(_forward, host) for host in hosts}.items():

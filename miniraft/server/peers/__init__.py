@@ -11,7 +11,7 @@ commit_notices.py   delays messages that only carry the commit index
 snapshots.py        snapshot transfers
 questions.py        unary requests
 dialing.py          connects to a peer
-finder.py           finds a peer whose name does not lead to it yet
+finder.py           finds a peer whose DNS record is out of date
 address_book.py     the last addresses of peers, and the keys that prove who is at a new one
 diagnosis.py        explains failed connections
 """

@@ -37,9 +37,9 @@ class Contact(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """What a member signs: it has received this challenge at this IP address.
+    """The statement that a member signs to prove its identity: "I have received this challenge at this IP".
 
-    Because of the address, a stranger gains nothing by passing a challenge on to the real member.
+    Because it includes the address, an impostor gains nothing by relaying a challenge to the real member.
     """
 
     cluster_id: int
@@ -97,7 +97,10 @@ class AddressBook:
                 )
 
     def public_key(self, own_urls: Iterable[str]) -> bytes:
-        """Returns this member's public key; a member that cannot move needs none."""
+        """Returns this member's public key, and generates the key pair on first use.
+
+        The key is empty if none of `own_urls` has a host name: such a member cannot change its address.
+        """
         if not self._public_key and any(map(can_move, own_urls)):
             self._private_key = secrets.token_bytes(_KEY_BYTES)
             self._public_key = self._signer().public_key().public_bytes_raw()
@@ -109,7 +112,7 @@ class AddressBook:
         return self._signer().sign(claim.encode()) if self._private_key else b""
 
     def note(self, member_id: int, contact: Contact, members: Container[int]) -> None:
-        """Called when a peer has answered for its listed URL. Forgets all who are not among `members`."""
+        """Records where a peer has answered, and its key. Drops the contacts that are not in `members`."""
         contacts = {known: contact for known, contact in self.contacts.items() if known in members}
         contacts.pop(member_id, None)
         if can_move(contact.url) and len(contact.public_key) == _KEY_BYTES:

@@ -84,11 +84,11 @@ class _Layout:
         self.size, self.unpack_from = body.size, body.unpack_from
 
     def encode_added(self, message: Message) -> bytes:
-        """Returns the message that carries the added fields."""
+        """Returns the extension (number 19) that precedes `message` and carries its newer fields."""
         return self._pack_added(*self._added_of(message))
 
     def decode_added(self, message: Message, encoded: bytes) -> None:
-        """Sets the added fields. A later version may send more of them."""
+        """Sets the newer fields of `message` from its extension (number 19); ignores unknown ones."""
         for name, start in zip(self.added, range(0, len(encoded) - 7, 8), strict=False):
             setattr(message, name, *_U64.unpack_from(encoded, start))
 

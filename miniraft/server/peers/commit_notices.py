@@ -41,7 +41,7 @@ class CommitNotices:
         self._urgent_until = 0.0  # clients wait at followers: send notices immediately
 
     def received(self, messages: Iterable[Message]) -> None:
-        """Looks for requests that followers forward for their clients."""
+        """Stops delaying notices for a second if `messages` has a write or read that a follower forwards."""
         for message in messages:
             if isinstance(message, _FORWARDED):
                 self._urgent_until = self._loop.time() + _URGENT_SECONDS

@@ -76,7 +76,7 @@ def _explain_absence(url: str, host: str, failure: OSError, *, has_worked: bool)
     if has_worked:
         return f"nothing listens at {url} any more"
     if isinstance(failure, FileNotFoundError):
-        return f"{url} does not exist: its member does not listen yet, or runs in another folder"
+        return f"{url} does not exist: its member does not listen yet, or runs in another directory"
     return f"{url} refuses connections: nothing listens there yet, or the URL has the wrong port"
 
 
@@ -122,7 +122,7 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
             weak.remedy,
         )
     if chain_error:
-        trusted = tls.trusted_ca_file or "the system's certificate authorities"
+        trusted = tls.trusted_ca_file or "the system's CAs"
         return Advice(
             Cause(tls_cause(chain_error)),
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "

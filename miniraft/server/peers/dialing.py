@@ -23,7 +23,7 @@ DESCRIBE = "Describe"
 CONFIRM = "Confirm"
 PROVE = "Prove"
 CUT = "Cut"
-CALL_KEY = b"miniraft-call-key"  # metadata of a question: the key of the caller's stream of messages, in hex
+CALL_KEY = b"miniraft-call-key"  # metadata of a unary call: the key of the caller's control stream, in hex
 
 # For both ends. A peer that does not respond for five seconds counts as dead: connections are checked once
 # a second, and the intervals below are measured from one check to another.

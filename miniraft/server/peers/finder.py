@@ -1,9 +1,10 @@
-"""Opens the connection to a peer whose name may not lead to it yet.
+"""Connects to a peer whose DNS record may be out of date.
 
-A restarted pod has a new address, and DNS gives out the old one, or none, for half a minute more. So when the
-name brings no quick answer, two more addresses are tried: where the peer was last reached, and where a call
-in its name comes from. Whoever answers there must prove that it has the peer's key (`address_book.py`) before
-it is told anything. These attempts run beside the one by name, so a stranger cannot delay that one.
+A restarted pod has a new address, and DNS returns the old one, or none, for half a minute more. So if
+connecting by name does not succeed quickly, a search tries two more addresses: the one at which the peer was
+last reached, and the source of any incoming call that claims to be from the peer. Whoever answers there must
+first prove that it has the peer's key (`address_book.py`). Searches run alongside the attempt by name, so an
+impostor cannot delay that attempt.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ if TYPE_CHECKING:
     from miniraft.server.tls.context import TlsOptions
 
 _HEAD_START_SECONDS = 0.3  # of the name over other addresses
-_LOOK_AGAIN_SECONDS = 1.0  # while the addresses of a name are silent
+_RESOLVE_AGAIN_SECONDS = 1.0  # while the addresses of a name are silent
 _PROOF_TIMEOUT_SECONDS = 10.0
 _MAX_SEARCHES = 4  # at a time: anyone can call in a peer's name
 _CHALLENGE_BYTES = 16
 
 
 class Route(NamedTuple):
-    """A connection that was opened for a peer URL."""
+    """An open connection to a peer, its peer URL, and whether it was found by DNS or by a search."""
 
     url: str
     connection: ClientConnection
@@ -62,7 +63,7 @@ class Finder:
         self._interruption: asyncio.Timeout | None = None  # of the attempt by name
 
     async def connect(self, url: str, timeout_seconds: float) -> Route:
-        """Connects by name, unless the peer is found elsewhere first. Raises the errors of `dial`."""
+        """Connects to `url`, unless a search finds the peer first. Raises the errors of `dial`."""
         if self._found is None:
             try:
                 async with asyncio.timeout(None) as self._interruption:
@@ -90,7 +91,10 @@ class Finder:
             self._found = None
 
     async def dial_proven(self, contact: Contact, address: str) -> ClientConnection:
-        """Connects to the peer at `address`. Raises EtcdError, OSError and ValueError if it is not there."""
+        """Connects to `address`, and has whoever answers prove that it has the peer's key.
+
+        Raises EtcdError, OSError or ValueError if the connection or the proof fails.
+        """
         claim = Claim(self._local.cluster_id, self._member_id, address, secrets.token_bytes(_CHALLENGE_BYTES))
         question = peer_pb2.ProveRequest(challenge=claim.challenge).SerializeToString()
         async with asyncio.timeout(_PROOF_TIMEOUT_SECONDS):
@@ -132,9 +136,12 @@ class Finder:
                 watching.cancel()
 
     async def _expire_if_moved(self, url: str, limit: asyncio.Timeout) -> None:
-        """Nothing answers at an address that was given up, not even with a refusal."""
+        """Ends the attempt under `limit` as soon as DNS returns other addresses for the host of `url`.
+
+        An address that was given up does not even refuse connections, so the attempt would have to time out.
+        """
         while can_move(url):
-            await asyncio.sleep(_LOOK_AGAIN_SECONDS)
+            await asyncio.sleep(_RESOLVE_AGAIN_SECONDS)
             addresses = dict(await addresses_of(parse_url(url.rstrip("/")).host))
             if addresses and self._resolved.isdisjoint(addresses):
                 _expire(limit)

@@ -75,12 +75,12 @@ class Refused(CallError):
 
     @classmethod
     def of(cls, verdict: Verdict) -> Refused:
-        """Returns the refusal for a difference between two members."""
+        """Returns the refusal for a verdict that two members must not talk."""
         return cls(RefusalKind(verdict.difference), verdict.text)
 
     @classmethod
     def cut(cls) -> Refused:
-        """Returns the refusal for a peer that is cut off. It says nothing about this member."""
+        """Returns the refusal for a peer whose link was cut on request. It reveals nothing else."""
         return cls(RefusalKind.CUT, "the link is cut on request (--allow-partitions)")
 
     @classmethod
@@ -94,7 +94,10 @@ class Refused(CallError):
 
 
 def _with_fix_marked(error: CallError) -> str:
-    """Returns a peer's message with its remedy marked as such. Releases up to 0.9 do not say where it is."""
+    """Returns a peer's error message as an `Advice`, split into cause and fix where its metadata says.
+
+    Releases up to 0.9 do not send that position; their message is returned unchanged.
+    """
     text, length = error.message, dict(error.metadata).get(_EVIDENCE_KEY, b"")[:9]
     end = int(length) if length.isdigit() else len(text)
     fix = text[end:].lstrip(".:; ")
@@ -105,7 +108,7 @@ def _never_removed(_member_id: int) -> bool:
     return False
 
 
-def _carry_on(_member_id: int, _verdict: Verdict) -> None:
+def _ignore_verdict(_member_id: int, _verdict: Verdict) -> None:
     pass
 
 
@@ -121,15 +124,19 @@ class LocalMember:
     peers: dict[int, MemberInfo] = field(default_factory=dict)
     call_keys: set[bytes] = field(default_factory=set)  # of the calls it is making, for `Confirm`
     recognition: Recognition | None = None  # None: it presents itself as a member of an earlier release
-    on_turned_away: Callable[[int, Verdict], None] = _carry_on  # by this peer; set by the transport
+    on_turned_away: Callable[[int, Verdict], None] = (
+        _ignore_verdict  # gets the peer's id; set by the transport
+    )
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
-    other_urls: dict[int, tuple[str, ...]] = field(
-        default_factory=dict
-    )  # of peers: `member/identity/new_address.py`
+    # Further URLs at which to try peers, by id: see `member/identity/new_address.py`
+    other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)
     address_book: AddressBook = field(default_factory=AddressBook)
 
     def introduction(self, receiver_id: int, peer_urls: Iterable[str] = ()) -> peer_pb2.Introduction | None:
-        """Returns this member's introduction for another, which advertises these URLs."""
+        """Returns this member's introduction for the peer `receiver_id`; None without `recognition`.
+
+        `peer_urls` are those that the peer advertises. They determine which member is expected there.
+        """
         if self.recognition is None:
             return None
         urls = set(peer_urls)
@@ -289,7 +296,10 @@ async def check_certificate(tls: TlsOptions, caller: Caller, hosts: Iterable[str
 
 
 async def _unresolved(names: CertificateNames) -> str:
-    """Returns a name that has no address now, as while a container joins or leaves its network, or ""."""
+    """Returns the first DNS name of a certificate that does not resolve, or "".
+
+    That happens for a moment while a container joins or leaves its network.
+    """
     hosts = [name for name in names.dns_names if not name.startswith("*.")]
     found = await asyncio.gather(*map(addresses_of, hosts))
     return next((host for host, addresses in zip(hosts, found, strict=True) if not addresses), "")

@@ -1,4 +1,4 @@
-"""The introductions of `member/identity/introduction.py` as the peer API carries them."""
+"""Converts the introductions of `member/identity/introduction.py` to and from the peer API's messages."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _MAX_NAME_LENGTH = 100
 
 
 def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introduction:
-    """Returns the message for a member."""
+    """Converts an introduction to protobuf. If records have to be dropped, the receiver's is kept."""
     records = sorted(introduction.records, key=lambda record: record.member_id != receiver_id)
     directory, log = introduction.directory, introduction.log
     fingerprints = [peer_pb2.EntryFingerprint(**fingerprint._asdict()) for fingerprint in log.fingerprints]
@@ -116,7 +116,7 @@ def describe(member: Member, introduction: peer_pb2.Introduction | None) -> peer
 
 
 def in_description(description: peer_pb2.DescribeReply) -> Introduction:
-    """Returns the introduction of a member that has described itself. It lists all members."""
+    """Returns the introduction in a DescribeReply, with the records of all members that the reply lists."""
     introduction = Introduction(description.cluster_id, description.member_id, description.member_name)
     if description.HasField("introduction"):
         introduction = _decode(description.introduction)
@@ -142,7 +142,7 @@ def members_in(description: peer_pb2.DescribeReply) -> tuple[MemberInfo, ...]:
 
 
 def as_metadata(message: peer_pb2.Introduction) -> tuple[bytes, bytes]:
-    """Returns the trailing metadata of a refusal."""
+    """Encodes an introduction as a trailing metadata entry, to be sent with a refusal."""
     return _METADATA_KEY, base64.b64encode(message.SerializeToString())
 
 

@@ -79,14 +79,14 @@ MAX_CONNECT_TIMEOUT_SECONDS = 10.0
 _MIN_PAUSE_SECONDS = 0.02  # between two attempts, however often the peer seems to call
 _INITIAL_BACKOFF_SECONDS = 0.05  # doubled after each attempt
 _MAX_BACKOFF_SECONDS = 1.0
-# While a peer is down or starting, attempts are cheap. A member that starts alone, empty or on an old copy,
-# waits about this long for a call, before it serves clients as a cluster of its own.
+# While a peer is down or starting, attempts are cheap. A member that starts alone, with an empty or stale
+# data directory, waits about this long for a call before it serves clients as a cluster of its own.
 MAX_PAUSE_WHILE_DOWN_SECONDS = 0.2
 _MAX_REPEATS = 10  # of an attempt at a URL that answers, before the peer's next URL has its turn
 _MAX_EARLY_BYTES = 4 * 1024 * 1024  # buffered while connecting
 _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
-# How long a peer's address counts after it has refused a call. Two members that cannot check each other's
-# certificates by DNS would otherwise have to call at the same instant.
+# How long `host_at` remembers the address of a peer that has refused a call. Two members that cannot check
+# each other's certificates by DNS would otherwise have to call at the same instant.
 _REFUSED_SECONDS = 10.0
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
 _DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
@@ -176,13 +176,19 @@ class PeerLink:
 
     # Addresses ------------------------------------------------------------------------------
     def look_at(self, address: str, advertised_urls: Container[str]) -> None:
-        """Called for a call in the peer's name from `address`."""
+        """Tries to reach the peer at `address`, from which a call that claims to be the peer's has come.
+
+        Does nothing while the link is connected, or if the caller does not advertise the peer's known URL.
+        """
         contact = self._contact
         if self._stream is None and address and contact is not None and contact.url in advertised_urls:
             self._finder.search(contact, address)
 
     def host_at(self, address: str) -> str:
-        """Returns the host of the peer's listed URL if that leads to `address`, or ""."""
+        """Returns the host name in the peer's URL if this link has reached the peer at the IP `address`.
+
+        Otherwise returns "". The certificate of a caller from that address may then name that host.
+        """
         route = self._route or (self._refused_route if time.monotonic() < self._refused_until else None)
         if route is None or route.connection.remote.host != address or route.url not in self._listed_urls:
             return ""
@@ -199,7 +205,7 @@ class PeerLink:
 
     @property
     def _contact(self) -> Contact | None:
-        """What is known of the peer from an earlier connection, unless its URL has changed since."""
+        """The peer's address and key from an earlier connection; None if its URL has changed since."""
         contact = self._local.address_book.contacts.get(self.peer.id)
         return contact if contact is not None and contact.url in self._listed_urls else None
 
@@ -292,7 +298,7 @@ class PeerLink:
                 self._handle_disconnect(connection, failure)
             if self._control.clear() + self._bulk.clear():
                 self._report_lost_messages()
-            if self._is_called_back_in_vain(connection, failure):
+            if self._is_one_way(connection, failure):
                 self._warn_of_blocked_port(url)
             else:
                 await self._handle_failure(url, failure, was_connected=was_connected)
@@ -340,7 +346,7 @@ class PeerLink:
         return ConnectionResetError("the peer ended the stream")
 
     async def _recognise(self, hello: peer_pb2.Hello, connection: ClientConnection, url: str) -> None:
-        """Raises Refused if no message may be sent to the peer that has answered."""
+        """Checks the introduction in the peer's Hello. Raises Refused if the two members must not talk."""
         peer = introductions.in_hello(hello)
         if not peer.directory.id and not self._local.directory.is_established:
             # An earlier release does not check whether it knows this member from before, but it can be asked.
@@ -458,8 +464,12 @@ class PeerLink:
             self._events.on_disconnected(self.peer.id)
         self._report_unreachable()
 
-    def _is_called_back_in_vain(self, connection: ClientConnection | None, failure: Exception) -> bool:
-        """Records a failed attempt; returns whether the peer has long been up without confirming a call."""
+    def _is_one_way(self, connection: ClientConnection | None, failure: Exception) -> bool:
+        """Records a failed attempt; returns whether the connection seems to work in one direction only.
+
+        That is so if the peer has answered for several seconds, but could never confirm the call by
+        calling this member back.
+        """
         if connection is None or not connection.http.has_preface or not _is_unconfirmed(failure):
             self._unconfirmed_since = math.inf
             return False
@@ -492,7 +502,8 @@ class PeerLink:
                     peer=self.name,
                 )
         elif isinstance(failure, Refused):
-            # An old copy is refused only once: then it knows. So is a Hello that was slow to arrive.
+            # Log a stale directory only if it is refused twice. After the first refusal it knows, and
+            # recovers; a Hello that was slow to arrive is also refused once.
             if failure.kind is not RefusalKind.STALE_DIRECTORY or earlier is RefusalKind.STALE_DIRECTORY:
                 level = "debug" if failure.kind in TRANSIENT else "error"
                 self._log(
@@ -504,7 +515,7 @@ class PeerLink:
                 )
             if peer := introductions.in_metadata(failure.metadata):
                 self._meet(peer, url)
-            elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_earlier_release(url):
+            elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_removal_report(url):
                 self._events.on_removed(self.peer.id, failure.message)
         elif was_connected:
             self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
@@ -521,20 +532,27 @@ class PeerLink:
             )
 
     def _is_diagnosis_due(self, failure: Exception) -> bool:
-        """A new mistake in TLS is explained at once: the last line may only have said the peer is down."""
+        """Returns whether to diagnose a failed connection now, which is expensive and so rate-limited.
+
+        A new kind of TLS error is diagnosed at once: the last log line may only have said the peer is down.
+        """
         cause = tls_cause(failure)
         if cause != UNEXPLAINED_HANDSHAKE and cause not in self._tls_causes:
             self._tls_causes.add(cause)
             return True
         return time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS
 
-    def _believes_earlier_release(self, url: str) -> bool:
-        """Whether a peer without an introduction has this member's history: it knows no lineages."""
+    def _believes_removal_report(self, url: str) -> bool:
+        """Whether to believe a peer of an earlier release that reports this member's removal.
+
+        Such a peer sends no introduction, so it could be left over from before a restore. It is believed
+        only at its listed URL, and only if this member was never restored.
+        """
         local = self._local
         return url in self.peer.peer_urls and not local.directory.lineage and not self.peer.directory_id
 
     def _warn(self, cause: str, message: str) -> None:
-        """Logs a fault of a link that is connected, unless it was logged recently."""
+        """Logs a warning about a link that is connected, unless the same cause was logged recently."""
         now = time.monotonic()
         if now - self._warned_at.get(cause, -math.inf) >= _LOG_AGAIN_SECONDS:
             self._warned_at[cause] = now

@@ -36,7 +36,7 @@ def open_page(exchange: Exchange, describe: Callable[[], peer_pb2.DescribeReply]
 
 
 class _Request:
-    """Reads no body, so that flow control stops a caller who sends one."""
+    """Ignores the body of a request, so that flow control stops a caller who sends one."""
 
     def __init__(self, task: asyncio.Task[None]) -> None:
         self._task = task

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 async def ask(
     connection: ClientConnection, question: str, encoded: bytes, timeout_ms: int, metadata: Headers = ()
 ) -> bytes:
-    """Sends a request and returns the answer. `question` is a method in proto/miniraft/pb/peer.proto.
+    """Makes a unary call to a peer and returns the response. Raises PeerUnreachableError.
 
-    Raises PeerUnreachableError.
+    `question` is the name of a method in proto/miniraft/pb/peer.proto, and `encoded` its request.
     """
     try:
         return await connection.ask(SERVICE + question, encoded, timeout_ms, metadata)

@@ -63,9 +63,9 @@ if TYPE_CHECKING:
 
 _QUESTIONS = (ASK_LEASES, ASK_SPACE, CHECK_LEARNER, HASH_KEYSPACE, SEND_KEYSPACE)
 _HELLO_SECONDS = 5.0  # for the first message of a call
-# The cost of a call on a connection without an identified member, which may spend 1000 a second: 20 calls.
+# What a call adds to the abuse score of an unidentified connection. The limit is 1000 a second: 20 calls.
 # Confirm costs less: while callers impersonate a member, its peers ask that member often.
-_OFFENCE, _OFFENCE_OF_CONFIRM = 50, 5
+_CALL_ABUSE_COST, _CONFIRM_ABUSE_COST = 50, 5
 _LOG_INTERVAL_SECONDS = 1.0  # between two log lines about refused calls
 _NO_KEY = "send the secret of --partition-key-file as the token, or call Observer.Cut on a client port"
 
@@ -117,8 +117,8 @@ class PeerServer(Application):
             if connection.max_message_bytes < QUESTION_BYTES:
                 connection.allow_messages(QUESTION_BYTES)
         elif connection.session is None:
-            offence = _OFFENCE_OF_CONFIRM if head.path == SERVICE + CONFIRM else _OFFENCE
-            connection.count_abuse("too many calls before identification as a member", offence)
+            cost = _CONFIRM_ABUSE_COST if head.path == SERVICE + CONFIRM else _CALL_ABUSE_COST
+            connection.count_abuse("too many calls before identification as a member", cost)
         if not is_grpc(head.header(b"content-type")):
             exchange = Http2Exchange(connection, stream_id, head)
             self.open_exchange(exchange)
@@ -138,7 +138,7 @@ class PeerServer(Application):
             call.end(Code.UNAVAILABLE, "the member is shutting down")
 
     def end_calls_except(self, members: Container[int], refusal: Refused | None = None) -> None:
-        """Ends the calls of all members but these, by default because they were removed."""
+        """Ends the calls of all callers that are not in `members`, with `refusal` or else as removed."""
         error = refusal or CallError(Code.ABORTED, "the member was removed from the member list")
         for (_, member_id), call in list(self._calls.items()):
             if member_id not in members:
@@ -178,16 +178,16 @@ class PeerServer(Application):
         return transport, opening
 
     def _stream_with_key(self, call_key: bytes) -> peer_pb2.Hello | None:
-        """Returns the Hello of the open stream of messages that has this secret."""
+        """Returns the Hello of the open control stream whose secret is `call_key`, or None."""
         for call, hello in self._hellos.items():
             if call.is_writable and hello.call_key and hmac.compare_digest(call_key, hello.call_key):
                 return hello
         return None
 
     def _has_members_key(self, head: RequestHead) -> bool:
-        """Whether a call is a member's, on whichever connection a proxy has put it.
+        """Whether a call's metadata has the secret of an open control stream, so that it is from a member.
 
-        That identifies the call, and not the connection: the proxy may use it for another caller next.
+        That identifies only the call, not its connection, which a proxy may share with other callers.
         """
         try:
             call_key = bytes.fromhex((head.header(CALL_KEY) or b"").decode())
@@ -209,7 +209,7 @@ class PeerServer(Application):
     def _log_refusal(self, refusal: Refused, hello: peer_pb2.Hello, host: str) -> None:
         """Logs a refusal, rate-limited so that callers cannot flood the log."""
         level, now = "debug", time.monotonic()
-        # An old copy says so itself, and a Hello that was slow to arrive only looks like one.
+        # A member with a stale directory logs that itself, and a delayed Hello only looks stale.
         if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.STALE_DIRECTORY:
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return
@@ -270,7 +270,7 @@ class PeerServer(Application):
             await _receive_batches(call, transport, hello, peer_pb2.MessageStreamReply())
 
     async def _receive_snapshot(self, call: ServedCall) -> None:
-        """Receives a snapshot into a file and passes that on."""
+        """Receives a snapshot into a file, and reports the file with `on_snapshot_received`."""
         transport, opening = await self._admit(call, peer_pb2.SnapshotChunk)
         sender = opening.hello.member_id
         if not opening.HasField("snapshot"):
@@ -345,7 +345,10 @@ class PeerServer(Application):
         call.send_message(peer_pb2.ConfirmReply(is_own=is_own).SerializeToString())
 
     async def _answer_prove(self, call: ServedCall) -> None:
-        """The caller may have moved too, so its address is not checked; the answer gives nothing away."""
+        """Signs a caller's challenge, to prove that this member is the one at the address that was called.
+
+        The caller may have moved too, so its own address is not checked; the signature reveals nothing.
+        """
         try:
             challenge = peer_pb2.ProveRequest.FromString(await call.read() or b"").challenge
         except DecodeError as error:

@@ -66,7 +66,7 @@ class PeerEvents:
         """Called when a peer reports that this member was removed from the cluster."""
 
     def on_turned_away(self, text: str) -> None:
-        """Called when a peer shows that this member must not take part with its data directory."""
+        """Called when a peer's introduction shows that this member must stop because of its directory."""
 
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
         """Called when the data of a snapshot is complete and synced in the file `path`."""
@@ -150,10 +150,10 @@ class PeerTransport:
         self._server.end_calls_except(links)
 
     def cut(self, member_ids: frozenset[int]) -> None:
-        """Loses everything between this member and these peers, and heals the links to all others.
+        """Simulates a partition: cuts the links to these peers, and restores those to all others.
 
-        Their calls are refused in a way that they take neither for the end of this process, which would
-        shorten an election, nor for a fault. So Raft sees on both sides what a broken network shows it.
+        The peers' calls get a refusal that they take neither for the end of this process, which would
+        shorten an election, nor for an error. So on both sides Raft sees what a broken network would show.
         """
         healed, self._cut_off = self._cut_off - member_ids, member_ids
         for member_id in member_ids & self._links.keys():
@@ -215,7 +215,7 @@ class PeerTransport:
             link.flush()
 
     def received(self, sender: int, messages: list[Message]) -> None:
-        """Called with messages from a peer that has identified itself."""
+        """Passes on the messages of an identified peer, if it is in the member list or is trusted."""
         if sender in self.local.peers or self.events.trusts(sender):
             self._notices.received(messages)
             self.events.on_messages(messages)
@@ -235,7 +235,7 @@ class PeerTransport:
 
     # Callers --------------------------------------------------------------------------------
     def note_call(self, hello: peer_pb2.Hello, address: str) -> None:
-        """Called for a Hello that is not checked yet: the peer that it names may be at this address now."""
+        """Takes the source `address` of an unverified Hello as a hint of where the peer that it names is."""
         if hello.cluster_id == self.local.cluster_id and (link := self._links.get(hello.member_id)):
             link.look_at(address, hello.peer_urls)
 
@@ -279,7 +279,7 @@ class PeerTransport:
         raise Refused(RefusalKind.UNCONFIRMED, f"the call of {caller} is not confirmed: {reason}")
 
     def _use_claims(self, hello: peer_pb2.Hello) -> None:
-        """Adds the URLs that the caller claims, and opens a link if it is not in the member list."""
+        """Has the link to the caller also try the URLs in its Hello; opens a link if there is none."""
         urls = tuple(url for url in hello.peer_urls[:_MAX_CLAIMED_URLS] if url not in self.local.peer_urls)
         link = self._links.get(hello.member_id)
         if link is None and urls:

@@ -40,7 +40,7 @@ _BY_END_OF_REASON = {
 
 
 def with_system_cause(message: str, error: BaseException | None) -> str:
-    """Gives a message that has no cause that of the system error behind it, if there is one."""
+    """Adds a cause id to `message`, from the errno of the OSError behind `error`, unless it has one."""
     while error is not None and not (isinstance(error, OSError) and error.errno):
         error = error.__cause__ or error.__context__
     if split(message).cause or not isinstance(error, OSError) or error.errno not in _BY_ERRNO:

@@ -64,13 +64,16 @@ class LogEvent(NamedTuple):
 def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
     """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
     if _logger.isEnabledFor(LEVELS[level]):
-        _logger.log(LEVELS[level], _taken_apart(LogEvent(level, message, fields, brief)), stacklevel=2)
+        _logger.log(
+            LEVELS[level], _with_advice_in_fields(LogEvent(level, message, fields, brief)), stacklevel=2
+        )
 
 
-def _taken_apart(given: LogEvent) -> LogEvent:
-    """Moves the cause and the remedy of each `Advice` to the fields `cause` and `fix`, in the user's words.
+def _with_advice_in_fields(given: LogEvent) -> LogEvent:
+    """Returns the event with the cause and remedy of each `Advice` moved to the fields `cause` and `fix`.
 
-    Such a cause replaces the caller's: the code that has found the fault knows more than the code that logs.
+    Texts are translated by the `Words` in use. The cause of an `Advice` replaces the caller's, because the
+    code that found the problem knows more than the code that logs it.
     """
     fields = dict(given.fields)
     fixes = [_words.say(fields.pop("fix", ""))]
@@ -94,7 +97,7 @@ def _taken_apart(given: LogEvent) -> LogEvent:
 
 
 def use_words(words: Words) -> None:
-    """Sets the words in which the whole process gives advice."""
+    """Sets how the advice in all log lines names settings and tasks, for instance as a chart's values."""
     global _words  # noqa: PLW0603 (like the outputs, they belong to the process)
     _words = words
 
@@ -147,7 +150,7 @@ def set_level(level: str) -> None:
 
 
 def _apply_level(level: str) -> None:
-    """Applies the level to this program's events; libraries log at least warnings only."""
+    """Sets the log level of this program. Libraries log nothing below warnings, whatever the level."""
     _logger.setLevel(LEVELS[level])
     logging.root.setLevel(max(LEVELS[level], logging.WARNING))
 

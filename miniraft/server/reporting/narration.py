@@ -110,7 +110,7 @@ class Reporter:
 
 
 def _is_detail(seen: Observation, before: Observation | None, own_id: int) -> bool:
-    """Whether another line, of this member or of the candidate, says as much."""
+    """Whether to log an observation only at level debug, because another line has the same information."""
     if isinstance(seen, VoteReceived):
         return seen.voter == own_id
     if isinstance(seen, VoteCast):
@@ -129,7 +129,7 @@ def log_purged(removed: list[str]) -> None:
 
 
 def disk_failure(what: str, error: Exception) -> str:
-    """Returns why a member stops that cannot write its log or keyspace, and what to do."""
+    """Returns the message and remedy for a member that stops because it cannot write its log or keyspace."""
     is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
     remedy = "the disk is full: free some space" if is_full else "check the disk"
     message = Advice(
@@ -243,7 +243,10 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
 
 # The quota ------------------------------------------------------------------------------------
 class _Steps:
-    """The steps on the way to a quota. Each is reported once, and again after space was freed."""
+    """Tracks which warning thresholds (80 % and 90 % of a quota) a size has reached.
+
+    Each step is reported once, and again only after space was freed.
+    """
 
     def __init__(self, quota_bytes: int) -> None:
         """`quota_bytes`: zero or negative for no quota."""
@@ -313,5 +316,5 @@ class UncompressedWatch(_Steps):
         )
 
     def is_nearly_full(self, size_bytes: int) -> bool:
-        """Whether the size is at the first step or beyond."""
+        """Whether the size has reached the lowest warning threshold of the quota."""
         return 0 < self._quota_bytes * min(_QUOTA_STEPS) <= 100 * size_bytes

@@ -1,4 +1,4 @@
-"""Opens the log and the keyspace of a member, or creates them for the place that its `Placement` finds.
+"""Opens the log and the keyspace of a member, or creates them as its `Placement` decides.
 
 With --force-new-cluster, a member that has a log continues alone, if the others are really gone.
 """

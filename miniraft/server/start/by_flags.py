@@ -58,7 +58,7 @@ _JOIN_PAUSE_SECONDS = 0.5
 
 
 class ByFlags(Placement):
-    """See the table above."""
+    """The placement without --self-heal: bootstraps or joins as the module's table says."""
 
     _config: ServerConfig  # both set by `begin_run`
     _tls: TlsOptions
@@ -157,7 +157,7 @@ async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
 async def _running_peers(
     first: FirstState, tls: TlsOptions
 ) -> list[tuple[Introduction, Sequence[MemberInfo]]]:
-    """Returns what answers at the other addresses of a new cluster, each with its member list."""
+    """Returns the introduction and member list of each other initial member that is already running."""
     others = [member for member in first.members if member.id != first.member_id]
     answers = await asyncio.gather(*(describe_running(member.peer_urls, tls) for member in others))
     return [
@@ -178,11 +178,12 @@ async def describe_running(urls: Sequence[str], tls: TlsOptions) -> peer_pb2.Des
 
 
 async def _find_cluster(
-    config: ServerConfig, tls: TlsOptions, is_wanted: Callable[[peer_pb2.DescribeReply], Awaitable[bool]]
+    config: ServerConfig, tls: TlsOptions, is_preferred: Callable[[peer_pb2.DescribeReply], Awaitable[bool]]
 ) -> peer_pb2.DescribeReply:
-    """Asks the other members of --initial-cluster until one knows its cluster.
+    """Asks the other members of --initial-cluster until one describes a running cluster; returns that.
 
-    An answer that `is_wanted` is preferred: another one may be from a follower that lags, or from a stranger.
+    An answer for which `is_preferred` is true wins: others may be from a lagging follower or another cluster.
+    Raises BootstrapError after a timeout.
     """
     urls = other_urls(config)
     if not urls:
@@ -205,7 +206,7 @@ async def _find_cluster(
                 answers[url] = str(error)
                 continue
             if description.bootstrapped:
-                if await is_wanted(description):
+                if await is_preferred(description):
                     return description
                 known = description
             answers[url] = f"{url} is still starting and does not know its cluster yet"

@@ -1,4 +1,8 @@
-"""The client listeners of one member: bound early, serving viewers soon, and all once the member is ready."""
+"""The client listeners of one member.
+
+They are bound first, then serve only viewers (such as `miniraft view`), and serve all clients once the member
+is ready.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,10 @@ class ClientListeners:
             self._bind_health_socket(path)
 
     def _bind_health_socket(self, path: str) -> None:
-        """A member can serve without it, as the second member in one container must."""
+        """Binds the Unix socket for the container's health check; only warns if that fails.
+
+        A second member in the same container finds the socket in use, and must still start.
+        """
         try:
             listener = self._listener([f"unix://{path}"], HEALTH_VARIABLE)
             listener.bind()

@@ -1,15 +1,15 @@
 """Self-healing under docker-compose.yml: one cluster, which has n4 and n5 while Compose has their containers.
 
 Flags cannot define the size, because `up n1` gives new flags to one container only. So the members share a
-folder, with one file for each optional member:
+directory, with one file for each optional member:
 
     n4 starts                 it locks its file, and writes its peer URL into it: the leader adds n4
     n4 is killed              the lock ends, but the URL stays: n4 remains a voter
     `up` with only one file   Compose deletes n4's container, and the service `certs` empties every file that
                               is not locked: the leader removes n4
 
-`up n1` leaves n4 running, so its file stays locked and the cluster keeps five members. The files only say
-what is wanted. Each change goes through Raft, and n1, n2 and n3 are a majority at either size.
+`up n1` leaves n4 running, so its file stays locked and the cluster keeps five members. The files only define
+the desired members. Each change goes through Raft, and n1, n2 and n3 are a majority at either size.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ OPTIONAL_MEMBERS = ("n4", "n5")
 
 
 class ComposeHeal(SelfHeal):
-    """--self-heal for a member that shares the folder `shared` with the others."""
+    """--self-heal for a member that shares the directory `shared` with the others."""
 
     def __init__(self, config: ServerConfig, shared: Path) -> None:
         super().__init__(config)

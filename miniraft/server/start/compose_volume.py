@@ -1,8 +1,8 @@
 """Opens a Compose volume of release 0.8.0 or earlier, which may hold two clusters: `data/` and `five/`.
 
 All members must continue the same one. The first to start picks the one that it wrote last, and records that
-in the shared folder. If that is `five/`, each member renames its `data/` to `three/`, and `five/` to `data/`.
-A start after a crash finishes the renames. Nothing is deleted.
+in the shared directory. If that is `five/`, each member renames its `data/` to `three/`, and `five/` to
+`data/`. A start after a crash finishes the renames. Nothing is deleted.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _MANUAL = "docs/operating/upgrade.md#compose-volumes"
 
 
 async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> None:
-    """Puts the cluster that continues into `data`. Raises OSError.
+    """Renames directories so that `data` holds the cluster that the members have chosen. Raises OSError.
 
     `may_decide`: False for n4 and n5, which have never seen the three-member cluster.
     """
@@ -52,7 +52,7 @@ async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> Non
 
 
 async def _wait_for(choice: Path) -> None:
-    if not choice.is_symlink():  # noqa: ASYNC240 (a local folder)
+    if not choice.is_symlink():  # noqa: ASYNC240 (a local directory)
         log.event("info", f"waiting for n1, n2 or n3 to choose between data/ and five/: see {_MANUAL}")
     while not choice.is_symlink():  # noqa: ASYNC110, ASYNC240 (another container creates it)
         await asyncio.sleep(_POLL_SECONDS)

@@ -1,4 +1,4 @@
-"""Warns of what will trouble a member later, while there is time to mend it."""
+"""Warns of what will trouble a member later, while there is time to fix it."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _QUOTA_SHARE: Final = 0.1
 
 
 class Keyspace(NamedTuple):
-    """What the check of the history looks at."""
+    """The revisions and the size of the keyspace at one moment, for `check_history`."""
 
     revision: int
     compact_revision: int
@@ -52,7 +52,7 @@ class EarlyWarnings:
         self._history_due = math.inf
 
     async def run(self, member: Member) -> None:
-        """Checks until it is cancelled."""
+        """Checks the history and the certificates once a minute, until it is cancelled."""
         self.read_certificates()  # the start has warned of them
         while True:
             keyspace = member.keyspace
@@ -88,7 +88,7 @@ class EarlyWarnings:
             )
 
     def read_certificates(self) -> None:
-        """Reads the files again, because they may be replaced while the member runs."""
+        """Reads when each certificate file expires. Repeated, because files may be replaced at any time."""
         config = self._config
         own = (config.cert_file, config.peer_cert_file, config.peer_client_cert_file)
         for file in filter(None, (*own, config.trusted_ca_file, config.peer_trusted_ca_file)):
@@ -98,7 +98,7 @@ class EarlyWarnings:
             with suppress(OSError, ValueError, x509.InvalidVersion), catch_warnings(action="ignore"):
                 found = x509.load_pem_x509_certificates(read_named_file(file))
                 ends = [certificate.not_valid_after_utc.timestamp() for certificate in found]
-                # An old authority may stay in its file beside the new one.
+                # An old CA may stay in its file beside the new one.
                 self._expiries[file] = ends[0] if file in own else max(ends)
 
     def check_certificates(self, unix_seconds: float) -> None:

@@ -37,7 +37,7 @@ class Kubernetes:
         return self._ask("GET", resource, name)
 
     def delete(self, resource: str, name: str, uid: str) -> bool:
-        """Returns False if the object is gone, or another one has its name by now."""
+        """Deletes the object with this name and uid; returns False if it is gone or has been replaced."""
         return self._ask("DELETE", resource, name, json.dumps({"preconditions": {"uid": uid}})) is not None
 
     def get_namespace(self) -> str | None:
@@ -74,7 +74,7 @@ class Kubernetes:
         raise KubernetesError(problem)
 
     def _read_account(self) -> tuple[str, str, ssl.SSLContext]:
-        """For each request, because the token is rotated."""
+        """Returns the service account's token, namespace and TLS context. Not cached: the token rotates."""
         account = self._account
         try:
             token, namespace = ((account / file).read_text().strip() for file in ("token", "namespace"))

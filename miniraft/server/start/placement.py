@@ -1,7 +1,8 @@
-"""How a member comes to belong to a cluster. A process has one `Placement`, which its flags choose.
+"""How a member comes to belong to a cluster: it bootstraps one, joins one, or resumes with its data.
 
-`by_flags.py` is etcd's way, and `self_heal.py` that of --self-heal. Both decide; `bootstrap.py` then writes
-the data directory.
+A process has one `Placement`, chosen by its flags: `by_flags.py` is etcd's way, and `self_heal.py` that of
+--self-heal. Both only decide; `bootstrap.py` then writes the data directory. A run is one start of the member
+within the process: a member that has to rejoin, or to replace its keyspace, runs again without exiting.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Bootstrap(NamedTuple):
 
 
 class Join(NamedTuple):
-    """The member takes the place that a running cluster has for it."""
+    """The member joins a running cluster, which lists it as `own`."""
 
     own: MemberInfo
     cluster_id: int
@@ -41,7 +42,7 @@ class Join(NamedTuple):
 
 
 class DisownedError(Exception):
-    """The start has ended because the data directory has to be set aside, which needs it closed."""
+    """Ends a start so that the data directory can be closed and its contents set aside (`set_aside`)."""
 
     def __init__(self, *, has_data: bool) -> None:
         super().__init__()
@@ -49,9 +50,9 @@ class DisownedError(Exception):
 
 
 class Placement(ABC):
-    """Outlives the runs of a member in one process. The methods are in the order in which a run calls them.
+    """Decides how a member gets into its cluster. One object serves all runs of the member in a process.
 
-    Their defaults are those of a member that has nothing more to do once it has found its cluster.
+    The methods are in the order in which a run calls them. By default, the optional ones do nothing.
     """
 
     ignores_flags_at_restart = True  # the --initial-cluster flags
@@ -61,7 +62,7 @@ class Placement(ABC):
 
     @property
     def is_empty(self) -> bool:
-        """Whether to tell peers that this member has no log, and waits for a leader to give it a place."""
+        """Whether to tell peers that this member has no log, and waits for a leader to add it."""
         return False
 
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:  # noqa: B027 (optional)
@@ -76,15 +77,15 @@ class Placement(ABC):
 
     @abstractmethod
     async def place_empty(self, store: Store) -> Bootstrap | Join:
-        """Decides for a directory without a log. Raises BootstrapError, DisownedError."""
+        """Decides if a member without a log bootstraps or joins. Raises BootstrapError, DisownedError."""
 
     @abstractmethod
     async def place_restarted(
         self, recovered: RecoveredLog, store: Store, identity: DirectoryIdentity
     ) -> tuple[MemberInfo, ...]:
-        """Returns once a directory with a log may be used; with the member list, if it has none yet.
+        """Waits until a member that has a log may resume with it. Raises BootstrapError, DisownedError.
 
-        Raises BootstrapError, DisownedError.
+        Returns the member list from a peer if the member has not received one yet, and otherwise nothing.
         """
 
     async def set_aside(self, *, has_data: bool) -> None:
@@ -92,18 +93,18 @@ class Placement(ABC):
         raise NotImplementedError
 
     def other_urls(self, members: Sequence[MemberInfo]) -> dict[int, tuple[str, ...]]:  # noqa: ARG002
-        """Returns where else to look for members than at their listed peer URLs, by id."""
+        """Returns further URLs at which to try members, besides their listed peer URLs, by member id."""
         return {}
 
     async def watch_over(self, node: Node) -> None:  # noqa: B027 (optional)
-        """Runs beside the member until it is cancelled."""
+        """Does the placement's background work, such as self-healing, until it is cancelled."""
 
     async def wait_before_serving(self, node: Node) -> None:  # noqa: B027 (optional)
         """Called when the member is ready. Returns when it is to serve clients, or has stopped."""
 
     def goes_on_after(self, node: Node) -> bool:  # noqa: ARG002 (for other placements)
-        """Whether a member that has stopped by itself looks for a new place, instead of exiting."""
+        """Whether a member that has stopped by itself starts again to rejoin, instead of exiting."""
         return False
 
     async def leave(self) -> None:  # noqa: B027 (optional)
-        """Returns when a pod that was asked to stop may do so."""
+        """Called after a signal to stop; waits until the cluster can do without this pod."""

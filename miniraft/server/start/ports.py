@@ -45,7 +45,10 @@ async def open_ports(
     describe: Callable[[], peer_pb2.DescribeReply],
     on_early_call: Callable[[str, Sequence[str]], None] | None,
 ) -> Ports:
-    """`resources` closes them. For the callbacks, see `PeerServer`. Raises ListenError, OSError."""
+    """Binds the client ports and starts the peer API. Raises ListenError, OSError.
+
+    `resources` closes them later. For `describe` and `on_early_call`, see `PeerServer`.
+    """
     config = _with_certificates(flags, data_directory)
     tls = assembly.peer_tls(config)
     clients = ClientListeners(config)

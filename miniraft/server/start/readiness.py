@@ -73,7 +73,7 @@ async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_addres
 
 
 async def wait_for_promotion(node: Node) -> None:
-    """Lets the clients of a learner wait a while, instead of refusing them."""
+    """Waits up to ten seconds for a learner's promotion, so that its first clients are not refused."""
     until = time.monotonic() + _PROMOTION_SECONDS
     while node.member.is_learner and time.monotonic() < until and not node.stopped.done():
         await node.next_events(until - time.monotonic())
@@ -102,8 +102,11 @@ async def warn_of_move(member: Member, config: ServerConfig) -> None:
 
 
 async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
-    """Returns an empty string also if the member list only has another name for the advertised address, or
-    may have: a member that is cut off from DNS cannot tell."""
+    """Returns the commands that correct this member's peer URLs in the member list; "" if it has not moved.
+
+    It has not moved if the list only has another name for the advertised address. If DNS does not answer,
+    that is assumed.
+    """
     move, own = find_own_move(member, config), member.cluster.member(member.member_id)
     if move is None or own is None:
         return ""
@@ -118,7 +121,7 @@ def _hosts(config: ServerConfig) -> list[str]:
 
 
 async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.LogEvent:
-    """Returns what the member waits for. `is_long`: it has waited for a while."""
+    """Returns a log event that says why the member is not ready. `is_long`: it has waited for a while."""
     voters = node.member.raft.config.voters
     quorum = majority(len(voters))
     connected = [

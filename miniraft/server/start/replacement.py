@@ -87,7 +87,7 @@ async def replace_keyspace(
             directory.read_identity(),
             known,
             lambda: (recovered.last_index, False),
-            store_identity=partial(store_identity, directory),  # it may be an old copy, too
+            store_identity=partial(store_identity, directory),  # the directory may be stale, too
         )
         local = LocalMember(
             cluster_id,

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 # Not a flag, so that a manifest which sets it also works with the images of earlier releases.
 REVISION_VARIABLE = "MINIRAFT_POD_REVISION"
-_LOOK_SECONDS = 2.0  # between two looks
+_LOOK_SECONDS = 2.0  # between two polls of the API server
 _API_PATIENCE_SECONDS = 10.0  # after a signal, for the first answer
 _STOP_SECONDS = 10.0  # a member that does not wait has stopped by then
 _LOST_MAJORITY_MS = 30_000  # without a leader; the restart of one more member is over sooner
@@ -31,7 +31,7 @@ _REPEAT_SECONDS = 300.0  # between two equal warnings
 
 
 class RolloutGuard:
-    """Keeps deletions from costing the majority, and a rollout from waiting for pods that cannot start."""
+    """Protects the quorum during rollouts: delays this member's stop, and deletes stuck outdated pods."""
 
     service: Service | None = None  # while the member runs
 
@@ -42,7 +42,7 @@ class RolloutGuard:
         api: Kubernetes,
         look_at: Callable[[str, Sequence[str]], Awaitable[Sighting | None]],
     ) -> None:
-        """`revision`: of this pod."""
+        """`revision` is this pod's StatefulSet revision; `look_at` probes a member by name and URLs."""
         self._name, self._statefulset = config.name, config.statefulset
         self._revision = revision
         self._api = api
@@ -50,7 +50,10 @@ class RolloutGuard:
         self._undeletable: set[str] = set()  # the uids of the pods that it has warned of
 
     async def watch(self) -> None:
-        """Runs as long as the process. A new pod without a leader needs the others, so it replaces them."""
+        """Deletes stuck outdated pods whenever this pod is up to date but has no leader. Never returns.
+
+        Kubernetes would wait for this pod to become ready, which it cannot without the others.
+        """
         while True:
             await asyncio.sleep(_LOOK_SECONDS)
             if self.service is None or not self.service.member.raft.leader:
@@ -60,11 +63,12 @@ class RolloutGuard:
                         await self._replace_stuck(rollout, await self._read_pods(rollout))
 
     async def wait_until_spare(self) -> None:
-        """Returns when a member that was asked to stop may: at once, unless its pod is being deleted.
+        """After a signal to stop, waits until the others have a majority without this member.
 
-        A rollout deletes pods, and so do operators and node managers, whatever a disruption budget says.
+        Returns at once unless its pod is being deleted. A rollout deletes pods, and so do operators and node
+        managers, whatever a disruption budget says.
         """
-        rollout = await self._first_answer()
+        rollout = await self._first_rollout()
         if rollout is None or self._name not in rollout.names:
             return
         if rollout.revision == self._revision and not await self._is_deleted():
@@ -111,7 +115,7 @@ class RolloutGuard:
             await self._replace_stuck(rollout, pods)
             await asyncio.sleep(_LOOK_SECONDS)
 
-    async def _first_answer(self) -> Rollout | None:
+    async def _first_rollout(self) -> Rollout | None:
         until = time.monotonic() + _API_PATIENCE_SECONDS
         while self.service is not None and time.monotonic() < until:
             try:
@@ -123,7 +127,7 @@ class RolloutGuard:
         return None
 
     async def _is_deleted(self) -> bool:
-        """Otherwise the signal is the kubelet's own, after a failed probe or as the node shuts down."""
+        """Whether this pod is being deleted, and not just stopped after a failed probe or with its node."""
         with suppress(KubernetesError):
             pod = await asyncio.to_thread(read_pod, self._api, self._name)
             return pod is not None and pod.is_stopping

@@ -1,4 +1,7 @@
-"""Keeps root's password at what a file says, as a mounted Secret does. The member serves only behind it."""
+"""Turns authentication on before a member serves clients, and keeps root's password equal to a file.
+
+The file is usually a mounted Kubernetes Secret.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class RootPassword:
         self._problem = ""  # the last one that it has logged
 
     async def wait_until_required(self) -> None:
-        """Returns when authentication is on, or the member has stopped."""
+        """Sets root's password and turns authentication on; retries until it is on or the member stops."""
         node = self._node
         while not node.stopped.done():
             try:
@@ -50,7 +53,7 @@ class RootPassword:
             await asyncio.sleep(_RETRY_SECONDS)
 
     async def follow(self) -> None:
-        """Runs until it is cancelled."""
+        """Polls the file and sets root's password whenever it has changed, until it is cancelled."""
         while True:
             await asyncio.sleep(_LOOK_SECONDS)
             try:
@@ -64,7 +67,7 @@ class RootPassword:
         self._password, self._problem = password, ""
 
     def _read(self) -> str:
-        """Raises ValueError."""
+        """Returns the password in the file. Raises ValueError if it is unreadable, empty or too long."""
         try:
             # A file often ends with a newline, which nobody could type.
             password = read_named_file(self._file, 2 * MAX_PASSWORD_BYTES).rstrip(b"\r\n")

@@ -1,4 +1,8 @@
-"""The placement of --self-heal: gives the `Healer` its real surroundings, and carries out what it decides."""
+"""The placement of --self-heal: connects the `Healer` to real peers, Kubernetes and the disk.
+
+The decisions are made in `member/healing/`. This module probes members for the healer, and bootstraps, joins
+or sets the data directory aside as it decides. Former data is a data directory that was set aside.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +67,7 @@ _DISK_CHECK_SECONDS = 0.1
 
 
 def _remove(file: Path) -> bool:
-    """Returns whether the file existed."""
+    """Deletes a file; returns whether it existed."""
     try:
         file.unlink()
     except FileNotFoundError:
@@ -102,7 +106,7 @@ class SelfHeal(Placement, Surroundings):
         self._healer.note_caller(name, peer_urls)
 
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
-        """See `Placement`. Uses up the file that asks for --force-new-cluster."""
+        """See `Placement`. If FORCE_FILE exists, deletes it and sets --force-new-cluster for this run."""
         self._config, self._tls = config, tls
         if self._guard is not None and self._guarding is None:
             self._guarding = asyncio.ensure_future(self._guard.watch())
@@ -115,13 +119,16 @@ class SelfHeal(Placement, Surroundings):
         return self._config
 
     def _likely_pods(self) -> str:
-        """Returns whom to ask for a copy if the keyspace is lost, and with it the member list."""
+        """Returns an --initial-cluster value with the pods that the StatefulSet probably has.
+
+        A member asks these for a copy if its keyspace is lost, and with it the member list.
+        """
         count = max(3, 1 + (ordinal_of(self._config.name, self._config.statefulset) or 0))
         return ",".join(f"{name}={url}" for name, urls in self._pods(count).members.items() for url in urls)
 
     async def place_empty(self, store: Store) -> Bootstrap | Join:
         if load_position(store).index:
-            raise DisownedError(has_data=False)  # an interrupted founding, whose ids are not drawn again
+            raise DisownedError(has_data=False)  # an interrupted bootstrap, whose random ids are lost
         place = await run(self._healer.find_place(None, has_former_data=bool(self._former.copies())))
         if place.member is not None:
             cluster = place.cluster
@@ -160,7 +167,7 @@ class SelfHeal(Placement, Surroundings):
         await self._free_disk_space(_DISK_TO_START_BYTES)
 
     def other_urls(self, members: Sequence[MemberInfo]) -> dict[int, tuple[str, ...]]:
-        """See `Placement`. Pods have other addresses after a takeover, or under another headless Service."""
+        """See `Placement`. Pods get new URLs by an in-place migration, or with another headless Service."""
         desired = self._pods(MAX_REPLICAS if self._config.statefulset else 0)
         return {
             member.id: desired.members[member.name]
@@ -194,7 +201,7 @@ class SelfHeal(Placement, Surroundings):
         if node.stop_cause is StopCause.FAILURE and not is_new:
             return False
         self._healer.note_turned_away()
-        log.event("info", "self-heal: no command is needed; the member joins anew if it is wanted")
+        log.event("info", "self-heal: no command is needed; the member joins anew if it is a desired member")
         return True
 
     async def leave(self) -> None:
@@ -202,9 +209,12 @@ class SelfHeal(Placement, Surroundings):
             await self._guard.wait_until_spare()
         await run(self._healer.leave())
 
-    # Room to heal -----------------------------------------------------------------------------
+    # Disk space -------------------------------------------------------------------------------
     async def _keep_disk_free(self, node: Node) -> None:
-        """Watches the disk while data arrives: the cluster may have more than the former data suggests."""
+        """Deletes former data whenever the disk gets too full, until the member has caught up.
+
+        The cluster may have more data than the size of the former data suggested.
+        """
         member = node.member
         while (member.is_learner or not member.is_caught_up) and self._former.copies():
             if member.raft.leader:
@@ -212,7 +222,10 @@ class SelfHeal(Placement, Surroundings):
             await asyncio.sleep(_DISK_CHECK_SECONDS)
 
     async def _free_disk_space(self, needed_bytes: int) -> None:
-        """Only while the cluster is known to have a leader, and so to need no former data."""
+        """Deletes former data until `needed_bytes` are free, and logs each deletion.
+
+        Call it only while the cluster is known to have a leader, and so not to need that data.
+        """
         for copy in await asyncio.to_thread(self._former.free_disk_space, needed_bytes):
             log.event(
                 "warn",
@@ -318,7 +331,10 @@ class SelfHeal(Placement, Surroundings):
         return trouble
 
     def _is_time_to_warn(self, subject: str, patience_seconds: float) -> bool:
-        """Notes a failure."""
+        """Records a failure of `subject`; returns whether to log a warning now.
+
+        The first is due once the failures have lasted `patience_seconds`, and then one every five minutes.
+        """
         now = time.monotonic()
         failed_at, warn_at = self._failures.get(subject, (-math.inf, 0.0))
         if now - failed_at > _PATIENCE_SECONDS:  # it has worked in between
@@ -329,7 +345,10 @@ class SelfHeal(Placement, Surroundings):
 
 
 def _words_for(config: ServerConfig) -> Words:
-    """A self-healing member needs no `member remove`, and a StatefulSet's user has the chart's values."""
+    """Returns the wording of remedies under --self-heal.
+
+    Such a member needs no `member remove`, and a StatefulSet's user sets the chart's values instead of flags.
+    """
     added_again = ", and the others add it again by themselves"
     if not config.statefulset:
         return Words(tasks={Task.REPLACE_MEMBER: f"start it with an empty data directory{added_again}"})
@@ -345,6 +364,6 @@ def _words_for(config: ServerConfig) -> Words:
         },
         {
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{added_again}",
-            Task.RECOVER_MAJORITY: "if a majority is lost for good, see docs/operating/recovery.md",
+            Task.RECOVER_MAJORITY: "if a majority is lost permanently, see docs/operating/recovery.md",
         },
     )

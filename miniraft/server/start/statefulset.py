@@ -19,7 +19,7 @@ _MAX_TROUBLE_LENGTH = 300
 
 
 class Size(NamedTuple):
-    """The pods of a StatefulSet."""
+    """How many pods a StatefulSet should have, and how many it has."""
 
     replicas: int  # 0 also if it is deleted, or being deleted
     running: int = 0  # with those that are still stopping
@@ -54,7 +54,7 @@ def size_in(body: str | bytes) -> Size:
 
 
 def read_rollout(api: Kubernetes, name: str) -> Rollout:
-    """Returns which pods a StatefulSet wants, and at which revision."""
+    """Returns which pods a StatefulSet should have, and at which revision."""
     body = api.get("statefulsets", name)
     if body is None:
         return Rollout(name, 0)
@@ -70,14 +70,14 @@ def read_rollout(api: Kubernetes, name: str) -> Rollout:
 
 
 def is_namespace_deleted(api: Kubernetes) -> bool:
-    """Kubernetes then deletes the pods first, and the StatefulSet only once they are gone."""
+    """Whether the pod's namespace is being deleted. Kubernetes then deletes the StatefulSet last."""
     body = api.get_namespace()
     with _reading("namespace"):
         return body is not None and bool(json.loads(body)["metadata"].get("deletionTimestamp"))
 
 
 def read_pod(api: Kubernetes, name: str) -> Pod | None:
-    """Returns None if there is no such pod."""
+    """Returns the state of the pod with this name, or None if there is no such pod."""
     body = api.get("pods", name)
     if body is None:
         return None
@@ -112,7 +112,10 @@ def _trouble(status: dict[str, Any], scheduled: dict[str, Any]) -> str:
 
 
 def read_kept_claims(api: Kubernetes, name: str) -> list[str]:
-    """Returns the claims with a volume that belong to pods beyond the size, as far as it may look."""
+    """Returns the names of the bound volume claims that are left from pods beyond the StatefulSet's size.
+
+    The search ends at the first claim that the service account may not read.
+    """
     body = api.get("statefulsets", name)
     if body is None:
         return []

@@ -104,11 +104,11 @@ def read_revocations(file: str) -> x509.CertificateRevocationList:
 
 
 class ServerConnection(Connection):
-    """See ServerContext."""
+    """The server's end of a TLS connection: times the handshake, and keeps the alert of a failed one."""
 
     outgoing: ssl.MemoryBIO
     first_context: ServerContext
-    _seconds = 0.0  # the processor time of the handshake so far
+    _seconds = 0.0  # the CPU time of the handshake so far
 
     def do_handshake(self, *arguments: Any) -> None:
         began = thread_time()
@@ -127,7 +127,10 @@ class ServerConnection(Connection):
             self.first_context.count_handshake(self._seconds)
 
     def _check_resumed(self) -> None:
-        """OpenSSL does not verify a resumed session again. Raises HandshakeRefused."""
+        """Raises HandshakeRefused if a certificate has expired since the resumed session began.
+
+        OpenSSL does not verify a resumed session again.
+        """
         presented = [certificate.get_info() for certificate in self._sslobj.get_unverified_chain() or ()]
         if presented and self.session is not None:
             began, now = self.session.time, time.time()
@@ -144,10 +147,10 @@ class ServerContext(EtcdContext):
     """
 
     sslobject_class = ServerConnection
-    handshake_seconds = 0.0  # the processor time of a full handshake, as a moving average; 0 before the first
+    handshake_seconds = 0.0  # the CPU time of a full handshake, as a moving average; 0 before the first
 
     def count_handshake(self, seconds: float) -> None:
-        """Updates `handshake_seconds`."""
+        """Adds the CPU time of a full handshake to the moving average `handshake_seconds`."""
         self.handshake_seconds = (3 * (self.handshake_seconds or seconds) + seconds) / 4
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any) -> Any:

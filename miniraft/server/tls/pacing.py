@@ -21,7 +21,7 @@ class HandshakePace:
     """The handshakes of one listener that wait to begin, in the order of their arrival."""
 
     def __init__(self, turn_seconds: float, handshake_seconds: Callable[[], float]) -> None:
-        """`turn_seconds`: the processor time for handshakes in each turn.
+        """`turn_seconds`: the CPU time for handshakes in each turn.
 
         `handshake_seconds` returns that of a recent handshake, or 0 before the first.
         """

@@ -18,10 +18,10 @@ _Signature = tuple[tuple[int, int, int], ...]
 
 
 class ReloadingContext:
-    """`context` is the context for new connections; existing ones keep the context they started with."""
+    """Keeps `context` up to date with the certificate files. Open connections keep their old context."""
 
     def __init__(self, options: TlsOptions) -> None:
-        """Raises TlsError."""
+        """Loads the files. Raises TlsError."""
         self._options = options
         self._loaded = self._signature()
         self.context = server_context(options)

@@ -7,23 +7,24 @@ from miniraft.member.identity.rules import RULES, Action, Fact, action_for, rule
 
 CLUSTER, LINEAGE, DIRECTORY = Difference.CLUSTER, Difference.LINEAGE, Difference.DIRECTORY
 ENTRIES, STALE_DIRECTORY = Difference.ENTRIES, Difference.STALE_DIRECTORY
-WIPED_FIRST = "NEW JUST_BOOTSTRAPPED SOLE_VOTER HAS_LEADER HAS_PLACE REPLACED PEER_ESTABLISHED"
-RUNNING_PEER = "LISTED HAS_PLACE PEER_IS_MEMBER PEER_ESTABLISHED"
+WIPED_FIRST = "NEW JUST_BOOTSTRAPPED SOLE_VOTER HAS_LEADER LISTS_THIS_MEMBER REPLACED PEER_ESTABLISHED"
+RUNNING_PEER = "LISTED LISTS_THIS_MEMBER PEER_IS_MEMBER PEER_ESTABLISHED"
 
 # Row -> the difference, the facts, the action, and the one fact whose opposite leads to another action
 MEETINGS = {
     "a leftover does not stop a sole voter that serves": (
-        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING HAS_PLACE", "GO_ON", "PEER_HAS_LEADER"),
-    "an old copy that took writes alone gives way to its cluster": (
-        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING WENT_ON PEER_HAS_LEADER", "STOP_FORKED",
-        "WENT_ON"),
-    "an old copy catches up": (STALE_DIRECTORY, f"FORGOT HAS_LEADER {RUNNING_PEER}", "CATCH_UP", "LISTED"),
-    "an old copy without a leader believes a caller": (
-        STALE_DIRECTORY, "FORGOT HAS_PLACE", "CATCH_UP", "HAS_LEADER"),
-    "an old copy that leads alone believes a caller": (
+        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING LISTS_THIS_MEMBER", "GO_ON",
+        "PEER_HAS_LEADER"),
+    "a stale member that took writes alone gives way to its cluster": (
+        STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING WROTE_SINCE_SERVING PEER_HAS_LEADER",
+        "STOP_FORKED", "WROTE_SINCE_SERVING"),
+    "a stale member catches up": (STALE_DIRECTORY, f"FORGOT HAS_LEADER {RUNNING_PEER}", "CATCH_UP", "LISTED"),
+    "a stale member without a leader believes a caller": (
+        STALE_DIRECTORY, "FORGOT LISTS_THIS_MEMBER", "CATCH_UP", "HAS_LEADER"),
+    "a stale member that leads alone believes a caller": (
         STALE_DIRECTORY, "FORGOT SOLE_VOTER HAS_LEADER SERVING PEER_HAS_LEADER", "CATCH_UP", "SOLE_VOTER"),
     "a sole voter with other entries gives way to its cluster": (
-        ENTRIES, "SOLE_VOTER HAS_LEADER HAS_PLACE PEER_HAS_LEADER", "STOP_FORKED", "PEER_HAS_LEADER"),
+        ENTRIES, "SOLE_VOTER HAS_LEADER LISTS_THIS_MEMBER PEER_HAS_LEADER", "STOP_FORKED", "PEER_HAS_LEADER"),
     "any other caller changes nothing": (None, "REMOVED PEER_HAS_LEADER", "GO_ON", "LISTED"),
     "a leftover does not stop a new cluster that serves": (
         DIRECTORY, f"{WIPED_FIRST} SERVING", "GO_ON", "PEER_HAS_LEADER"),
@@ -63,6 +64,6 @@ def test_a_stale_directory_that_took_no_writes_is_stopped_only_by_its_removal():
     rules = [
         rule
         for rule in RULES.values()
-        if STALE_DIRECTORY in rule.differences and Fact.WENT_ON not in rule.when
+        if STALE_DIRECTORY in rule.differences and Fact.WROTE_SINCE_SERVING not in rule.when
     ]
     assert {rule.action for rule in rules} == {Action.GO_ON, Action.CATCH_UP, Action.STOP_REMOVED}

@@ -180,7 +180,7 @@ def test_a_proof_holds_for_one_cluster_member_address_and_challenge():
 
 def test_an_attempt_at_a_silent_address_ends_when_dns_has_another(tmp_path, resolver, silent, monkeypatch):
     """A member with a new directory has no key that its peers know."""
-    monkeypatch.setattr(finder, "_LOOK_AGAIN_SECONDS", 0.02)
+    monkeypatch.setattr(finder, "_RESOLVE_AGAIN_SECONDS", 0.02)
 
     async def scenario():
         async with Pods(tmp_path) as pods:
