@@ -75,7 +75,7 @@ def note_stalls(stalls: Stalls, raft: Raft, name_of: Callable[[int], str]) -> No
         )
     if raft.role == Role.LEADER:
         _note_leader(stalls, raft, name_of)
-    elif raft.leader and raft.ticks < raft.starved_until:
+    elif raft.leader and raft.ticks < raft.liveness.starved_until:
         text = f"heartbeats of the leader {name_of(raft.leader)} arrive, but its entries do not"
         stalls.note("entries-do-not-arrive", f"{text}: {_CHECK_NETWORK}")
 

@@ -13,10 +13,11 @@ to campaign.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from miniraft.raft import liveness, read_index, replication
-from miniraft.raft.message import RejectReason, RequestVote, RequestVoteReply
+from miniraft.raft import read_index, replication
+from miniraft.raft.message import RequestVote, RequestVoteReply, VoteResult, is_granted
 from miniraft.raft.observation import (
     ElectionStarted,
     LeaderChanged,
@@ -36,7 +37,20 @@ if TYPE_CHECKING:
     from miniraft.raft.message import TimeoutNow
     from miniraft.raft.raft import Raft
 
-EARLY_ELECTION_TICKS = 3  # an election that does not wait for the timeout starts within this many ticks
+
+@dataclass(slots=True)
+class Candidacy:
+    """This member's current or last campaign."""
+
+    term: int = 0  # for which votes are requested; in a pre-vote, one more than the current term
+    is_transfer: bool = False  # the leader asked for it
+    start_reason: str = ""  # only reported: see `ElectionStarted`
+    votes: dict[int, bool] = field(default_factory=dict)  # the first reply of each voter: granted or not
+    recovering_voters: set[int] = field(default_factory=set)  # their votes count only if all voters agree
+
+    def full_votes(self) -> int:
+        """Returns the number of granted votes, without those of recovering voters."""
+        return sum(granted for voter, granted in self.votes.items() if voter not in self.recovering_voters)
 
 
 # Following ---------------------------------------------------------------------------------
@@ -46,9 +60,8 @@ def become_follower(raft: Raft, term: int, leader: int, reason: str) -> None:
     if previous == Role.LEADER:
         read_index.fail_received(raft)
         raft.transfer = None
-        raft.followers = {}
-        raft.heartbeat_due = raft.append_due = False
-        raft.leader_heard_at = raft.ticks
+        replication.stop_leading(raft)
+        raft.timer.leader_heard_at = raft.ticks
     if term < raft.term:
         raise InvariantViolation(f"the term would decrease from {raft.term} to {term}")
     if term > raft.term:
@@ -56,11 +69,11 @@ def become_follower(raft: Raft, term: int, leader: int, reason: str) -> None:
         raft.term = term
         raft.vote = NO_MEMBER
     raft.role = Role.FOLLOWER
-    raft.pending_ack = None
+    raft.following.drop_ack()
     if previous != Role.FOLLOWER:
-        raft.votes = {}
+        raft.candidacy.votes = {}
         raft.restart_election_timer()
-        raft.observations.append(SteppedDown(raft.term, previous, reason))
+        raft.outbox.observations.append(SteppedDown(raft.term, previous, reason))
     set_leader(raft, leader)
 
 
@@ -72,10 +85,10 @@ def follow(raft: Raft, leader: int) -> None:
         if raft.leader != NO_MEMBER:
             raise InvariantViolation(f"two leaders in term {raft.term}: {raft.leader} and {leader}")
         set_leader(raft, leader)
-    if raft.leader_gone:
-        raft.leader_gone = False
+    if raft.timer.leader_gone:
+        raft.timer.leader_gone = False
         raft.restart_election_timer()
-    liveness.leader_is_alive(raft)
+    raft.timer.leader_heard(raft.ticks)
 
 
 def set_leader(raft: Raft, leader: int) -> None:
@@ -83,10 +96,10 @@ def set_leader(raft: Raft, leader: int) -> None:
     if leader == raft.leader:
         return
     read_index.fail_forwarded(raft)
-    raft.pending_ack = None
+    raft.following.drop_ack()
     previous, raft.leader = raft.leader, leader
     if leader != raft.member_id:
-        raft.observations.append(LeaderChanged(raft.term, leader, previous))
+        raft.outbox.observations.append(LeaderChanged(raft.term, leader, previous))
 
 
 def leader_disconnected(raft: Raft) -> None:
@@ -97,22 +110,16 @@ def leader_disconnected(raft: Raft) -> None:
     """
     if raft.role != Role.FOLLOWER or raft.leader == NO_MEMBER:
         return
-    raft.leader_gone = True
-    raft.election_elapsed = max(raft.election_elapsed, raft.settings.election_ticks)
-    _campaign_soon(raft)
-
-
-def _campaign_soon(raft: Raft) -> None:
-    raft.election_timeout = raft.election_elapsed + 1 + raft.random.randrange(EARLY_ELECTION_TICKS)
-    raft.timer_reason = "disconnected"
+    raft.timer.leader_gone = True
+    raft.timer.skip_to(raft.settings.election_ticks)
+    raft.timer.expire_soon(raft.random)
 
 
 # Campaigning -------------------------------------------------------------------------------
 def tick(raft: Raft) -> None:
     """Advances the timers of a member that does not lead."""
     read_index.expire_forwarded(raft)
-    raft.election_elapsed += 1
-    if raft.election_elapsed >= raft.election_timeout:
+    if raft.timer.advance() >= raft.timer.timeout:
         campaign(raft)
 
 
@@ -127,7 +134,7 @@ def may_campaign(raft: Raft) -> bool:
         return False  # see recovery.py
     return (
         raft.member_id in raft.config.voters
-        and raft.installing is None
+        and raft.following.installing is None
         and not raft.log.config_changes(raft.log.applied, raft.log.committed)
     )
 
@@ -136,7 +143,7 @@ def campaign_first(raft: Raft, connected: Container[int]) -> None:
     """Starts a new cluster's first election without a timeout, if this member is the one to do so.
 
     Our addition. That is the lowest id among a connected majority, so that members that start together do not
-    split the votes. If it fails, the timeouts take over.
+    split the votes. If it fails, the normal timeouts apply.
     """
     voters = raft.config.voters
     present = [voter for voter in voters if voter == raft.member_id or voter in connected]
@@ -149,10 +156,10 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
     """Starts an election. A member that may not campaign only forgets its silent leader."""
     if not may_campaign(raft):
         set_leader(raft, NO_MEMBER)
-        raft.election_elapsed = max(raft.election_elapsed, raft.election_timeout)  # retry on every tick
+        raft.timer.skip_to(raft.timer.timeout)  # retry on every tick
         return
-    raft.campaign_is_transfer = transfer
-    raft.campaign_reason = "transfer" if transfer else "first" if first else raft.timer_reason
+    raft.candidacy.is_transfer = transfer
+    raft.candidacy.start_reason = "transfer" if transfer else "first" if first else raft.timer.expiry_reason
     # A member that recovers learns from the pre-votes which terms it may have led already.
     if raft.recovery is not None or (raft.settings.pre_vote and not transfer):
         _start(raft, Role.PRE_CANDIDATE, raft.term + 1)
@@ -176,24 +183,39 @@ def _become_candidate(raft: Raft) -> None:
 
 
 def _start(raft: Raft, role: str, term: int) -> None:
-    pre_vote = role == Role.PRE_CANDIDATE
-    silent_ticks = raft.ticks - raft.leader_heard_at
-    raft.observations.append(ElectionStarted(term, pre_vote, silent_ticks, raft.campaign_reason))
+    """Begins a round of pre-votes or votes for `term`, in which this member votes for itself."""
+    candidacy, pre_vote = raft.candidacy, role == Role.PRE_CANDIDATE
+    silent_ticks = raft.ticks - raft.timer.leader_heard_at
+    raft.outbox.observations.append(ElectionStarted(term, pre_vote, silent_ticks, candidacy.start_reason))
     raft.role = role
-    raft.campaign_term = term
-    raft.votes = {}
-    raft.recovering_voters = set()
+    candidacy.term = term
+    candidacy.votes = {}
+    candidacy.recovering_voters = set()
     raft.restart_election_timer()
     set_leader(raft, NO_MEMBER)
-    _count_vote(raft, raft.member_id, _consent(raft))
+    _count_vote(raft, raft.member_id, _granted_vote(raft))
     if raft.role == role:  # a cluster with a single voter has already elected it
-        own_id, is_transfer, log = raft.member_id, raft.campaign_is_transfer, raft.log
-        last, commit = (log.last_index, log.last_term), (log.committed, log.term(log.committed) or 0)
-        raft.messages_after_persist += [
-            RequestVote(own_id, voter, term, *last, pre_vote, is_transfer, *commit, raft.start_id)
-            for voter in raft.config.voters
-            if voter != own_id
-        ]
+        _request_votes(raft, pre_vote)
+
+
+def _request_votes(raft: Raft, pre_vote: bool) -> None:
+    log = raft.log
+    raft.outbox.messages_after_persist.extend(
+        RequestVote(
+            sender=raft.member_id,
+            receiver=voter,
+            term=raft.candidacy.term,
+            last_index=log.last_index,
+            last_term=log.last_term,
+            pre_vote=pre_vote,
+            is_transfer=raft.candidacy.is_transfer,
+            commit=log.committed,
+            commit_term=log.term(log.committed) or 0,
+            start_id=raft.start_id,
+        )
+        for voter in raft.config.voters
+        if voter != raft.member_id
+    )
 
 
 # Counting votes ----------------------------------------------------------------------------
@@ -201,19 +223,19 @@ def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     """Counts a reply to this candidate's (or pre-candidate's) vote request."""
     if not raft.is_own(message.start_id):
         return  # a member on a stale data directory may campaign in the same term again
-    if not message.granted:
+    if message.result != VoteResult.GRANTED:
         learn_commit(raft, message.commit, message.commit_term)
     if not may_campaign(raft):
         become_follower(raft, raft.term, NO_MEMBER, "membership changed")
-    elif (
-        message.pre_vote == (raft.role == Role.PRE_CANDIDATE) and message.campaign_term == raft.campaign_term
-    ):
-        _count_vote(raft, message.sender, message.reason)
-        if raft.role == Role.CANDIDATE and message.reason == RejectReason.ALREADY_VOTED and raft.leader_gone:
-            # Two members saw the leader's connection close at the same time and split the votes. Retry soon,
-            # but only once: if that fails too, disks or network are slow and need the full timeout.
-            raft.leader_gone = False
-            _campaign_soon(raft)
+        return
+    if message.pre_vote != (raft.role == Role.PRE_CANDIDATE) or message.campaign_term != raft.candidacy.term:
+        return  # a reply to an earlier round
+    _count_vote(raft, message.sender, message.result)
+    if raft.role == Role.CANDIDATE and message.result == VoteResult.ALREADY_VOTED and raft.timer.leader_gone:
+        # Two members saw the leader's connection close at the same time and split the votes. Retry soon,
+        # but only once: if that fails too, disks or network are slow and need the full timeout.
+        raft.timer.leader_gone = False
+        raft.timer.expire_soon(raft.random)
 
 
 def learn_commit(raft: Raft, index: int, term: int) -> None:
@@ -233,58 +255,63 @@ def learn_commit(raft: Raft, index: int, term: int) -> None:
         raft.log.commit_to(index)
 
 
-def _count_vote(raft: Raft, voter: int, reason: int) -> None:
-    pre_vote = raft.role == Role.PRE_CANDIDATE
-    if voter not in raft.config.voters:
-        reason = RejectReason.NOT_A_VOTER
-    elif reason == RejectReason.RECOVERING:
-        raft.recovering_voters.add(voter)
-        raft.votes.setdefault(voter, True)
+def _count_vote(raft: Raft, voter: int, result: int) -> None:
+    """Records one member's vote, and ends the round if that decides it."""
+    candidacy, pre_vote = raft.candidacy, raft.role == Role.PRE_CANDIDATE
+    if voter in raft.config.voters:
+        candidacy.votes.setdefault(voter, is_granted(result))
     else:
-        raft.votes.setdefault(voter, reason == RejectReason.NONE)
-    result = tally(raft.votes, raft.config.voters)
-    raft.observations.append(
+        result = VoteResult.NOT_A_VOTER
+    if result == VoteResult.GRANTED_WHILE_RECOVERING:
+        candidacy.recovering_voters.add(voter)
+    count = tally(candidacy.votes, raft.config.voters)
+    raft.outbox.observations.append(
         VoteReceived(
-            raft.campaign_term,
-            voter,
-            reason == RejectReason.NONE,
-            pre_vote,
-            reason,
-            sum(granted for voter, granted in raft.votes.items() if voter not in raft.recovering_voters),
-            result.rejected,
-            result.quorum,
+            term=candidacy.term,
+            voter=voter,
+            granted=is_granted(result),
+            pre_vote=pre_vote,
+            result=result,
+            granted_count=candidacy.full_votes(),
+            rejected_count=count.rejected,
+            quorum=count.quorum,
         )
     )
-    has_won = result.won and _has_quorum(raft)
+    has_won = count.won and _has_quorum(raft)
     if has_won and pre_vote:
         _become_candidate(raft)
     elif has_won:
         _become_leader(raft)
-    elif result.lost:
+    elif count.lost:
         become_follower(raft, raft.term, NO_MEMBER, "election lost")
 
 
 def _has_quorum(raft: Raft) -> bool:
+    """Returns whether the granted votes elect this member, given the rules in recovery.py."""
     voters, log = raft.config.voters, raft.log
-    granted = [voter for voter in voters if raft.votes.get(voter)]
+    granted = [voter for voter in voters if raft.candidacy.votes.get(voter)]
     is_settled = not log.config_changes(log.applied, log.last_index)
     # A candidate that recovers needs all: a voter that it has not heard may hold one of its forgotten votes.
-    uncounted = raft.recovering_voters if raft.recovery is None else voters
+    uncounted = raft.candidacy.recovering_voters if raft.recovery is None else voters
     return is_quorum(granted, voters, uncounted, is_settled=is_settled)
 
 
 def _become_leader(raft: Raft) -> None:
-    if len(raft.recovering_voters) >= majority(len(raft.config.voters)):
-        raft.observations.append(MajorityForgot(raft.log.last_index, tuple(sorted(raft.recovering_voters))))
+    if len(raft.candidacy.recovering_voters) >= majority(len(raft.config.voters)):
+        raft.outbox.observations.append(
+            MajorityForgot(raft.log.last_index, tuple(sorted(raft.candidacy.recovering_voters)))
+        )
     if raft.recovery is not None:  # no voter has anything that this member lacks
         raft.recovery = None
-        raft.observations.append(RecoveryFinished(raft.log.last_index))
+        raft.outbox.observations.append(RecoveryFinished(raft.log.last_index))
     raft.role = Role.LEADER
-    raft.leader_gone = False  # it referred to the previous leader
-    raft.votes = {}
-    raft.election_elapsed = 0
+    raft.timer.leader_gone = False  # it referred to the previous leader
+    raft.candidacy.votes = {}
+    raft.timer.reset()
     set_leader(raft, raft.member_id)
-    raft.observations.append(LeaderElected(raft.term))
+    raft.outbox.observations.append(LeaderElected(raft.term))
+    raft.barriers = {}
+    raft.proposals.start_term(raft.log.last_index)
     replication.start_leading(raft)
 
 
@@ -296,53 +323,74 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
     applied yet, and may need this vote for a majority.
     """
     pre_vote, candidate = message.pre_vote, message.sender
-    if raft.role != Role.LEADER and raft.installing is None:
+    if raft.role != Role.LEADER and raft.following.installing is None:
         learn_commit(raft, message.commit, message.commit_term)
-    reason = _stale_or_unneeded(raft, message)
-    if reason == RejectReason.NONE and not pre_vote and message.term > raft.term:
-        become_follower(raft, message.term, NO_MEMBER, "higher term")
-    if reason == RejectReason.NONE:
-        reason = _refusal(raft, message)
-    if reason == RejectReason.NONE:
-        reason = _consent(raft)
+    result = _refusal_of_election(raft, message)
+    if result is None:
+        if not pre_vote and message.term > raft.term:
+            become_follower(raft, message.term, NO_MEMBER, "higher term")
+        result = _refusal_of_candidate(raft, message)
+    if result is None:
+        result = _granted_vote(raft)
         if not pre_vote:
             raft.vote = candidate
-            raft.election_elapsed = 0
-    reply = RequestVoteReply(raft.member_id, candidate, raft.term, message.term, pre_vote, reason)
-    reply.start_id = message.start_id
-    if not reply.granted:
+            raft.timer.reset()
+    _reply(raft, message, result)
+
+
+def _reply(raft: Raft, request: RequestVote, result: VoteResult) -> None:
+    reply = RequestVoteReply(
+        sender=raft.member_id,
+        receiver=request.sender,
+        term=raft.term,
+        campaign_term=request.term,
+        pre_vote=request.pre_vote,
+        result=result,
+        start_id=request.start_id,
+    )
+    if result != VoteResult.GRANTED:  # see `learn_commit`
         reply.commit = raft.log.committed
         reply.commit_term = raft.log.term(raft.log.committed) or 0
-    raft.observations.append(VoteCast(message.term, candidate, reply.granted, pre_vote, reason))
-    raft.messages_after_persist.append(reply)
+    raft.outbox.messages_after_persist.append(reply)
+    raft.outbox.observations.append(
+        VoteCast(
+            term=request.term,
+            candidate=request.sender,
+            granted=reply.granted,
+            pre_vote=request.pre_vote,
+            result=result,
+        )
+    )
 
 
-def _consent(raft: Raft) -> RejectReason:
-    """Returns how this member says yes. An earlier release takes RECOVERING for a refusal."""
-    return RejectReason.NONE if raft.recovery is None else RejectReason.RECOVERING
+def _granted_vote(raft: Raft) -> VoteResult:
+    """Returns the result with which this member grants a vote: it says if the member is recovering."""
+    return VoteResult.GRANTED if raft.recovery is None else VoteResult.GRANTED_WHILE_RECOVERING
 
 
-def _stale_or_unneeded(raft: Raft, message: RequestVote) -> RejectReason:
+def _refusal_of_election(raft: Raft, message: RequestVote) -> VoteResult | None:
+    """Returns why this member refuses without even adopting the request's term, or None."""
     # Figure 2, RequestVote 1: "Reply false if term < currentTerm".
     if message.term < raft.term:
-        return RejectReason.TERM_BEHIND
+        return VoteResult.TERM_BEHIND
     # Section 6: "if a server receives a RequestVote RPC within the minimum election timeout of hearing
     # from a current leader, it does not update its term or grant its vote".
     if (
         (raft.settings.check_quorum or message.pre_vote)
         and not message.is_transfer
         and raft.leader not in (NO_MEMBER, message.sender)  # the sender no longer leads if it campaigns
-        and raft.election_elapsed < raft.settings.election_ticks
+        and raft.timer.elapsed < raft.settings.election_ticks
     ):
-        return RejectReason.LEADER_ALIVE
-    return RejectReason.NONE
+        return VoteResult.LEADER_ALIVE
+    return None
 
 
-def _refusal(raft: Raft, message: RequestVote) -> RejectReason:
+def _refusal_of_candidate(raft: Raft, message: RequestVote) -> VoteResult | None:
+    """Returns why this member cannot vote for this candidate, or None if it can."""
     # Figure 2, RequestVote 2: "If votedFor is null or candidateId, and candidate's log is at least as
     # up-to-date as receiver's log, grant vote".
     if message.term == raft.term and raft.vote not in (NO_MEMBER, message.sender):
-        return RejectReason.ALREADY_VOTED
+        return VoteResult.ALREADY_VOTED
     if not raft.log.is_up_to_date(message.last_index, message.last_term):
-        return RejectReason.LOG_BEHIND
-    return RejectReason.NONE
+        return VoteResult.LOG_BEHIND
+    return None

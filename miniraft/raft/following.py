@@ -9,6 +9,7 @@ the snapshot once it is installed.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from miniraft.raft import recovery
@@ -27,12 +28,30 @@ if TYPE_CHECKING:
     from miniraft.raft.state import SnapshotMetadata
 
 
+@dataclass(slots=True)
+class Following:
+    """What a follower has accepted from its leader, and has yet to acknowledge or install."""
+
+    pending_ack: int | None = None  # the index to acknowledge in the next Ready
+    installing: SnapshotMetadata | None = None  # meanwhile no entries are accepted
+    is_handed_out: bool = False  # a Ready has given that snapshot to the application
+
+    def drop_ack(self) -> None:
+        """Forgets the pending acknowledgement, because it was sent or must no longer be."""
+        self.pending_ack = None
+
+    def hand_out_snapshot(self) -> SnapshotMetadata | None:
+        """Returns the snapshot to install, for a Ready, and records that the application has it."""
+        self.is_handed_out = True
+        return self.installing
+
+
 # Entries -----------------------------------------------------------------------------------
 def handle_append_entries(raft: Raft, message: AppendEntries) -> None:
     """Appends the leader's entries if the logs match up to the entry before them."""
     previous, entries = message.previous_index, message.entries
     follow(raft, message.sender)
-    if raft.installing is not None:
+    if raft.following.installing is not None:
         return  # the log is about to be replaced; the snapshot's index will be acknowledged
     log = raft.log
     if previous == log.last_index and message.previous_term == log.last_term:  # the usual case
@@ -61,18 +80,22 @@ def handle_append_entries(raft: Raft, message: AppendEntries) -> None:
 def handle_commit_notice(raft: Raft, message: CommitNotice) -> None:
     """Advances the commit index, if this log matches the leader's there."""
     follow(raft, message.sender)
-    if raft.installing is None:
+    if raft.following.installing is None:
         learn_commit(raft, message.commit, message.commit_term)
 
 
 def acknowledge(raft: Raft, index: int) -> None:
     """Acknowledges the entries up to `index` once they are durable."""
-    if raft.pending_ack is None or raft.pending_ack < index:
-        raft.pending_ack = index
+    following = raft.following
+    if following.pending_ack is None or following.pending_ack < index:
+        following.pending_ack = index
 
 
 def _after_committed(raft: Raft, message: AppendEntries) -> Sequence[Entry]:
-    """Returns the entries beyond the commit index. Raises OtherHistory if the last other one differs."""
+    """Returns the message's entries beyond the commit index.
+
+    Raises OtherHistory if the message contradicts a committed entry.
+    """
     log, entries = raft.log, message.entries
     known = min(log.committed - message.previous_index, len(entries))
     index = message.previous_index + known
@@ -93,9 +116,15 @@ def _reject_mismatch(raft: Raft, message: AppendEntries) -> None:
 
 def reject(raft: Raft, message: AppendEntries, reason: int, hint: int = 0, hint_term: int = 0) -> None:
     """Sends an AppendEntriesRejection."""
-    raft.messages_after_persist.append(
+    raft.outbox.messages_after_persist.append(
         AppendEntriesRejection(
-            raft.member_id, message.sender, raft.term, message.previous_index, reason, hint, hint_term
+            sender=raft.member_id,
+            receiver=message.sender,
+            term=raft.term,
+            previous_index=message.previous_index,
+            reason=reason,
+            hint_index=hint,
+            hint_term=hint_term,
         )
     )
 
@@ -113,7 +142,7 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
     if known == len(entries):
         return
     if previous + known < log.last_index:
-        raft.observations.append(LogTruncated(raft.term, previous + known + 1, log.last_index))
+        raft.outbox.observations.append(LogTruncated(raft.term, previous + known + 1, log.last_index))
         log.truncate(previous + known)
         raft.durability.truncate(previous + known)
     log.append(entries[known:] if known else entries)
@@ -127,16 +156,21 @@ def handle_heartbeat(raft: Raft, message: Heartbeat) -> None:
     """
     follow(raft, message.sender)
     log = raft.log
-    if raft.installing is None:
+    if raft.following.installing is None:
         if raft.recovery is None and _has_forgotten(log, message):
             recovery.announce(raft, recovery.start(raft, message.sender), message)
             return
-        if log.last_term == message.term:  # otherwise an old copy could have other entries there
+        if log.last_term == message.term:  # otherwise a stale log could have other entries there
             log.commit_to(min(message.commit, log.last_index))
-    raft.messages.append(HeartbeatReply(raft.member_id, message.sender, raft.term, message.read_round))
+    raft.outbox.messages.append(
+        HeartbeatReply(
+            sender=raft.member_id, receiver=message.sender, term=raft.term, read_round=message.read_round
+        )
+    )
 
 
 def _has_forgotten(log: RaftLog, message: Heartbeat) -> bool:
+    """Returns whether the log lacks an entry that, by the heartbeat, this member has acknowledged."""
     # Up to release 0.6.0, a leader names only the commit index.
     if max(message.match_index, message.commit) > log.last_index:
         return True
@@ -152,7 +186,9 @@ def reply_to_stale_leader(raft: Raft, message: Message) -> None:
     if isinstance(message, AppendEntries):
         reject(raft, message, RejectReason.TERM_BEHIND)
     else:
-        raft.messages.append(HeartbeatReply(raft.member_id, message.sender, raft.term))
+        raft.outbox.messages.append(
+            HeartbeatReply(sender=raft.member_id, receiver=message.sender, term=raft.term)
+        )
 
 
 # Snapshots ---------------------------------------------------------------------------------
@@ -162,7 +198,7 @@ def handle_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
     if snapshot.term > message.term:
         return
     follow(raft, message.sender)
-    if raft.installing is not None:
+    if raft.following.installing is not None:
         return
     log = raft.log
     if snapshot.index <= log.committed:
@@ -173,9 +209,9 @@ def handle_install_snapshot(raft: Raft, message: InstallSnapshot) -> None:
         log.commit_to(snapshot.index)
         acknowledge(raft, snapshot.index)
     else:
-        raft.installing = snapshot
-        raft.installing_handed_out = False
-        raft.pending_ack = None  # entries not yet in a Ready will never be written
+        raft.following.installing = snapshot
+        raft.following.is_handed_out = False
+        raft.following.drop_ack()  # entries not yet in a Ready will never be written
 
 
 def snapshot_installed(raft: Raft, metadata: SnapshotMetadata) -> None:
@@ -185,6 +221,6 @@ def snapshot_installed(raft: Raft, metadata: SnapshotMetadata) -> None:
     raft.log = RaftLog(metadata.index, metadata.term)
     raft.durability.reset(metadata.index)
     raft.config = metadata.config
-    raft.installing = None
+    raft.following.installing = None
     if raft.leader not in (NO_MEMBER, raft.member_id) and not raft.must_not_confirm:
         acknowledge(raft, metadata.index)

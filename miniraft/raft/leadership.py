@@ -6,7 +6,7 @@ way if its entries do not reach a majority (`liveness.py`), and transfers leader
 For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
 is as long as its own, and tells the target to start an election immediately. It repeats that with every tick:
 the message may be lost, and a target that has yet to apply a membership change, such as its own promotion,
-ignores it. If the target has not taken over within an election timeout, the leader aborts the transfer.
+ignores it. If the target is not elected within an election timeout, the leader aborts the transfer.
 
 Membership changes add or remove one member at a time (thesis 4.1, 4.2). They take effect when they are
 applied, not when they are appended as in the thesis, so a member's configuration may be one change behind its
@@ -27,7 +27,6 @@ from miniraft.raft.observation import TransferAborted, TransferStarted
 from miniraft.raft.state import NO_MEMBER, Role
 
 if TYPE_CHECKING:
-    from miniraft.raft.progress import Progress
     from miniraft.raft.raft import Raft
 
 UNREPLICATED = "its entries do not reach a majority, although heartbeats do"
@@ -46,13 +45,10 @@ class Transfer:
 def tick(raft: Raft) -> None:
     """Advances a leader's timers: heartbeats, the quorum check, and the checks for stalls."""
     settings = raft.settings
-    raft.heartbeat_due = raft.append_due = True
-    for follower in raft.followers.values():
-        follower.heartbeat_interval_passed()
+    replication.tick(raft)
     liveness.tick(raft)
-    raft.election_elapsed += 1
-    if raft.election_elapsed >= settings.election_ticks:
-        raft.election_elapsed = 0
+    if raft.timer.advance() >= settings.election_ticks:
+        raft.timer.reset()
         if settings.check_quorum and not liveness.hears_quorum(raft):
             become_follower(raft, raft.term, NO_MEMBER, "quorum lost")
             return
@@ -71,10 +67,13 @@ def _give_way(raft: Raft, successor: int) -> None:
     This member has the longest log, and would win any election. So it lets the others try first.
     """
     own_id, count = raft.member_id, liveness.count_handover(raft)
-    raft.messages += [Handover(own_id, follower, raft.term, count) for follower in raft.followers]
-    raft.messages.append(TimeoutNow(own_id, successor, raft.term))
+    raft.outbox.messages.extend(
+        Handover(sender=own_id, receiver=follower, term=raft.term, count=count)
+        for follower in raft.replication.followers
+    )
+    raft.outbox.messages.append(TimeoutNow(sender=own_id, receiver=successor, term=raft.term))
     become_follower(raft, raft.term, NO_MEMBER, UNREPLICATED)
-    raft.election_elapsed = -3 * raft.settings.election_ticks
+    raft.timer.postpone(3 * raft.settings.election_ticks)
 
 
 def _is_disk_stalled(raft: Raft) -> bool:
@@ -88,18 +87,20 @@ def _is_disk_stalled(raft: Raft) -> bool:
 
 
 # Leadership transfer -----------------------------------------------------------------------
-def transfer(raft: Raft, target: int) -> None:
+def request_transfer(raft: Raft, target: int) -> None:
     """Starts a transfer (on the leader) or forwards the request (on a follower)."""
     if raft.role != Role.LEADER:
         if raft.leader != NO_MEMBER:
-            raft.messages.append(TransferLeadership(raft.member_id, raft.leader, raft.term, target))
+            raft.outbox.messages.append(
+                TransferLeadership(sender=raft.member_id, receiver=raft.leader, term=raft.term, target=target)
+            )
     elif target != raft.member_id and target in raft.config.voters:
         start_transfer(raft, target)
 
 
 def handle_transfer_leadership(raft: Raft, message: TransferLeadership) -> None:
     """Handles a request that a follower forwarded."""
-    transfer(raft, message.target)
+    request_transfer(raft, message.target)
 
 
 def start_transfer(raft: Raft, target: int, stalled_ticks: int = 0) -> None:
@@ -109,21 +110,23 @@ def start_transfer(raft: Raft, target: int, stalled_ticks: int = 0) -> None:
             return
         abort_transfer(raft)
     raft.transfer = Transfer(target)
-    raft.observations.append(TransferStarted(raft.term, target, stalled_ticks))
+    raft.outbox.observations.append(TransferStarted(raft.term, target, stalled_ticks))
 
 
-def notify_target(raft: Raft, ongoing: Transfer) -> None:
+def notify_target(raft: Raft, transfer: Transfer) -> None:
     """Tells the target to campaign as soon as its log is complete, so that no voter's log is ahead of it."""
-    if not ongoing.notified and raft.followers[ongoing.target].match == raft.log.last_index:
-        ongoing.notified = True
-        raft.messages.append(TimeoutNow(raft.member_id, ongoing.target, raft.term))
+    if not transfer.notified and raft.replication.followers[transfer.target].match == raft.log.last_index:
+        transfer.notified = True
+        raft.outbox.messages.append(
+            TimeoutNow(sender=raft.member_id, receiver=transfer.target, term=raft.term)
+        )
 
 
-def _tick_transfer(raft: Raft, ongoing: Transfer) -> None:
-    """Has TimeoutNow sent again, and aborts a transfer that takes longer than an election timeout."""
-    ongoing.notified = False
-    ongoing.elapsed += 1
-    if ongoing.elapsed >= raft.settings.election_ticks:
+def _tick_transfer(raft: Raft, transfer: Transfer) -> None:
+    """Schedules another TimeoutNow, and aborts a transfer that takes longer than an election timeout."""
+    transfer.notified = False
+    transfer.elapsed += 1
+    if transfer.elapsed >= raft.settings.election_ticks:
         abort_transfer(raft)
         if _is_disk_stalled(raft):
             become_follower(raft, raft.term, NO_MEMBER, "disk stalled")  # the others elect a leader
@@ -132,31 +135,19 @@ def _tick_transfer(raft: Raft, ongoing: Transfer) -> None:
 def abort_transfer(raft: Raft) -> None:
     """Aborts the transfer, if any. If the target still campaigns, that is an ordinary election."""
     if raft.transfer is not None:
-        raft.observations.append(TransferAborted(raft.term, raft.transfer.target))
+        raft.outbox.observations.append(TransferAborted(raft.term, raft.transfer.target))
         raft.transfer = None
 
 
 # Membership --------------------------------------------------------------------------------
 def membership_changed(raft: Raft) -> None:
     """Adjusts the followers to `raft.config`, or steps down if this leader was removed."""
-    members = raft.config.members
-    if raft.member_id not in members:
+    if raft.member_id not in raft.config.members:
         become_follower(raft, raft.term, NO_MEMBER, "removed")
         return
-    raft.followers = {
-        member_id: raft.followers.get(member_id) or _new_follower(raft, member_id)
-        for member_id in members
-        if member_id != raft.member_id
-    }
+    replication.update_followers(raft)
     if raft.transfer is not None and raft.transfer.target not in raft.config.voters:
         abort_transfer(raft)
-    raft.reads.recipients = []
-    raft.append_due = True
+    raft.reads.forget_recipients()
     replication.advance_commit(raft)  # a smaller quorum may already have more entries
     read_index.confirm(raft)
-
-
-def _new_follower(raft: Raft, member_id: int) -> Progress:
-    follower = replication.new_progress(raft, member_id)
-    follower.contact.silent_ticks = 0  # gives it a full election timeout for its first reply
-    return follower

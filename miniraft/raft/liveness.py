@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from miniraft.raft.progress import Progress
     from miniraft.raft.raft import Raft
 
-_QUERY_TICKS = 3  # without progress, from which on a follower is asked at each tick
+_QUERY_TICKS = 3  # after so many without progress, a follower is asked at each tick
 # In election timeouts
 STALL_TIMEOUTS = 2  # without progress, after which a follower is stalled
 _REPLY_TIMEOUTS = 3  # for which data can stand in for a follower's replies, without which nothing commits
@@ -41,11 +41,12 @@ _MAX_HANDOVERS = 3
 
 
 @dataclass(slots=True)
-class Handovers:
-    """How often leaders have given way lately, as far as this member knows."""
+class Liveness:
+    """What this member remembers of leaders whose entries did not arrive."""
 
-    count: int = 0
-    forget_at: int = 0  # tick
+    handover_count: int = 0  # how often leaders have given way lately, as far as this member knows
+    forget_handovers_at: int = 0  # tick
+    starved_until: int = 0  # only reported; before this tick, the leader's entries count as not arriving
 
 
 def stall_ticks(raft: Raft) -> int:
@@ -59,36 +60,32 @@ def data_arrives(raft: Raft, sender: int) -> None:
 
     A follower tells its leader without being asked: heartbeats may be stuck on the same congested link.
     """
-    if (follower := raft.followers.get(sender)) is not None:
+    if (follower := raft.replication.followers.get(sender)) is not None:
         follower.contact.data_silent_ticks = 0
-    elif raft.role == Role.FOLLOWER and sender == raft.leader and not raft.leader_gone:
-        leader_is_alive(raft)
+    elif raft.role == Role.FOLLOWER and sender == raft.leader and not raft.timer.leader_gone:
+        raft.timer.leader_heard(raft.ticks)
         _report(raft, Reception.RECEIVING)
-
-
-def leader_is_alive(raft: Raft) -> None:
-    """Restarts a follower's election timer."""
-    raft.election_elapsed = 0
-    raft.leader_heard_at = raft.ticks
 
 
 def handle_query(raft: Raft, message: ProgressQuery) -> None:
     """Tells the leader whether it is this member's disk that the leader waits for."""
     if message.sender == raft.leader:
-        is_storing = raft.installing is not None or raft.durability.written > raft.durability.index
+        is_storing = raft.following.installing is not None or raft.durability.written > raft.durability.index
         _report(raft, Reception.STORING if is_storing else Reception.STARVED)
         if message.starved_ticks >= stall_ticks(raft):
-            raft.starved_until = raft.ticks + _QUERY_TICKS
+            raft.liveness.starved_until = raft.ticks + _QUERY_TICKS
 
 
 def _report(raft: Raft, reception: Reception) -> None:
     if not raft.must_not_confirm:
-        raft.messages.append(ProgressReport(raft.member_id, raft.leader, raft.term, reception))
+        raft.outbox.messages.append(
+            ProgressReport(sender=raft.member_id, receiver=raft.leader, term=raft.term, reception=reception)
+        )
 
 
 def handle_report(raft: Raft, message: ProgressReport) -> None:
     """Records what a follower says about the entries that it lacks."""
-    follower = raft.followers[message.sender]
+    follower = raft.replication.followers[message.sender]
     contact = follower.contact
     contact.silent_ticks = 0
     if message.reception == Reception.RECEIVING:
@@ -100,13 +97,16 @@ def handle_report(raft: Raft, message: ProgressReport) -> None:
 
 
 def _awaits_first_snapshot(follower: Progress) -> bool:
-    """A snapshot may take minutes, and its transfer has a timeout of its own."""
+    """Returns whether a follower is being sent a snapshot, and no earlier attempt has failed.
+
+    Such a follower is not starved: a snapshot may take minutes, and its transfer has a timeout of its own.
+    """
     return follower.state is ProgressState.SNAPSHOT and not follower.contact.has_missed_snapshot
 
 
 def tick(raft: Raft) -> None:
-    """Advances a leader's counters, and asks the followers that make no progress."""
-    for follower in raft.followers.values():
+    """Advances a leader's counters, and sends a ProgressQuery to each follower that makes no progress."""
+    for follower in raft.replication.followers.values():
         contact = follower.contact
         contact.silent_ticks += 1
         contact.data_silent_ticks += 1
@@ -117,8 +117,13 @@ def tick(raft: Raft) -> None:
         contact.stalled_ticks += 1
         contact.starved_ticks += contact.starved_ticks > 0
         if contact.stalled_ticks >= _QUERY_TICKS and is_alive(raft, follower):
-            query = ProgressQuery(raft.member_id, follower.member_id, raft.term, contact.starved_ticks)
-            raft.messages.append(query)
+            query = ProgressQuery(
+                sender=raft.member_id,
+                receiver=follower.member_id,
+                term=raft.term,
+                starved_ticks=contact.starved_ticks,
+            )
+            raft.outbox.messages.append(query)
 
 
 # The two facts -----------------------------------------------------------------------------
@@ -138,7 +143,7 @@ def is_progressing(raft: Raft, follower: Progress) -> bool:
 # Decisions of the leader -------------------------------------------------------------------
 def other_voters(raft: Raft) -> list[Progress]:
     """Returns the progress of the followers that vote."""
-    return [raft.followers[voter] for voter in raft.config.voters if voter != raft.member_id]
+    return [raft.replication.followers[voter] for voter in raft.config.voters if voter != raft.member_id]
 
 
 def _is_quorum(raft: Raft, followers: list[Progress], *, with_leader: bool = True) -> bool:
@@ -158,9 +163,9 @@ def can_commit(raft: Raft) -> bool:
 
 
 def can_renew_leases(raft: Raft, within_ticks: int) -> bool:
-    """Returns whether a quorum makes progress, and has replied so recently.
+    """Returns whether a quorum makes progress, and has replied within the last `within_ticks`.
 
-    Here data does not stand in for replies: renewals take the way of the replies.
+    Here arriving data is no substitute for replies, because renewals use the same connection as replies.
     """
     working = [
         follower
@@ -188,16 +193,17 @@ def better_leader(raft: Raft) -> Progress | None:
 
 
 def _recent_handovers(raft: Raft) -> int:
-    return raft.handovers.count if raft.ticks < raft.handovers.forget_at else 0
+    return raft.liveness.handover_count if raft.ticks < raft.liveness.forget_handovers_at else 0
 
 
 def count_handover(raft: Raft, reported_count: int = 0) -> int:
     """Records that a leader gives way; returns how many have done so lately."""
     count = min(reported_count or _recent_handovers(raft) + 1, _MAX_HANDOVERS)
-    raft.handovers = Handovers(count, raft.ticks + _HANDOVER_MEMORY_TIMEOUTS * raft.settings.election_ticks)
+    raft.liveness.handover_count = count
+    raft.liveness.forget_handovers_at = raft.ticks + _HANDOVER_MEMORY_TIMEOUTS * raft.settings.election_ticks
     return count
 
 
 def handle_handover(raft: Raft, message: Handover) -> None:
-    """Takes over the leader's count."""
+    """Adopts the leader's count of recent handovers, so that this member backs off too if it leads next."""
     count_handover(raft, message.count)

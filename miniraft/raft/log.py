@@ -349,7 +349,7 @@ def restore_log(restored: RestoredState, term: int) -> RaftLog:
 
 
 def commit_at_start(commit: int, applied: int, entries: Sequence[Entry]) -> int:
-    """Returns the commit index with which a member starts, by what its disk has."""
+    """Returns the commit index with which a member starts, derived from what its disk has."""
     # The second-last membership change is certainly committed, because no leader appends another one before
     # that. With this commit index, the member does not campaign with a membership two changes old.
     changes = [entry.index for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE]

@@ -30,17 +30,29 @@ if TYPE_CHECKING:
     from miniraft.raft.state import SnapshotMetadata
 
 
-class RejectReason(IntEnum):
-    """Why a vote was refused or an AppendEntries rejected."""
+class VoteResult(IntEnum):
+    """A voter's answer: granted, or the reason why it refuses. The numbers are sent to peers."""
 
-    NONE = 0
+    GRANTED = 0
     ALREADY_VOTED = 1  # for another candidate in this term
     LOG_BEHIND = 2  # the candidate's log is not up to date (section 5.4.1)
     LEADER_ALIVE = 3  # heard from a leader within the election timeout (section 6)
     TERM_BEHIND = 4
-    LOG_MISMATCH = 5  # no entry with that index and term (section 5.3)
     NOT_A_VOTER = 6
-    RECOVERING = 7  # the vote is given, but counts only if all voters give theirs (recovery.py)
+    # Counts only if all voters grant theirs (recovery.py). Releases without recovery take it for a refusal.
+    GRANTED_WHILE_RECOVERING = 7
+
+
+def is_granted(result: int) -> bool:
+    """Returns whether a VoteResult grants the vote. A number from a later release does not."""
+    return result in (VoteResult.GRANTED, VoteResult.GRANTED_WHILE_RECOVERING)
+
+
+class RejectReason(IntEnum):
+    """Why a follower rejects an AppendEntries. The numbers are sent to peers."""
+
+    TERM_BEHIND = 4
+    LOG_MISMATCH = 5  # no entry with that index and term (section 5.3)
 
 
 @dataclass(slots=True)
@@ -120,7 +132,7 @@ class Heartbeat(Message):
 
     commit: int  # the commit index, limited to what the follower has acknowledged
     read_round: int = 0  # the newest unconfirmed read-index round, or 0 (see read_index.py)
-    match_index: int = 0  # the last entry that the follower has acknowledged; an old copy lacks it
+    match_index: int = 0  # the last entry that the follower has acknowledged; a stale one may lack it
     match_term: int = 0  # of that entry; 0: unknown
 
 
@@ -146,22 +158,22 @@ class RequestVote(Message):
 
 @dataclass(slots=True)
 class RequestVoteReply(Message):
-    """A voter's reply. A refusal includes the last entry that the voter knows to be committed.
+    """A voter's reply. Unless it is plainly GRANTED, it names the last entry known to be committed.
 
     `election.learn_commit` explains why the candidate needs that entry.
     """
 
     campaign_term: int  # the term in the request; `term` is the voter's own
     pre_vote: bool
-    reason: int = RejectReason.NONE  # NONE: granted
+    result: int = VoteResult.GRANTED
     commit: int = 0
     commit_term: int = 0
     start_id: int = 0  # of the request
 
     @property
     def granted(self) -> bool:
-        """Whether the candidate has this vote."""
-        return self.reason == RejectReason.NONE
+        """Whether the voter gave the candidate its vote."""
+        return is_granted(self.result)
 
 
 @dataclass(slots=True)
@@ -171,7 +183,7 @@ class TimeoutNow(Message):
 
 # Liveness ------------------------------------------------------------------------------------
 class Reception(IntEnum):
-    """What becomes of the entries that a follower has not acknowledged."""
+    """A follower's explanation for not having acknowledged the leader's entries."""
 
     STARVED = 0  # they do not arrive
     RECEIVING = 1  # a large message is arriving
@@ -187,7 +199,7 @@ class ProgressQuery(Message):
 
 @dataclass(slots=True)
 class ProgressReport(Message):
-    """The answer to a ProgressQuery. RECEIVING is sent without one."""
+    """A follower's answer to a ProgressQuery. It reports RECEIVING without being asked."""
 
     reception: int  # Reception
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.raft.message import RejectReason
+from miniraft.raft.message import VoteResult
 from miniraft.raft.observation import (
     ElectionStarted,
     LeaderChanged,
@@ -31,16 +31,14 @@ if TYPE_CHECKING:
     from miniraft.raft.observation import Observation
 
 _REASONS: dict[int, str] = {
-    RejectReason.NONE: "no reason given",
-    RejectReason.ALREADY_VOTED: "it voted for another member in this term",
-    RejectReason.LOG_BEHIND: "the candidate's log lacks entries that the voter has",
-    RejectReason.LEADER_ALIVE: "it has heard from a leader recently",
-    RejectReason.TERM_BEHIND: "its term is higher",
-    RejectReason.LOG_MISMATCH: "its log differs",
-    RejectReason.NOT_A_VOTER: "it is not a voter",
-    RejectReason.RECOVERING: "it is catching up, so its vote counts only if all voters agree",
+    VoteResult.GRANTED: "no reason given",
+    VoteResult.ALREADY_VOTED: "it voted for another member in this term",
+    VoteResult.LOG_BEHIND: "the candidate's log lacks entries that the voter has",
+    VoteResult.LEADER_ALIVE: "it has heard from a leader recently",
+    VoteResult.TERM_BEHIND: "its term is higher",
+    VoteResult.NOT_A_VOTER: "it is not a voter",
 }
-
+_WHILE_RECOVERING = ": it is catching up, so its vote counts only if all voters agree"
 
 _LAST_MESSAGE = "sent its last message"
 
@@ -132,8 +130,8 @@ class Narrator:
         kind = "pre-vote" if seen.pre_vote else "vote"
         fields: dict[str, Any] = {"term": seen.term, "candidate": candidate, "granted": seen.granted}
         if seen.granted:
-            return Line("info", f"gave its {kind} to {candidate} for term {seen.term}", fields)
-        reason = fields["reason"] = _refused_because(seen.reject_reason)
+            return Line("info", f"gave its {kind} to {candidate} for term {seen.term}{_caveat(seen)}", fields)
+        reason = fields["reason"] = _refused_because(seen.result)
         return Line("info", f"refused its {kind} to {candidate} for term {seen.term}: {reason}", fields)
 
     def _vote_received(self, seen: VoteReceived, _now_ms: int) -> Line:
@@ -152,8 +150,8 @@ class Narrator:
             level = self._pre_vote_level if seen.pre_vote else "info"
             return Line(level, f"gave its {kind} to itself ({count})", fields)
         if seen.granted:
-            return Line("info", f"received the {kind} of {voter} ({count})", fields)
-        fields["reason"] = _refused_because(seen.reject_reason)
+            return Line("info", f"received the {kind} of {voter} ({count}){_caveat(seen)}", fields)
+        fields["reason"] = _refused_because(seen.result)
         return Line("info", f"{voter} refused its {kind} ({count}): {fields['reason']}", fields)
 
     def _leader_elected(self, seen: LeaderElected, now_ms: int) -> Line:
@@ -257,6 +255,11 @@ class Narrator:
         self._election_since_ms, self._how_lost = None, _LAST_MESSAGE
         self._logged_silence_ms = 0
         return 0 if since_ms is None else now_ms - since_ms
+
+
+def _caveat(vote: VoteCast | VoteReceived) -> str:
+    """Returns the end of the message about a granted vote: empty, unless the voter is recovering."""
+    return _WHILE_RECOVERING if vote.result == VoteResult.GRANTED_WHILE_RECOVERING else ""
 
 
 def _refused_because(reason: int) -> str:

@@ -25,7 +25,7 @@ class VoteCast(NamedTuple):
     candidate: int
     granted: bool
     pre_vote: bool
-    reject_reason: int  # RejectReason
+    result: int  # VoteResult
 
 
 class VoteReceived(NamedTuple):
@@ -35,8 +35,8 @@ class VoteReceived(NamedTuple):
     voter: int
     granted: bool
     pre_vote: bool
-    reject_reason: int
-    granted_count: int
+    result: int  # VoteResult
+    granted_count: int  # without the votes of recovering members
     rejected_count: int
     quorum: int
 
@@ -95,7 +95,7 @@ class TransferAborted(NamedTuple):
 
 
 class RecoveryStarted(NamedTuple):
-    """This member may have forgotten votes and entries. `witness` said so; 0: it knew before it started."""
+    """This member may have forgotten votes and entries. `witness` detected it; 0: it knew at its start."""
 
     last_index: int
     witness: int

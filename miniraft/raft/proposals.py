@@ -76,6 +76,25 @@ class Received:
     seen: int = 0  # the highest one, accepted or not
 
 
+class Proposals:
+    """What a member tracks of proposals: as the leader, and as a follower that forwards them."""
+
+    __slots__ = ("config_change_barrier", "forwarding", "received")
+
+    def __init__(self, first_forward_number: int) -> None:
+        self.config_change_barrier = 0  # a membership change may be proposed once this is applied
+        self.received: dict[tuple[int, int], Received] = {}  # by follower and its start id
+        self.forwarding = Forwarding(first_forward_number)
+
+    def start_term(self, last_index: int) -> None:
+        """Resets the state of a newly elected leader, whose log ends at `last_index`.
+
+        Its log may include a membership change, so no other is accepted until all of it is applied.
+        """
+        self.received = {}
+        self.config_change_barrier = last_index
+
+
 # Proposing ---------------------------------------------------------------------------------
 def propose(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> int:
     """Appends entries and returns 0, or forwards them to the leader and returns the message's number.
@@ -91,15 +110,23 @@ def propose(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> int:
     if raft.leader == NO_MEMBER:
         raise ProposalDropped("there is no leader at the moment: try again after the election")
     entries = [Entry(0, 0, int(kind), payload) for payload in payloads]
-    previous, number = raft.forwarding.number(raft.term)
+    previous, number = raft.proposals.forwarding.number(raft.term)
     _forward(raft, previous, number, raft.log.applied, entries)
     return number
 
 
 def _forward(raft: Raft, previous: int, number: int, applied: int = 0, entries: Sequence[Entry] = ()) -> None:
-    own_id, leader = raft.member_id, raft.leader
-    raft.messages.append(
-        ForwardProposals(own_id, leader, raft.term, previous, number, applied, entries, raft.start_id)
+    raft.outbox.messages.append(
+        ForwardProposals(
+            sender=raft.member_id,
+            receiver=raft.leader,
+            term=raft.term,
+            previous=previous,
+            number=number,
+            applied=applied,
+            entries=entries,
+            start_id=raft.start_id,
+        )
     )
 
 
@@ -111,11 +138,11 @@ def propose_config_change(raft: Raft, payload: bytes) -> int:
     if raft.role == Role.LEADER:
         if not raft.has_committed_in_term():
             raise ProposalDropped("this leader has committed nothing in its term yet: try again shortly")
-        if raft.config_change_barrier > raft.log.applied:
+        if raft.proposals.config_change_barrier > raft.log.applied:
             raise ProposalDropped("another membership change is in progress: try again once it is applied")
     number = propose(raft, EntryKind.CONFIG_CHANGE, (payload,))
     if raft.role == Role.LEADER:
-        raft.config_change_barrier = raft.log.last_index
+        raft.proposals.config_change_barrier = raft.log.last_index
     return number
 
 
@@ -141,14 +168,21 @@ def handle_forward_proposals(raft: Raft, message: ForwardProposals) -> None:
     sender, start_id, number = message.sender, message.start_id, message.number
     if message.entries:
         liveness.data_arrives(raft, sender)
-    received = raft.received.setdefault((sender, start_id), Received())
+    received = raft.proposals.received.setdefault((sender, start_id), Received())
     if number > received.seen:
         received.seen = number
         if message.previous in (0, received.accepted) and _accept(raft, message):
             received.accepted = number
     if number > received.accepted:
-        refusal = ForwardRefusal(raft.member_id, sender, raft.term, number, received.accepted, start_id)
-        raft.messages.append(refusal)
+        refusal = ForwardRefusal(
+            sender=raft.member_id,
+            receiver=sender,
+            term=raft.term,
+            number=number,
+            accepted=received.accepted,
+            start_id=start_id,
+        )
+        raft.outbox.messages.append(refusal)
 
 
 def _accept(raft: Raft, message: ForwardProposals) -> bool:
@@ -161,7 +195,7 @@ def _accept(raft: Raft, message: ForwardProposals) -> bool:
     try:
         if not any(map(ENTRY_KIND, entries)):
             propose(raft, EntryKind.NORMAL, payloads)
-        elif len(payloads) == 1 and message.applied >= raft.config_change_barrier:
+        elif len(payloads) == 1 and message.applied >= raft.proposals.config_change_barrier:
             propose_config_change(raft, payloads[0])
         else:
             return False
@@ -173,16 +207,16 @@ def _accept(raft: Raft, message: ForwardProposals) -> bool:
 # Follower ----------------------------------------------------------------------------------
 def handle_forward_refusal(raft: Raft, message: ForwardRefusal) -> None:
     """Reports this and all later messages as refused, because the leader accepts none of them either."""
-    forwarding = raft.forwarding
+    forwarding = raft.proposals.forwarding
     if raft.is_own(message.start_id) and message.number > forwarding.refused:
-        raft.refused.append(Refused(max(message.accepted, forwarding.earlier), forwarding.newest))
+        raft.outbox.refused.append(Refused(max(message.accepted, forwarding.earlier), forwarding.newest))
         forwarding.refused = forwarding.newest
         forwarding.previous = message.accepted
 
 
 def check_forwarded(raft: Raft) -> None:
     """Asks the leader whether it accepted the last message of this term, so that it refuses lost ones."""
-    forwarding, leader = raft.forwarding, raft.leader
+    forwarding, leader = raft.proposals.forwarding, raft.leader
     newest = forwarding.previous
     if newest and forwarding.term == raft.term and leader not in (NO_MEMBER, raft.member_id):
         _forward(raft, newest, newest)

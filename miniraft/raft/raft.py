@@ -49,8 +49,9 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.progress import ProgressState, ProgressView
 from miniraft.raft.quorum import is_quorum
-from miniraft.raft.ready import take_ready
+from miniraft.raft.ready import Outbox, take_ready
 from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
+from miniraft.raft.timer import ElectionTimer
 
 if TYPE_CHECKING:
     import random
@@ -58,9 +59,6 @@ if TYPE_CHECKING:
 
     from miniraft.raft.log import RestoredState
     from miniraft.raft.message import Message
-    from miniraft.raft.observation import Observation
-    from miniraft.raft.progress import Progress
-    from miniraft.raft.read_index import ReadState
     from miniraft.raft.ready import Ready
     from miniraft.raft.state import ConfigState, RaftConfig, SnapshotMetadata
 
@@ -128,7 +126,27 @@ class Raft:
     """The consensus state of one member. Methods report events; `ready` returns the resulting work.
 
     The other modules of this package implement elections, replication and reads as functions on this object,
-    because they share the term, the log and the timers. Code outside the package must not modify it.
+    because they share the term and the log. Any of them may read any attribute. Only the owner assigns to an
+    attribute or its fields; the others call its methods. Code outside the package changes nothing.
+
+        attribute                      owner
+        term, vote, role, leader       election.py
+        candidacy                      election.py
+        timer                          election.py, timer.py
+        replication                    replication.py
+        following                      following.py
+        log, durability, config        log.py, following.py, raft.py, ready.py
+        proposals                      proposals.py
+        reads                          read_index.py
+        liveness                       liveness.py
+        transfer                       leadership.py, election.py
+        recovery, barriers             recovery.py, election.py
+        ticks                          raft.py
+        outbox, idle                   ready.py, raft.py
+
+    election.py only clears `transfer`, `recovery` and `barriers`, when the role changes. Every module appends
+    to `outbox`. A follower's `Progress` is shared: it also holds what liveness, reads and recovery learn of
+    that follower. `tests/raft/test_ownership.py` checks the code against this table.
 
     Invariants, also checked under `python -O`:
     - `applied <= min(committed, durable)`, `committed <= last_index`.
@@ -144,7 +162,9 @@ class Raft:
         first_forward_number: int = 1,
         start_id: int = 0,
     ) -> None:
-        """`random` is for election timeouts and nonces. `start_id` must differ after each start: it tells
+        """Starts as a follower, with the state that was restored from disk.
+
+        `random` is for election timeouts and nonces. `start_id` must differ after each start: it tells
         this process's messages, and the replies to them, from those of earlier ones. Without it, and for a
         leader up to release 0.6.0, `first_forward_number` must exceed all numbers that were used before.
 
@@ -154,62 +174,36 @@ class Raft:
         term, vote, _ = restored.hard_state
         if term < restored.snapshot.term:  # crashed between writing a snapshot and its term
             term, vote = restored.snapshot.term, NO_MEMBER
+        # Constant
         self.settings = settings
         self.random = random
         self.member_id = settings.member_id
         self.start_id = start_id
-        self.config = restored.applied_config  # as of the last applied membership change
+
+        # The state of figure 2, which every module reads
         self.term = term  # currentTerm; never decreases
         self.vote = vote  # votedFor in `term`; set once in a term
-        self.log = restore_log(restored, term)
-        self.durability = Durability(self.log.last_index, *restored.hard_state)
         self.role = Role.FOLLOWER
         self.leader = NO_MEMBER  # of `term`, if known; a term has at most one
-
-        # Timers, in ticks
+        self.log = restore_log(restored, term)
+        self.durability = Durability(self.log.last_index, *restored.hard_state)
+        self.config = restored.applied_config  # as of the last applied membership change
         self.ticks = 0  # since this member started
-        self.election_elapsed = 0  # since the leader's last message; on a leader, since its last quorum check
-        self.election_timeout = 0
-        self.timer_reason = "timeout"  # only reported; "disconnected" if that has shortened the timer
-        self.leader_heard_at = 0  # the tick of the last message from a leader
-        self.leader_gone = False  # the leader's connection has closed since then
-        self.starved_until = 0  # only reported; before this tick, the leader's entries count as not arriving
-        self.handovers = liveness.Handovers()
 
-        # Candidacy
-        self.campaign_term = 0  # the term for which votes are requested
-        self.campaign_is_transfer = False
-        self.campaign_reason = ""  # only reported: see `ElectionStarted`
-        self.votes: dict[int, bool] = {}  # the first reply of each voter: granted or not
-        self.recovering_voters: set[int] = set()  # those of them whose vote counts only if all agree
-
-        # Leadership
-        self.followers: dict[int, Progress] = {}  # every other member; empty unless this one leads
-        self.term_start_index = 0  # the no-op that started this leader's term
-        self.config_change_barrier = 0  # a membership change may be proposed once this is applied
-        self.transfer: leadership.Transfer | None = None
-        self.received: dict[tuple[int, int], proposals.Received] = {}  # by follower and its start id
-        self.barriers: dict[int, recovery.Barrier] = {}  # of the followers that it does not count
-        self.heartbeat_due = False
-        self.append_due = False  # a follower's progress, the log or the commit index has changed
-        self.available_snapshot: SnapshotMetadata | None = None  # a snapshot sent now covers at least this
-        self.compaction_index = 0  # the application no longer needs the log up to here
-
-        # Following
-        self.recovery: recovery.Recovery | None = None  # while this member may have forgotten something
-        self.pending_ack: int | None = None  # the index to acknowledge in the next Ready
-        self.installing: SnapshotMetadata | None = None  # meanwhile no entries are accepted
-        self.installing_handed_out = False
-
-        # For the next Ready
-        self.idle = False  # the next `ready` returns None; every event resets this
+        # The state of each module: see the table above
+        self.timer = ElectionTimer()
+        self.candidacy = election.Candidacy()
+        self.replication = replication.Replication()
+        self.following = following.Following()
+        self.proposals = proposals.Proposals(first_forward_number)
         self.reads = read_index.Reads()
-        self.read_states: list[ReadState] = []
-        self.forwarding = proposals.Forwarding(first_forward_number)
-        self.refused: list[proposals.Refused] = []
-        self.messages: list[Message] = []  # depend on no durable state but the term
-        self.messages_after_persist: list[Message] = []  # depend on a durable vote or durable entries
-        self.observations: list[Observation] = []
+        self.liveness = liveness.Liveness()
+        self.transfer: leadership.Transfer | None = None
+        self.recovery: recovery.Recovery | None = None  # while this member may have forgotten something
+        self.barriers: dict[int, recovery.Barrier] = {}  # of the followers that this leader does not count
+
+        self.outbox = Outbox()  # for the next Ready
+        self.idle = False  # the next `ready` returns None; every event resets this
         self.restart_election_timer()
 
     # State --------------------------------------------------------------------------------
@@ -240,18 +234,21 @@ class Raft:
 
     @property
     def must_not_confirm(self) -> bool:
-        """Whether this member recovers, and the leader would still count what it acknowledges."""
+        """Whether this member must acknowledge nothing: it is recovering, and the leader does not know."""
         return self.recovery is not None and not self.recovery.is_known_in(self.term)
 
     def is_quorum(self, agreeing: Collection[int]) -> bool:
-        """Returns whether these voters are enough for this leader."""
+        """Returns whether these voters form a quorum on this leader, which discounts recovering followers."""
         # A change that this leader has inherited may be committed without its knowing.
-        maybe_committed = max(self.log.committed, self.term_start_index)
+        maybe_committed = max(self.log.committed, self.replication.term_start_index)
         is_settled = not self.log.config_changes(self.log.applied, maybe_committed)
         return is_quorum(agreeing, self.config.voters, self.barriers, is_settled=is_settled)
 
     def is_own(self, start_id: int) -> bool:
-        """Returns whether a reply is meant for this process. Releases up to 0.6.0 do not say, and send 0."""
+        """Returns whether a reply with this start id answers this process, and not one before a restart.
+
+        Releases up to 0.6.0 send 0, which is accepted.
+        """
         return start_id in (self.start_id, 0)
 
     def has_committed_in_term(self) -> bool:
@@ -259,13 +256,13 @@ class Raft:
 
         Until then it may not know all committed entries (section 8).
         """
-        return self.log.committed >= self.term_start_index
+        return self.log.committed >= self.replication.term_start_index
 
     def progress(self) -> Sequence[ProgressView]:
         """Returns the leader's view of all members, itself included, sorted by id; empty on other members."""
         if self.role != Role.LEADER:
             return ()
-        match = {member_id: follower.match for member_id, follower in self.followers.items()}
+        match = {member_id: follower.match for member_id, follower in self.replication.followers.items()}
         match[self.member_id] = self.durable
         return [
             ProgressView(member_id, match[member_id], member_id in self.config.learners)
@@ -280,14 +277,14 @@ class Raft:
         self.durability.tick()
         if self.role == Role.LEADER:
             if self.barriers:
-                recovery.count_again(self)
+                recovery.count_recovered(self)
             leadership.tick(self)
         else:
             if self.recovery is not None:
-                recovery.finish_if_whole(self, self.recovery)
+                recovery.finish_if_caught_up(self, self.recovery)
             election.tick(self)
-        if self.compaction_index > self.log.compacted_index:
-            replication.compact(self)
+        if self.replication.compaction_index > self.log.compacted_index:
+            replication.compact(self, self.replication.compaction_index)
 
     def step(self, message: Message) -> None:
         """Handles a message from another member. A message that is invalid in the current state is ignored.
@@ -325,21 +322,21 @@ class Raft:
         reads that it has forwarded to it.
         """
         self.idle = False
-        follower = self.followers.get(member_id)
+        follower = self.replication.followers.get(member_id)
         if follower is not None:
             read_index.messages_lost(self, member_id)
             if follower.state is ProgressState.REPLICATE:
                 follower.become_probe()
-                self.append_due = True
+                self.replication.request_append()
         elif member_id == self.leader:
             read_index.fail_forwarded(self)
 
     def report_connected(self, member_id: int) -> None:
         """Reports that messages reach this member from now on. A leader does not wait for its next tick."""
-        if member_id in self.followers:
+        if member_id in self.replication.followers:
             self.idle = False
-            self.followers[member_id].connected()
-            self.heartbeat_due = True
+            self.replication.followers[member_id].connected()
+            self.replication.request_heartbeats()
 
     def report_receiving(self, member_id: int) -> None:
         """Reports that more of an incomplete message has arrived from this member since the last tick."""
@@ -362,7 +359,7 @@ class Raft:
     def recover(self, witness: int = NO_MEMBER) -> None:
         """Reports that this member may have forgotten votes and entries: see recovery.py.
 
-        `witness` is the peer that knows better. The application must durably record that `recovery` is set,
+        `witness` is the peer that detected it. The application must durably record that `recovery` is set,
         before it writes the next Ready, and call this after a restart.
         """
         self.idle = False
@@ -375,21 +372,18 @@ class Raft:
             election.campaign(self)
 
     def campaign_first(self, connected: Container[int]) -> None:
-        """Like `campaign`, on one of the `connected` members of a cluster that has never had an election."""
+        """Starts a new cluster's first election, if this member has the lowest id of a connected majority."""
         self.idle = False
         election.campaign_first(self, connected)
 
     def restart_election_timer(self) -> None:
         """Restarts the election timer with a new random timeout (section 5.2)."""
-        self.election_elapsed = 0
-        ticks = self.settings.election_ticks
-        self.election_timeout = self.random.randrange(ticks, 2 * ticks)
-        self.timer_reason = "timeout"
+        self.timer.restart(self.settings.election_ticks, self.random)
 
     def shorten_first_timeout(self) -> None:
         """Skips most of the election timeout if no leader is known: a cluster that just started has none."""
         if self.leader == NO_MEMBER:
-            self.election_elapsed = max(self.election_elapsed, self.settings.election_ticks - 2)
+            self.timer.skip_to(self.settings.election_ticks - 2)
 
     # Events: requests ---------------------------------------------------------------------
     def propose(self, payloads: Sequence[bytes]) -> int:
@@ -428,7 +422,7 @@ class Raft:
     def transfer_leadership(self, target: int) -> None:
         """Starts a leadership transfer. Ignored if `target` is the leader or not a voter."""
         self.idle = False
-        leadership.transfer(self, target)
+        leadership.request_transfer(self, target)
 
     # Events: disk and state machine -------------------------------------------------------
     def persisted(self, sequence: int) -> None:
@@ -459,7 +453,7 @@ class Raft:
 
         A snapshot sent to a follower from now on covers at least these.
         """
-        self.available_snapshot = metadata
+        replication.snapshot_available(self, metadata)
 
     def report_snapshot_sent(self, member_id: int, succeeded: bool) -> None:
         """Reports that a snapshot transfer to this member has ended."""
@@ -479,8 +473,7 @@ class Raft:
         """
         if index > self.log.applied:
             raise InvariantViolation(f"log cannot be compacted at {index}, applied is {self.log.applied}")
-        self.compaction_index = max(self.compaction_index, index)
-        replication.compact(self)
+        replication.compact(self, index)
 
     # Output -------------------------------------------------------------------------------
     def ready(self) -> Ready | None:

@@ -66,16 +66,28 @@ class Reads:
     recipients: list[int] = field(default_factory=list)  # of a round's heartbeats; empty: not chosen yet
     forwarded: dict[int, int] = field(default_factory=dict)  # context -> the tick when sent, oldest first
 
+    def heartbeats_sent(self, *, to_all: bool) -> None:
+        """Records that the heartbeats of the newest round have gone to `recipients`, or to all followers."""
+        self.heartbeats_due = False
+        if to_all and self.rounds:
+            self.forget_recipients()  # the next rounds will use the followers that reply first
+
+    def forget_recipients(self) -> None:
+        """Makes the next round choose anew which followers confirm it."""
+        self.recipients = []
+
 
 def request(raft: Raft, context: int) -> None:
-    """Handles a request of this member itself."""
+    """Requests a read index for this member: a leader queues the request, a follower forwards it."""
     if raft.role == Role.LEADER:
         raft.reads.waiting.append((raft.member_id, context))
     elif raft.leader == NO_MEMBER or raft.must_not_confirm:
-        raft.read_states.append(ReadState(context, FAILED))
+        raft.outbox.read_states.append(ReadState(context, FAILED))
     else:
         raft.reads.forwarded[context] = raft.ticks
-        raft.messages.append(ReadIndex(raft.member_id, raft.leader, raft.term, context))
+        raft.outbox.messages.append(
+            ReadIndex(sender=raft.member_id, receiver=raft.leader, term=raft.term, context=context)
+        )
 
 
 # Leader ------------------------------------------------------------------------------------
@@ -93,7 +105,7 @@ def start_round(raft: Raft) -> None:
     reads.rounds.append(ReadRound(reads.newest_round, raft.log.committed, reads.waiting))
     reads.waiting = []
     if not is_alone:
-        raft.heartbeat_due = True  # the previous recipients have not replied yet: include all followers
+        raft.replication.request_heartbeats()  # to all: the previous recipients have not replied yet
     elif raft.config.voters == (raft.member_id,):
         confirm(raft)
     else:
@@ -104,7 +116,7 @@ def start_round(raft: Raft) -> None:
 
 def choose_recipients(raft: Raft, avoided: int = NO_MEMBER) -> None:
     """Chooses just enough voters for the next rounds to form a majority with this member."""
-    voters, followers = raft.config.voters, raft.followers
+    voters, followers = raft.config.voters, raft.replication.followers
     others = [followers[voter] for voter in voters if voter != raft.member_id]
     # Prefer voters that confirmed the newest round, then those with the longest logs.
     others.sort(key=lambda other: (other.member_id == avoided, -other.read_round, -other.match))
@@ -115,7 +127,7 @@ def choose_recipients(raft: Raft, avoided: int = NO_MEMBER) -> None:
 
 def round_acked(raft: Raft, member_id: int, number: int) -> None:
     """Records that a member still followed this leader after round `number` had started."""
-    follower = raft.followers[member_id]
+    follower = raft.replication.followers[member_id]
     if number > follower.read_round:
         follower.read_round = number
         confirm(raft)
@@ -126,7 +138,7 @@ def messages_lost(raft: Raft, member_id: int) -> None:
     if member_id in raft.reads.recipients:
         choose_recipients(raft, avoided=member_id)
     if raft.reads.rounds:
-        raft.heartbeat_due = True
+        raft.replication.request_heartbeats()
 
 
 def confirm(raft: Raft) -> None:
@@ -143,7 +155,7 @@ def confirm(raft: Raft) -> None:
 
 def _is_confirmed(raft: Raft, number: int) -> bool:
     """Returns whether a majority of the voters has confirmed round `number` or a later one."""
-    voters, followers = raft.config.voters, raft.followers
+    voters, followers = raft.config.voters, raft.replication.followers
     if raft.barriers:
         own_id = raft.member_id
         return raft.is_quorum(
@@ -157,7 +169,7 @@ def _is_confirmed(raft: Raft, number: int) -> bool:
 
 
 def handle_read_index(raft: Raft, message: ReadIndex) -> None:
-    """Handles a request that a follower forwarded."""
+    """Answers a follower's request for a read index: at once if the two are a majority, else in a round."""
     voters = raft.config.voters
     confirmed_by = (raft.member_id in voters) + (message.sender in voters)
     if (
@@ -191,13 +203,17 @@ def fail_received(raft: Raft) -> None:
 
 def _reply(raft: Raft, member_id: int, context: int, index: int) -> None:
     if member_id == raft.member_id:
-        raft.read_states.append(ReadState(context, index))
+        raft.outbox.read_states.append(ReadState(context, index))
     else:
-        raft.messages.append(ReadIndexReply(raft.member_id, member_id, raft.term, context, index))
-        follower = raft.followers.get(member_id)
+        raft.outbox.messages.append(
+            ReadIndexReply(
+                sender=raft.member_id, receiver=member_id, term=raft.term, context=context, index=index
+            )
+        )
+        follower = raft.replication.followers.get(member_id)
         if follower is not None and follower.is_busy and index != FAILED:
             follower.awaited_commit = index
-            raft.append_due = True
+            raft.replication.request_append()
 
 
 # Follower ----------------------------------------------------------------------------------
@@ -207,14 +223,14 @@ def handle_read_index_reply(raft: Raft, message: ReadIndexReply) -> None:
     A reply of an earlier term is valid too, because that member still led after the request was made.
     """
     if raft.reads.forwarded.pop(message.context, None) is not None:
-        raft.read_states.append(ReadState(message.context, message.index))
+        raft.outbox.read_states.append(ReadState(message.context, message.index))
 
 
 def fail_forwarded(raft: Raft) -> None:
     """Fails all forwarded requests, because their leader no longer leads or is unreachable."""
     forwarded = raft.reads.forwarded
     if forwarded:
-        raft.read_states.extend(ReadState(context, FAILED) for context in forwarded)
+        raft.outbox.read_states.extend(ReadState(context, FAILED) for context in forwarded)
         forwarded.clear()
 
 
@@ -224,4 +240,4 @@ def expire_forwarded(raft: Raft) -> None:
     oldest = raft.ticks - 2 * raft.settings.election_ticks
     for context in [context for context, sent_at in forwarded.items() if sent_at <= oldest]:
         del forwarded[context]
-        raft.read_states.append(ReadState(context, FAILED))
+        raft.outbox.read_states.append(ReadState(context, FAILED))

@@ -11,7 +11,7 @@ keyspace is never ahead of the log after a crash.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from miniraft.raft import leadership, read_index, replication
@@ -65,20 +65,34 @@ class Ready:
         return bool(self.entries) or self.hard_state is not None or self.snapshot is not None
 
 
+@dataclass(slots=True)
+class Outbox:
+    """What the handlers have produced for the next Ready."""
+
+    messages: list[Message] = field(default_factory=list)  # depend on no durable state but the term
+    messages_after_persist: list[Message] = field(default_factory=list)  # on a durable vote or entries
+    read_states: list[ReadState] = field(default_factory=list)
+    refused: list[Refused] = field(default_factory=list)
+    observations: list[Observation] = field(default_factory=list)
+
+
 def take_ready(raft: Raft) -> Ready | None:
     """Returns and clears the pending work, or returns None if there is none."""
+    outbox, following = raft.outbox, raft.following
     if raft.role == Role.LEADER:
         if raft.reads.waiting:
             read_index.start_round(raft)
         if raft.transfer is not None:
             leadership.notify_target(raft, raft.transfer)
         replication.send_due(raft)
-    elif raft.pending_ack is not None:  # all accepted entries are durable once this Ready is
-        raft.messages_after_persist.append(
-            AppendEntriesReply(raft.member_id, raft.leader, raft.term, raft.pending_ack)
+    elif following.pending_ack is not None:  # all accepted entries are durable once this Ready is
+        outbox.messages_after_persist.append(
+            AppendEntriesReply(
+                sender=raft.member_id, receiver=raft.leader, term=raft.term, match_index=following.pending_ack
+            )
         )
-        raft.pending_ack = None
-    log, durability, installing = raft.log, raft.durability, raft.installing
+        following.drop_ack()
+    log, durability, installing = raft.log, raft.durability, following.installing
     change = _waiting_change(raft) if log.newest_config_change > durability.commit else 0
     # A new commit index alone is not written, but included in the next write; only a membership change
     # and the end of a recovery have to wait until it is durable.
@@ -88,14 +102,14 @@ def take_ready(raft: Raft) -> Ready | None:
         or raft.vote != durability.written_vote
         or change > durability.written_commit
         or (raft.recovery is not None and min(log.committed, durability.index) > durability.written_commit)
-        or (installing is not None and not raft.installing_handed_out)
+        or (installing is not None and not following.is_handed_out)
     )
     deliverable = _deliverable(raft, change)
     applies = deliverable > log.delivered
-    sends = bool(raft.messages or raft.messages_after_persist)
+    sends = bool(outbox.messages or outbox.messages_after_persist)
     # This Ready takes all pending work, except for a membership change that still waits.
     raft.idle = not change
-    reports = bool(raft.read_states or raft.refused or raft.observations)
+    reports = bool(outbox.read_states or outbox.refused or outbox.observations)
     if not (writes or applies or sends or reports):
         return None
     ready = Ready(durability.sequence)
@@ -111,13 +125,14 @@ def take_ready(raft: Raft) -> Ready | None:
     if sends:
         _take_messages(raft, ready)
     if reports:
-        ready.read_states, raft.read_states = raft.read_states, []
-        ready.refused, raft.refused = raft.refused, []
-        ready.observations, raft.observations = raft.observations, []
+        ready.read_states, outbox.read_states = outbox.read_states, []
+        ready.refused, outbox.refused = outbox.refused, []
+        ready.observations, outbox.observations = outbox.observations, []
     return ready
 
 
 def _write(raft: Raft, ready: Ready) -> None:
+    """Puts into `ready` the hard state, entries or snapshot that have not been handed to the disk yet."""
     log, durability = raft.log, raft.durability
     # The recorded commit index covers durable entries only. So a log that ends before its recorded commit
     # index has certainly lost acknowledged entries.
@@ -126,13 +141,12 @@ def _write(raft: Raft, ready: Ready) -> None:
     if commit > durability.written_commit or vote_on_disk != (raft.term, raft.vote):
         ready.hard_state = HardState(raft.term, raft.vote, commit)
     last = durability.written
-    if raft.installing is None:
+    if raft.following.installing is None:
         if log.last_index > last:
             ready.entries = log.slice(last + 1, log.last_index)
             last = log.last_index
-    elif not raft.installing_handed_out:  # the snapshot replaces the log, so no entries are written
-        ready.snapshot = raft.installing
-        raft.installing_handed_out = True
+    elif not raft.following.is_handed_out:  # the snapshot replaces the log, so no entries are written
+        ready.snapshot = raft.following.hand_out_snapshot()
     ready.sequence = durability.write(last, raft.term, raft.vote, commit)
 
 
@@ -143,9 +157,9 @@ def _take_messages(raft: Raft, ready: Ready) -> None:
     Every message includes the term, and a leader that is the only voter could otherwise lead the same term
     twice.
     """
-    durability = raft.durability
-    immediate, raft.messages = raft.messages, []
-    after_persist, raft.messages_after_persist = raft.messages_after_persist, []
+    durability, outbox = raft.durability, raft.outbox
+    immediate, outbox.messages = outbox.messages, []
+    after_persist, outbox.messages_after_persist = outbox.messages_after_persist, []
     if durability.term == raft.term and durability.vote == raft.vote:
         ready.messages = immediate
         ready.messages_after_persist = after_persist
@@ -159,7 +173,7 @@ def _deliverable(raft: Raft, change: int) -> int:
 
     `change` is the result of `_waiting_change`.
     """
-    if raft.installing is not None:
+    if raft.following.installing is not None:
         return raft.log.delivered
     if change:
         return change - 1
@@ -169,7 +183,7 @@ def _deliverable(raft: Raft, change: int) -> int:
 def _waiting_change(raft: Raft) -> int:
     """Returns the index of a membership change that waits until its commit is durable, or 0.
 
-    Once a removal is applied, the removed member may be shut down for good. A member that crashed and then
+    Once a removal is applied, the removed member may be shut down permanently. A member that crashed and then
     no longer knew of the commit would still need that member's vote: the last one of two could never lead.
     """
     log, durability = raft.log, raft.durability

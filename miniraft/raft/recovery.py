@@ -70,22 +70,29 @@ class Barrier(NamedTuple):
 
 # The member that recovers ------------------------------------------------------------------
 def start(raft: Raft, witness: int) -> Recovery:
-    """Starts a recovery unless one is under way. `witness` knows better."""
+    """Starts a recovery unless one is under way. `witness` is the peer that detected the stale log."""
     if raft.recovery is None:
         raft.recovery = Recovery(raft.random.getrandbits(64))
         is_sole_voter = raft.config.voters == (raft.member_id,)
-        raft.observations.append(RecoveryStarted(raft.log.last_index, witness, is_sole_voter))
+        raft.outbox.observations.append(RecoveryStarted(raft.log.last_index, witness, is_sole_voter))
         if raft.role != Role.FOLLOWER:
             election.become_follower(raft, raft.term, NO_MEMBER, "stale copy")
-        raft.pending_ack = None
+        raft.following.drop_ack()
     return raft.recovery
 
 
 def announce(raft: Raft, recovery: Recovery, message: Message) -> None:
-    """Handles any message of a leader that would still count this member."""
+    """Handles a message of a leader that does not know of the recovery: only a heartbeat gets a reply.
+
+    That reply is the RecoveryRequest. Any other would count as an acknowledgement.
+    """
     election.follow(raft, message.sender)
     if isinstance(message, Heartbeat):
-        raft.messages.append(RecoveryRequest(raft.member_id, message.sender, raft.term, recovery.nonce))
+        raft.outbox.messages.append(
+            RecoveryRequest(
+                sender=raft.member_id, receiver=message.sender, term=raft.term, nonce=recovery.nonce
+            )
+        )
 
 
 def handle_reply(raft: Raft, message: RecoveryReply) -> None:
@@ -95,14 +102,14 @@ def handle_reply(raft: Raft, message: RecoveryReply) -> None:
         recovery.term, recovery.barrier = message.term, message.barrier
 
 
-def finish_if_whole(raft: Raft, recovery: Recovery) -> None:
-    """Ends the recovery once the disk has the barrier, and says that it is committed.
+def finish_if_caught_up(raft: Raft, recovery: Recovery) -> None:
+    """Ends the recovery once the disk has the barrier, and a commit index that includes it.
 
-    Without the latter, peers would take the member for an old copy again after a crash.
+    Without that commit index, peers would take the member for stale again after a crash.
     """
     if recovery.is_known_in(raft.term) and raft.durability.commit >= recovery.barrier:
         raft.recovery = None
-        raft.observations.append(RecoveryFinished(recovery.barrier))
+        raft.outbox.observations.append(RecoveryFinished(recovery.barrier))
 
 
 # The leader --------------------------------------------------------------------------------
@@ -113,17 +120,26 @@ def handle_request(raft: Raft, message: RecoveryRequest) -> None:
     if barrier is None or barrier.nonce != message.nonce:
         replication.append(raft, EntryKind.NORMAL, (b"",))
         barrier = raft.barriers[sender] = Barrier(message.nonce, raft.log.last_index)
-    raft.followers[sender].contact.silent_ticks = 0
-    raft.messages.append(RecoveryReply(raft.member_id, sender, raft.term, *barrier))
+    follower = raft.replication.followers[sender]
+    follower.contact.silent_ticks = 0
+    raft.outbox.messages.append(
+        RecoveryReply(
+            sender=raft.member_id,
+            receiver=sender,
+            term=raft.term,
+            nonce=barrier.nonce,
+            barrier=barrier.entry_index,
+        )
+    )
 
 
-def count_again(raft: Raft) -> None:
+def count_recovered(raft: Raft) -> None:
     """Counts the followers again whose barrier is committed and on their disk."""
     raft.barriers = {
         member_id: barrier
         for member_id, barrier in raft.barriers.items()
-        if member_id in raft.followers
-        and min(raft.log.committed, raft.followers[member_id].match) < barrier.entry_index
+        if member_id in raft.replication.followers
+        and min(raft.log.committed, raft.replication.followers[member_id].match) < barrier.entry_index
     }
     replication.advance_commit(raft)
     read_index.confirm(raft)

@@ -7,6 +7,7 @@ two Readys result in one AppendEntries.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from itertools import count, repeat
 from typing import TYPE_CHECKING
 
@@ -22,24 +23,73 @@ if TYPE_CHECKING:
 
     from miniraft.raft.message import AppendEntriesRejection, AppendEntriesReply, HeartbeatReply
     from miniraft.raft.raft import Raft
+    from miniraft.raft.state import SnapshotMetadata
+
+
+@dataclass(slots=True)
+class Replication:
+    """What a leader knows of its followers' logs, and what it has to send them."""
+
+    followers: dict[int, Progress] = field(default_factory=dict)  # every other member; empty unless leading
+    term_start_index: int = 0  # the no-op that started this leader's term
+    heartbeat_due: bool = False
+    append_due: bool = False  # a follower's progress, the log or the commit index has changed
+    available_snapshot: SnapshotMetadata | None = None  # a snapshot sent now covers at least this
+    compaction_index: int = 0  # the application no longer needs the log up to here
+
+    def request_heartbeats(self) -> None:
+        """Makes the next Ready send a heartbeat to every follower."""
+        self.heartbeat_due = True
+
+    def request_append(self) -> None:
+        """Makes the next Ready send each follower the entries and the commit index that it lacks."""
+        self.append_due = True
 
 
 def start_leading(raft: Raft) -> None:
     """Resets the followers' progress and appends this term's no-op.
 
-    Committing the no-op also commits the entries of earlier terms (5.4.2, section 8). These may include a
-    membership change, so no other change is accepted until all of them are applied.
+    Committing the no-op also commits the entries of earlier terms (5.4.2, section 8).
     """
-    raft.followers = {
+    raft.replication.followers = {
         member_id: new_progress(raft, member_id)
         for member_id in raft.config.members
         if member_id != raft.member_id
     }
-    raft.received = {}
-    raft.barriers = {}
-    raft.config_change_barrier = raft.log.last_index
-    raft.term_start_index = raft.log.last_index + 1
+    raft.replication.term_start_index = raft.log.last_index + 1
     append(raft, EntryKind.NORMAL, (b"",))
+
+
+def stop_leading(raft: Raft) -> None:
+    """Forgets the followers, and what was due for them."""
+    replication = raft.replication
+    replication.followers = {}
+    replication.heartbeat_due = replication.append_due = False
+
+
+def update_followers(raft: Raft) -> None:
+    """Adds and removes followers after a membership change."""
+    replication = raft.replication
+    replication.followers = {
+        member_id: replication.followers.get(member_id) or _added_follower(raft, member_id)
+        for member_id in raft.config.members
+        if member_id != raft.member_id
+    }
+    replication.append_due = True
+
+
+def _added_follower(raft: Raft, member_id: int) -> Progress:
+    follower = new_progress(raft, member_id)
+    follower.contact.silent_ticks = 0  # gives it a full election timeout for its first reply
+    return follower
+
+
+def tick(raft: Raft) -> None:
+    """Schedules the periodic heartbeats, and the repetition of probes and entries that may be lost."""
+    replication = raft.replication
+    replication.heartbeat_due = replication.append_due = True
+    for follower in replication.followers.values():
+        follower.heartbeat_interval_passed()
 
 
 def new_progress(raft: Raft, member_id: int) -> Progress:
@@ -57,13 +107,13 @@ def append(raft: Raft, kind: EntryKind, payloads: Sequence[bytes]) -> None:
     else:
         fields = zip(repeat(raft.term), count(log.last_index + 1), repeat(int(kind)), payloads, strict=False)
         log.append([*map(new_entry, repeat(Entry), fields)])
-    raft.append_due = True
+    raft.replication.append_due = True
 
 
 # Replies -----------------------------------------------------------------------------------
 def handle_append_reply(raft: Raft, message: AppendEntriesReply) -> None:
     """Records that a follower has stored entries or installed a snapshot."""
-    follower, log = raft.followers[message.sender], raft.log
+    follower, log = raft.replication.followers[message.sender], raft.log
     match_index = message.match_index
     if match_index > log.last_index:
         return
@@ -71,29 +121,30 @@ def handle_append_reply(raft: Raft, message: AppendEntriesReply) -> None:
     if follower.accepted(match_index, log.compacted_index) and match_index > log.committed:
         advance_commit(raft)
     if follower.next <= log.last_index or follower.commit_sent < log.committed or follower.awaited_commit:
-        raft.append_due = True
+        raft.replication.append_due = True
 
 
 def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None:
     """Figure 2: "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry"."""
-    follower, log = raft.followers[message.sender], raft.log
+    follower, log = raft.replication.followers[message.sender], raft.log
     if message.previous_index > log.last_index:
         return
     if message.sender in raft.barriers and message.previous_index <= follower.match:
-        follower = raft.followers[message.sender] = new_progress(raft, message.sender)  # it has forgotten
+        # A recovering follower has lost entries that it had acknowledged.
+        follower = raft.replication.followers[message.sender] = new_progress(raft, message.sender)
         follower.contact.silent_ticks = 0
-        follower.needs_reply = raft.append_due = True
+        follower.needs_reply = raft.replication.append_due = True
         return
     follower.contact.silent_ticks = 0
-    raft.append_due = True
+    raft.replication.append_due = True
     retry_after = log.last_with_term_at_most(message.hint_index, message.hint_term)
     follower.rejected(message.previous_index, retry_after)
 
 
 def handle_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
     """Records that a follower is alive, and that it confirmed the read-index round in the message."""
-    if raft.followers[message.sender].heartbeat_acked():
-        raft.append_due = True
+    if raft.replication.followers[message.sender].heartbeat_acked():
+        raft.replication.append_due = True
     if message.read_round:
         read_index.round_acked(raft, message.sender, message.read_round)
 
@@ -110,16 +161,19 @@ def advance_commit(raft: Raft) -> None:
         B  1 2          is higher, and overwrites that entry. Once B also has A's entry of term 4, C cannot
         C  1 3          win, and both entries are committed.
     """
-    own_id, own_match, followers = raft.member_id, raft.durability.index, raft.followers
+    own_id, own_match, followers = raft.member_id, raft.durability.index, raft.replication.followers
     matches = [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]
     index = _quorum_index(raft, matches) if raft.barriers else majority_index(matches)
     if index > raft.log.committed and raft.log.term(index) == raft.term:
         raft.log.commit_to(index)
-        raft.append_due = True
+        raft.replication.append_due = True
 
 
 def _quorum_index(raft: Raft, matches: Sequence[int]) -> int:
-    """Like `majority_index`, while some followers do not count. `matches`: in the order of the voters."""
+    """Returns the highest index that a quorum has stored, while recovering followers do not count.
+
+    `matches` has the match index of each voter, in the order of the voters.
+    """
     held = dict(zip(raft.config.voters, matches, strict=True))
     stored = (index for index in matches if raft.is_quorum([voter for voter in held if held[voter] >= index]))
     return max(stored, default=0)
@@ -128,19 +182,18 @@ def _quorum_index(raft: Raft, matches: Sequence[int]) -> int:
 # Sending -----------------------------------------------------------------------------------
 def send_due(raft: Raft) -> None:
     """Queues the heartbeats, entries, commit notices and snapshots that are due."""
-    reads = raft.reads
-    if raft.heartbeat_due:
-        raft.heartbeat_due = reads.heartbeats_due = False
-        if reads.rounds:
-            reads.recipients = []  # the next rounds will use the followers that reply first
-        _send_heartbeats(raft, raft.followers.values())
+    replication, reads = raft.replication, raft.reads
+    if replication.heartbeat_due:
+        replication.heartbeat_due = False
+        reads.heartbeats_sent(to_all=True)
+        _send_heartbeats(raft, replication.followers.values())
     elif reads.heartbeats_due:
-        reads.heartbeats_due = False
+        reads.heartbeats_sent(to_all=False)
         _send_heartbeats(raft, _read_recipients(raft))
-    if raft.append_due:
-        raft.append_due = False
+    if replication.append_due:
+        replication.append_due = False
         last_index, committed = raft.log.last_index, raft.log.committed
-        for follower in raft.followers.values():
+        for follower in replication.followers.values():
             if follower.next <= last_index or follower.needs_reply:
                 while follower.wants_append(last_index):
                     _send_append(raft, follower)
@@ -155,21 +208,27 @@ def _read_recipients(raft: Raft) -> Iterable[Progress]:
     """Returns the followers that were chosen to confirm reads, or all if one of those is busy."""
     chosen = []
     for member_id in raft.reads.recipients:
-        follower = raft.followers[member_id]
+        follower = raft.replication.followers[member_id]
         if follower.is_busy:
-            return raft.followers.values()
+            return raft.replication.followers.values()
         chosen.append(follower)
     return chosen
 
 
 def _send_heartbeats(raft: Raft, receivers: Iterable[Progress]) -> None:
-    own_id, term, committed = raft.member_id, raft.term, raft.log.committed
+    log = raft.log
     read_round = raft.reads.newest_round if raft.reads.rounds else 0
     for follower in receivers:
-        match = follower.match
-        commit = min(match, committed)  # beyond `match` the follower's log may differ
-        raft.messages.append(
-            Heartbeat(own_id, follower.member_id, term, commit, read_round, match, raft.log.term(match) or 0)
+        raft.outbox.messages.append(
+            Heartbeat(
+                sender=raft.member_id,
+                receiver=follower.member_id,
+                term=raft.term,
+                commit=min(follower.match, log.committed),  # beyond `match` the follower's log may differ
+                read_round=read_round,
+                match_index=follower.match,
+                match_term=log.term(follower.match) or 0,
+            )
         )
 
 
@@ -185,9 +244,15 @@ def _send_append(raft: Raft, follower: Progress) -> None:
         return
     last = _last_to_send(raft, follower)
     entries = log.slice(previous + 1, last) if last > previous else ()
-    raft.messages.append(
+    raft.outbox.messages.append(
         AppendEntries(
-            raft.member_id, follower.member_id, raft.term, previous, previous_term, log.committed, entries
+            sender=raft.member_id,
+            receiver=follower.member_id,
+            term=raft.term,
+            previous_index=previous,
+            previous_term=previous_term,
+            commit=log.committed,
+            entries=entries,
         )
     )
     follower.sent_append(last, log.size_bytes(previous, last), log.committed)
@@ -214,26 +279,41 @@ def _send_commit(raft: Raft, follower: Progress) -> None:
     commit = min(raft.log.committed, follower.next - 1)
     commit_term = raft.log.term(commit)
     if commit_term is not None:
-        raft.messages.append(CommitNotice(raft.member_id, follower.member_id, raft.term, commit, commit_term))
+        raft.outbox.messages.append(
+            CommitNotice(
+                sender=raft.member_id,
+                receiver=follower.member_id,
+                term=raft.term,
+                commit=commit,
+                commit_term=commit_term,
+            )
+        )
     follower.commit_sent = commit
 
 
 # Snapshots ---------------------------------------------------------------------------------
 def _send_snapshot(raft: Raft, follower: Progress) -> None:
     """Sends a snapshot, because the log no longer holds the follower's next entry (section 7)."""
-    snapshot = raft.available_snapshot
+    snapshot = raft.replication.available_snapshot
     if snapshot is None or snapshot.index < raft.log.compacted_index or not liveness.is_alive(raft, follower):
         follower.become_probe()
         follower.paused = True  # until its next heartbeat reply
         return
-    raft.observations.append(SnapshotNeeded(follower.member_id, follower.next, raft.log.first_index))
+    raft.outbox.observations.append(SnapshotNeeded(follower.member_id, follower.next, raft.log.first_index))
     follower.become_snapshot(snapshot.index, raft.ticks)
-    raft.messages.append(InstallSnapshot(raft.member_id, follower.member_id, raft.term, snapshot))
+    raft.outbox.messages.append(
+        InstallSnapshot(sender=raft.member_id, receiver=follower.member_id, term=raft.term, snapshot=snapshot)
+    )
+
+
+def snapshot_available(raft: Raft, metadata: SnapshotMetadata) -> None:
+    """Records the position of the snapshot that the application can send."""
+    raft.replication.available_snapshot = metadata
 
 
 def snapshot_sent(raft: Raft, member_id: int, succeeded: bool) -> None:
     """Ends a snapshot transfer. The follower's next reply shows whether it has installed the snapshot."""
-    follower = raft.followers.get(member_id)
+    follower = raft.replication.followers.get(member_id)
     if follower is None or not follower.pending_snapshot:
         return
     if succeeded:
@@ -245,20 +325,20 @@ def snapshot_sent(raft: Raft, member_id: int, succeeded: bool) -> None:
     follower.paused = True  # until it has installed the snapshot or replies to a heartbeat
 
 
-def compact(raft: Raft) -> None:
-    """Drops the log up to `compaction_index`, except for entries that follow a snapshot being sent.
+def compact(raft: Raft, up_to: int) -> None:
+    """Drops the log up to the index `up_to`, except for entries that follow a snapshot being sent.
 
     Otherwise each snapshot could be too old by the time it is installed, and the follower would never catch
     up. The entries are kept until it has caught up, within the limits in RaftConfig.
     """
-    log, settings = raft.log, raft.settings
-    index = raft.compaction_index
-    for follower in raft.followers.values():
+    log, settings, replication = raft.log, raft.settings, raft.replication
+    index = replication.compaction_index = max(replication.compaction_index, up_to)
+    for follower in replication.followers.values():
         if not follower.snapshot_index:
             continue
         reached = max(follower.match, follower.snapshot_index)
         if (
-            reached >= raft.compaction_index
+            reached >= replication.compaction_index
             or raft.ticks - follower.snapshot_sent_at >= settings.snapshot_catchup_ticks
             or log.size_bytes(reached, log.last_index) > settings.snapshot_catchup_bytes
         ):

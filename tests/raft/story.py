@@ -34,7 +34,7 @@ import shlex
 
 from miniraft.raft import message as rpc
 from miniraft.raft import observation
-from miniraft.raft.message import RejectReason
+from miniraft.raft.message import RejectReason, VoteResult
 from miniraft.raft.read_index import FAILED
 from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
 from tests.raft.harness import Cluster, entries_of
@@ -134,7 +134,7 @@ class ScriptRunner:
         term, role = raft.term, raft.role
         for _ in range(100):
             raft.tick()
-            if (raft.term, raft.role) != (term, role) or raft.observations:
+            if (raft.term, raft.role) != (term, role) or raft.outbox.observations:
                 return
         raise AssertionError(f"member {member} does not time out")
 
@@ -235,7 +235,7 @@ class ScriptRunner:
                 f"log {raft.first_index}..{raft.last_index}, durable {raft.durable}, "
                 f"committed {raft.committed}, applied {raft.applied}, {describe_config(raft.config)}"
             )
-            for follower_id, follower in sorted(raft.followers.items()):
+            for follower_id, follower in sorted(raft.replication.followers.items()):
                 kind = "learner " if follower_id in raft.config.learners else ""
                 self.emit(
                     f"    {kind}n{follower_id}: {follower.state}, match {follower.match}, "
@@ -314,8 +314,8 @@ def describe_contents(message):  # noqa: C901 (one line for each kind)
             end = position(message.last_index, message.last_term)
             pre = " (pre-vote)" if pre_vote else ""
             return f"{pre}, log ends at {end}" + (", asked by the leader" if is_transfer else "")
-        case rpc.RequestVoteReply(pre_vote=pre_vote, reason=reason):
-            outcome = "granted" if message.granted else f"refused: {RejectReason(reason).name}"
+        case rpc.RequestVoteReply(pre_vote=pre_vote, result=result):
+            outcome = "granted" if message.granted else f"refused: {VoteResult(result).name}"
             return f", {'pre-vote' if pre_vote else 'vote'} for term {message.campaign_term} {outcome}"
         case rpc.Heartbeat(commit=commit, read_round=read_round):
             return f", commit {commit}" + (f", read round {read_round}" if read_round else "")
@@ -347,11 +347,11 @@ def describe_observation(seen):  # noqa: C901 (one line for each kind)
         case observation.VoteCast(term, candidate, granted, pre_vote, reason):
             kind = "pre-vote" if pre_vote else "vote"
             outcome = "grants" if granted else "refuses"
-            because = "" if granted else f": {RejectReason(reason).name}"
+            because = "" if granted else f": {VoteResult(reason).name}"
             return f"{outcome} n{candidate} its {kind} for term {term}{because}"
         case observation.VoteReceived(_, voter, granted, pre_vote, reason, yes, no, quorum):
             kind = "pre-vote" if pre_vote else "vote"
-            outcome = "" if granted else f" refused ({RejectReason(reason).name})"
+            outcome = "" if granted else f" refused ({VoteResult(reason).name})"
             return f"{kind} of n{voter}{outcome}, {yes} of {quorum} needed" + (
                 f", {no} against" if no else ""
             )

@@ -36,7 +36,7 @@ def test_every_property_holds_under_random_faults(first):
 
 # Planted bugs --------------------------------------------------------------------------------
 def grant_every_vote(monkeypatch):
-    monkeypatch.setattr(election, "_refusal", lambda raft, message: RejectReason.NONE)
+    monkeypatch.setattr(election, "_refusal_of_candidate", lambda raft, message: None)
 
 
 def vote_for_any_log(monkeypatch):

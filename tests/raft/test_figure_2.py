@@ -12,6 +12,7 @@ from miniraft.raft.message import (
     RejectReason,
     RequestVote,
     RequestVoteReply,
+    VoteResult,
 )
 from miniraft.raft.state import HardState
 from tests.raft.harness import Cluster, entries_of
@@ -91,7 +92,7 @@ def test_figure_2_append_5_never_moves_the_commit_index_back():
 # Figure 2: RequestVote -----------------------------------------------------------------------
 def test_figure_2_vote_1_replies_false_to_a_lower_term():
     [reply] = step(member(term=5), RequestVote, term=4, last_index=9, last_term=4)
-    assert (reply.granted, reply.term, reply.reason) == (False, 5, RejectReason.TERM_BEHIND)
+    assert (reply.granted, reply.term, reply.result) == (False, 5, VoteResult.TERM_BEHIND)
 
 
 def test_figure_2_vote_2_grants_one_vote_in_a_term_first_come_first_served():
@@ -100,7 +101,7 @@ def test_figure_2_vote_2_grants_one_vote_in_a_term_first_come_first_served():
     [second] = step(raft, RequestVote, 3, term=1)
     [again] = step(raft, RequestVote, 2, term=1)
     assert [first.granted, second.granted, again.granted] == [True, False, True]
-    assert second.reason == RejectReason.ALREADY_VOTED
+    assert second.result == VoteResult.ALREADY_VOTED
 
 
 @pytest.mark.parametrize(
@@ -112,7 +113,7 @@ def test_figure_2_vote_2_and_5_4_1_grants_only_to_a_log_at_least_as_up_to_date(i
     raft = member(entries_of(2, 3), term=3)
     [reply] = step(raft, RequestVote, term=9, last_index=index, last_term=log_term)
     assert reply.granted is granted
-    assert reply.reason == (RejectReason.NONE if granted else RejectReason.LOG_BEHIND)
+    assert reply.result == (VoteResult.GRANTED if granted else VoteResult.LOG_BEHIND)
 
 
 # Figure 2: persistent state ------------------------------------------------------------------
@@ -148,7 +149,7 @@ def test_figure_2_state_survives_a_restart():
     raft = member(entries_of(1, 1), term=7, vote=3, commit=1)
     assert (raft.term, raft.last_index, raft.committed) == (7, 2, 1)
     [reply] = step(raft, RequestVote, 2, term=7, last_index=9, last_term=7)
-    assert reply.reason == RejectReason.ALREADY_VOTED
+    assert reply.result == VoteResult.ALREADY_VOTED
 
 
 # Figure 2: rules for servers -----------------------------------------------------------------
@@ -184,7 +185,7 @@ def test_figure_2_followers_2_starts_an_election_only_without_leader_and_vote():
 def test_figure_2_followers_2_granting_a_vote_restarts_the_timeout_refusing_does_not():
     for log_term, role in ((1, "follower"), (0, "candidate")):
         raft = member(entries_of(1), term=1)
-        elapsed = raft.election_timeout - 1
+        elapsed = raft.timer.timeout - 1
         for _ in range(elapsed):
             raft.tick()
         step(raft, RequestVote, term=2, last_index=1, last_term=log_term)

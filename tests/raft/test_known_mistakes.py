@@ -12,9 +12,9 @@ from miniraft.raft import following, replication
 from miniraft.raft.message import (
     AppendEntries,
     AppendEntriesReply,
-    RejectReason,
     RequestVote,
     RequestVoteReply,
+    VoteResult,
 )
 from miniraft.raft.quorum import tally
 from miniraft.raft.state import HardState
@@ -59,7 +59,7 @@ def test_only_the_first_reply_of_a_voter_counts():
     raft = member()
     raft.campaign()
     drain(raft)
-    step(raft, RequestVoteReply, 2, term=1, campaign_term=1, reason=RejectReason.LOG_BEHIND)
+    step(raft, RequestVoteReply, 2, term=1, campaign_term=1, result=VoteResult.LOG_BEHIND)
     step(raft, RequestVoteReply, 2, term=1, campaign_term=1)
     assert raft.role == "candidate"
 
@@ -150,5 +150,7 @@ def test_contrast_counting_entries_of_earlier_terms_commits_what_may_be_replaced
 
 
 def commit_by_counting(raft):
-    matches = sorted([raft.durability.index, *(follower.match for follower in raft.followers.values())])
+    matches = sorted(
+        [raft.durability.index, *(follower.match for follower in raft.replication.followers.values())]
+    )
     raft.log.commit_to(matches[2])

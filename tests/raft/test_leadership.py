@@ -5,7 +5,13 @@ from __future__ import annotations
 import pytest
 
 from miniraft.raft.entry import Entry
-from miniraft.raft.message import AppendEntriesReply, Heartbeat, RejectReason, RequestVoteReply, TimeoutNow
+from miniraft.raft.message import (
+    AppendEntriesReply,
+    Heartbeat,
+    RequestVoteReply,
+    TimeoutNow,
+    VoteResult,
+)
 from miniraft.raft.observation import ElectionStarted
 from miniraft.raft.state import ConfigChangeKind, ConfigState, ProposalDropped
 from tests.raft.harness import Cluster, entries_of
@@ -141,7 +147,7 @@ def test_a_candidate_that_learns_of_its_own_removal_steps_down():
         2,
         term=2,
         campaign_term=2,
-        reason=RejectReason.LOG_BEHIND,
+        result=VoteResult.LOG_BEHIND,
         commit=2,
         commit_term=1,
     )
@@ -161,7 +167,7 @@ def test_a_candidate_ignores_a_commit_index_that_does_not_match_its_log():
         2,
         term=2,
         campaign_term=2,
-        reason=RejectReason.LOG_BEHIND,
+        result=VoteResult.LOG_BEHIND,
         commit=2,
         commit_term=2,
     )
@@ -171,7 +177,7 @@ def test_a_candidate_ignores_a_commit_index_that_does_not_match_its_log():
         2,
         term=2,
         campaign_term=2,
-        reason=RejectReason.LOG_BEHIND,
+        result=VoteResult.LOG_BEHIND,
         commit=9,
         commit_term=1,
     )
@@ -186,7 +192,7 @@ def test_the_first_timeout_is_shortened_unless_there_is_a_leader(knows_leader, s
             step(raft, Heartbeat, 2, term=1)
         if shortened:
             raft.shorten_first_timeout()
-        while not (started := of_type(ElectionStarted, raft.observations)):
+        while not (started := of_type(ElectionStarted, raft.outbox.observations)):
             raft.tick()
             assert raft.ticks < 100
         assert started[0].ticks_without_leader == raft.ticks  # skipped ticks are not counted
@@ -204,10 +210,10 @@ def test_a_split_vote_after_the_leader_disconnected_is_retried_quickly_only_once
         term, before = raft.term, raft.ticks
         while raft.term == term and raft.ticks < 100:
             raft.tick()
-            reasons += [started.reason for started in of_type(ElectionStarted, raft.observations)]
+            reasons += [started.reason for started in of_type(ElectionStarted, raft.outbox.observations)]
             drain(raft)
         waited.append(raft.ticks - before)
-        refusal = {"campaign_term": raft.term, "reason": RejectReason.ALREADY_VOTED}
+        refusal = {"campaign_term": raft.term, "result": VoteResult.ALREADY_VOTED}
         step(raft, RequestVoteReply, 3, term=raft.term, **refusal)
     assert max(waited[:2]) <= 3
     assert waited[2] >= raft.settings.election_ticks
@@ -220,7 +226,7 @@ def test_an_election_after_a_full_timeout_is_not_attributed_to_the_closed_connec
     raft.report_disconnected(2)
     for _ in range(3 * raft.settings.election_ticks):
         raft.tick()
-    reasons = [started.reason for started in of_type(ElectionStarted, raft.observations)]
+    reasons = [started.reason for started in of_type(ElectionStarted, raft.outbox.observations)]
     assert reasons[:2] == ["disconnected", "timeout"]
 
 
@@ -229,8 +235,8 @@ def test_becoming_leader_clears_the_disconnect_of_the_previous_leader():
     step(raft, Heartbeat, 2, term=1)
     raft.report_disconnected(2)
     lead(raft)
-    raft.observations.clear()
-    while not (started := of_type(ElectionStarted, raft.observations)):  # no replies, so it steps down
+    raft.outbox.observations.clear()
+    while not (started := of_type(ElectionStarted, raft.outbox.observations)):  # no replies, so it steps down
         raft.tick()
         assert raft.ticks < 100
     assert started[0].reason == "timeout"

@@ -17,9 +17,9 @@ from miniraft.raft.message import (
     HeartbeatReply,
     InstallSnapshot,
     ReadIndex,
-    RejectReason,
     RequestVote,
     RequestVoteReply,
+    VoteResult,
 )
 from miniraft.raft.state import (
     ConfigChangeKind,
@@ -70,7 +70,7 @@ def test_5_2_a_candidate_that_cannot_win_any_more_waits_as_a_follower():
     raft = member()
     raft.campaign()
     for voter in (2, 3):
-        step(raft, RequestVoteReply, voter, term=1, campaign_term=1, reason=RejectReason.LOG_BEHIND)
+        step(raft, RequestVoteReply, voter, term=1, campaign_term=1, result=VoteResult.LOG_BEHIND)
     assert (raft.role, raft.term) == ("follower", 1)
 
 
@@ -146,7 +146,7 @@ def test_6_votes_are_refused_while_a_leader_is_heard_from():
     raft = member(check_quorum=True)
     step(raft, Heartbeat, 2, term=1)
     [reply] = step(raft, RequestVote, 3, term=5)
-    assert (reply.reason, raft.term) == (RejectReason.LEADER_ALIVE, 1)
+    assert (reply.result, raft.term) == (VoteResult.LEADER_ALIVE, 1)
     for _ in range(10):
         raft.tick()
     step(raft, RequestVote, 3, term=5)

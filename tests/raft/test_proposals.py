@@ -154,4 +154,4 @@ def test_a_refusal_for_an_earlier_process_returns_no_proposal(follower):
     number = follower.propose([b"a"])
     for start_id, refused in ((7, []), (8, [Refused(0, number)])):
         follower.step(ForwardRefusal(2, 1, 1, number, 0, start_id))
-        assert follower.refused == refused
+        assert follower.outbox.refused == refused

@@ -110,7 +110,7 @@ def test_a_forgotten_vote_elects_nobody_once_the_member_counts_again():
     cluster.cut(4, others=[1, 2, 3])
     cluster[4].campaign()
     cluster.settle()
-    assert cluster[4].votes == {4: True, 5: True}
+    assert cluster[4].candidacy.votes == {4: True, 5: True}
     cluster.cut(4)
     restart(cluster, 5, disk)
     cluster.tick(4, members=[1, 5])
@@ -119,7 +119,7 @@ def test_a_forgotten_vote_elects_nobody_once_the_member_counts_again():
     candidate = cluster[4]
     cluster.deliver(RequestVote(4, 2, candidate.term, candidate.last_index, candidate.log.last_term))
     cluster.settle()
-    assert (candidate.votes[2], candidate.role) == (False, "candidate")
+    assert (candidate.candidacy.votes[2], candidate.role) == (False, "candidate")
 
 
 def test_a_copy_is_not_elected_while_a_voter_that_may_hold_its_vote_is_absent():
@@ -232,7 +232,7 @@ def test_a_leader_that_has_inherited_a_change_does_not_take_its_voters_for_all()
     leader = cluster[2]
     leader.campaign()
     for pre_vote in (True, False):
-        leader.step(RequestVoteReply(1, 2, leader.term, leader.campaign_term, pre_vote))
+        leader.step(RequestVoteReply(1, 2, leader.term, leader.candidacy.term, pre_vote))
     leader.step(RecoveryRequest(1, 2, leader.term, nonce=1))
     assert (leader.role, leader.is_quorum([1, 2])) == ("leader", False)
 

@@ -178,7 +178,7 @@ def test_a_late_rejection_does_not_stop_pipelining():
     raft.propose([b"a"])
     drain(raft)
     ack(raft, 2, 2)
-    follower = raft.followers[2]
+    follower = raft.replication.followers[2]
     step(raft, AppendEntriesRejection, 2, term=1, previous_index=1)
     assert (follower.match, follower.next, follower.state) == (2, 3, "replicate")
     raft.propose([b"b"])
@@ -190,9 +190,9 @@ def test_a_late_rejection_does_not_stop_pipelining():
 def test_a_late_rejection_does_not_move_a_probe():
     raft = lead(member(entries_of(1, 1, 1), term=1))
     step(raft, AppendEntriesRejection, 2, term=2, previous_index=3, hint_index=2, hint_term=1)
-    assert raft.followers[2].next == 3
+    assert raft.replication.followers[2].next == 3
     step(raft, AppendEntriesRejection, 2, term=2, previous_index=3, hint_index=0, hint_term=1)
-    assert raft.followers[2].next == 3
+    assert raft.replication.followers[2].next == 3
 
 
 # Invalid messages ----------------------------------------------------------------------------
@@ -245,7 +245,7 @@ def test_every_message_type_is_handled_in_every_role(role):
 def test_a_reply_beyond_the_leaders_log_is_ignored():
     raft = lead(member())
     ack(raft, 2, 99)
-    assert (raft.followers[2].match, raft.committed) == (0, 0)
+    assert (raft.replication.followers[2].match, raft.committed) == (0, 0)
 
 
 def test_an_unknown_kind_is_ignored():

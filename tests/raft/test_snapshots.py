@@ -43,7 +43,7 @@ def test_a_snapshot_is_sent_only_if_it_covers_the_compacted_entries():
     raft.tick()
     [sent] = of_type(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
     assert sent.snapshot.index == 4
-    assert raft.followers[3].state == "snapshot"
+    assert raft.replication.followers[3].state == "snapshot"
 
 
 def test_a_follower_gets_no_entries_until_it_has_installed_its_snapshot():
@@ -56,7 +56,7 @@ def test_a_follower_gets_no_entries_until_it_has_installed_its_snapshot():
     assert [[entry.data for entry in m.entries] for m in of_type(AppendEntries, sent) if m.receiver == 3] == [
         [b"d"]
     ]
-    assert raft.followers[3].state == "replicate"
+    assert raft.replication.followers[3].state == "replicate"
 
 
 @pytest.mark.parametrize(("succeeded", "next_index"), [(True, 5), (False, 1)])
@@ -65,7 +65,7 @@ def test_the_follower_is_probed_after_a_snapshot_transfer(succeeded, next_index)
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
     reject_with_empty_log(raft)
     raft.report_snapshot_sent(3, succeeded)
-    assert (raft.followers[3].state, raft.followers[3].next) == ("probe", next_index)
+    assert (raft.replication.followers[3].state, raft.replication.followers[3].next) == ("probe", next_index)
     raft.report_snapshot_sent(3, succeeded)
     raft.report_snapshot_sent(99, True)
 
@@ -143,7 +143,7 @@ def leader_that_sends_a_snapshot(**settings):
     raft = leader_with_compacted_log(**settings)
     raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
     reject_with_empty_log(raft)
-    assert raft.followers[3].state == "snapshot"
+    assert raft.replication.followers[3].state == "snapshot"
     for _ in range(10):
         raft.propose([bytes(100)])
     drain(raft)

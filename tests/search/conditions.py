@@ -62,7 +62,7 @@ CONDITIONS = {
     # Who counts
     "a leader doubts its voters while it has inherited a change": C(
         Raft.is_quorum,
-        "max(self.log.committed, self.term_start_index)",
+        "max(self.log.committed, self.replication.term_start_index)",
         "self.log.committed",
         "a copy and an inherited promotion",
     ),
@@ -70,7 +70,10 @@ CONDITIONS = {
         election._has_quorum, "is_settled=is_settled", "is_settled=True", "a copy after a promotion"
     ),
     "a copy says that it is one when it votes": C(
-        election._consent, "RejectReason.RECOVERING", "RejectReason.NONE", "a copy of a follower"
+        election._granted_vote,
+        "VoteResult.GRANTED_WHILE_RECOVERING",
+        "VoteResult.GRANTED",
+        "a copy of a follower",
     ),
     "a copy is elected only by all": C(
         election._has_quorum, "if raft.recovery is None else voters", "", "a copy that has voted among five"
@@ -111,7 +114,7 @@ CONDITIONS = {
         "2 * len(own + followers) > len(raft.config.voters)",
         "tests/raft/test_recovery.py",
     ),
-    "a copy takes over no leadership": C(
+    "a copy accepts no leadership transfer": C(
         election.handle_timeout_now, " and raft.recovery is None", "", "tests/raft/test_recovery.py"
     ),
     "a copy acknowledges no snapshot before the leader knows": C(
@@ -119,7 +122,7 @@ CONDITIONS = {
     ),
     # Recovery
     "a copy drops the acknowledgement that it was about to send": C(
-        recovery.start, "raft.pending_ack = None", "pass", "tests/raft/test_recovery.py"
+        recovery.start, "raft.following.drop_ack()", "pass", "tests/raft/test_recovery.py"
     ),
     "a leader that finds itself a copy steps down": C(
         recovery.start, "raft.role != Role.FOLLOWER", "False", "tests/raft/test_recovery.py"
@@ -134,23 +137,23 @@ CONDITIONS = {
         recovery.Recovery.is_known_in, " and self.term == term", "", "a copy and a deposed leader"
     ),
     "a recovery ends only when the barrier is committed": C(
-        recovery.finish_if_whole, "raft.durability.commit", "raft.durable", "a copy and a deposed leader"
+        recovery.finish_if_caught_up, "raft.durability.commit", "raft.durable", "a copy and a deposed leader"
     ),
     "a recovery ends only when that commit is durable": C(
-        recovery.finish_if_whole,
+        recovery.finish_if_caught_up,
         "raft.durability.commit",
         "min(raft.committed, raft.durable)",
         "a copy that syncs slowly",
     ),
     "a leader counts a copy only when the barrier is committed": C(
-        recovery.count_again,
-        "min(raft.log.committed, raft.followers[member_id].match)",
-        "raft.followers[member_id].match",
+        recovery.count_recovered,
+        "min(raft.log.committed, raft.replication.followers[member_id].match)",
+        "raft.replication.followers[member_id].match",
         "a copy and a deposed leader",
     ),
     "a leader counts a copy only when it has the barrier": C(
-        recovery.count_again,
-        "min(raft.log.committed, raft.followers[member_id].match)",
+        recovery.count_recovered,
+        "min(raft.log.committed, raft.replication.followers[member_id].match)",
         "raft.log.committed",
         "a copy of a follower",
     ),

@@ -94,9 +94,9 @@ class Member:
 
     def receive(self, message, keyspace):
         if isinstance(message, RequestVote):
-            self.raft.election_elapsed = self.settings.election_ticks
+            self.raft.timer.elapsed = self.settings.election_ticks
         self.raft.step(message)
-        if keyspace is not None and self.raft.installing == keyspace.position:
+        if keyspace is not None and self.raft.following.installing == keyspace.position:
             self.received = keyspace
 
     def time_out(self):
@@ -109,9 +109,9 @@ class Member:
             self.raft.check_forwarded()
 
     def check_quorum(self):
-        self.raft.election_elapsed = self.settings.election_ticks
+        self.raft.timer.elapsed = self.settings.election_ticks
         self.raft.tick()
-        for follower in self.raft.followers.values():  # until its next reply
+        for follower in self.raft.replication.followers.values():  # until its next reply
             follower.contact = Contact()
 
     def write(self, number):
@@ -168,9 +168,9 @@ class Member:
 
     # What `member/member.py` and its driver do --------------------------------------------------
     def _reset_timers(self):
-        self.raft.ticks = self.raft.election_elapsed = self.raft.durability.stalled_ticks = 0
-        self.raft.election_timeout = self.settings.election_ticks
-        for follower in self.raft.followers.values():
+        self.raft.ticks = self.raft.timer.elapsed = self.raft.durability.stalled_ticks = 0
+        self.raft.timer.timeout = self.settings.election_ticks
+        for follower in self.raft.replication.followers.values():
             is_silent = follower.contact.silent_ticks > self.settings.election_ticks
             follower.contact = Contact() if is_silent else Contact(silent_ticks=0)
         if self.raft.transfer is not None:

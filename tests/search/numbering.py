@@ -16,7 +16,7 @@ _UNREAD = {
     *("_ends", "_slice", "_slice_first", "_slice_last", "size_bytes", "idle"),  # follow from the rest
     *("sequence", "_writes"),  # follow from `Member.unsynced`
     *("leader_heard_at", "snapshot_sent_at"),  # times
-    *("timer_reason", "campaign_reason"),  # only reported
+    *("expiry_reason", "start_reason"),  # only reported
 }
 
 
@@ -77,7 +77,7 @@ def _view(member):
         ),
         {
             member_id: (follower.match, log.term(follower.match))
-            for member_id, follower in raft.followers.items()
+            for member_id, follower in raft.replication.followers.items()
         },
         member.disk,
         member.introduce(),

@@ -10,7 +10,7 @@ from miniraft.member.requests import Requests
 from miniraft.member.writes import WriteRequests
 from miniraft.raft import election, following, proposals, raft, read_index, replication
 from miniraft.raft import ready as ready_module
-from miniraft.raft.message import AppendEntries, ForwardProposals, RejectReason
+from miniraft.raft.message import AppendEntries, ForwardProposals, VoteResult
 from miniraft.raft.quorum import majority_index
 from miniraft.raft.read_index import ReadState
 from miniraft.raft.state import Role
@@ -25,9 +25,9 @@ from tests.sim.planted import expect_violation
 def test_voting_twice_in_a_term(monkeypatch):
     def refusal(raft, message):
         up_to_date = raft.log.is_up_to_date(message.last_index, message.last_term)
-        return RejectReason.NONE if up_to_date else RejectReason.LOG_BEHIND
+        return None if up_to_date else VoteResult.LOG_BEHIND
 
-    monkeypatch.setattr(election, "_refusal", refusal)
+    monkeypatch.setattr(election, "_refusal_of_candidate", refusal)
     contested = Options(
         nodes=5,
         safety_ms=8_000,
@@ -47,16 +47,16 @@ def test_voting_twice_in_a_term(monkeypatch):
 def test_voting_for_a_log_that_is_behind(monkeypatch):
     def refusal(raft, message):
         taken = message.term == raft.term and raft.vote not in (0, message.sender)
-        return RejectReason.ALREADY_VOTED if taken else RejectReason.NONE
+        return VoteResult.ALREADY_VOTED if taken else None
 
-    monkeypatch.setattr(election, "_refusal", refusal)
+    monkeypatch.setattr(election, "_refusal_of_candidate", refusal)
     expect_violation("votes for a log that ends at")
 
 
 def test_acknowledging_before_it_is_durable(monkeypatch):
     def take_messages(raft, ready):
-        ready.messages = raft.messages + raft.messages_after_persist
-        raft.messages, raft.messages_after_persist = [], []
+        ready.messages = raft.outbox.messages + raft.outbox.messages_after_persist
+        raft.outbox.messages, raft.outbox.messages_after_persist = [], []
 
     monkeypatch.setattr(ready_module, "_take_messages", take_messages)
     expect_violation("counts as committed")
@@ -88,12 +88,12 @@ def test_log_that_is_not_synced(monkeypatch):
 
 def test_committing_entries_of_earlier_terms_by_counting(monkeypatch):
     def advance_commit(raft):
-        match = {voter: follower.match for voter, follower in raft.followers.items()}
+        match = {voter: follower.match for voter, follower in raft.replication.followers.items()}
         match[raft.member_id] = raft.durability.index
         index = majority_index([match[voter] for voter in raft.config.voters])
         if index > raft.log.committed:
             raft.log.commit_to(index)
-            raft.append_due = True
+            raft.replication.append_due = True
 
     monkeypatch.setattr(replication, "advance_commit", advance_commit)
     slow = Options(
@@ -133,7 +133,7 @@ def test_confirming_a_read_with_a_minority(monkeypatch):
 
 def test_reading_without_read_index(monkeypatch):
     def request(raft, context):
-        raft.read_states.append(ReadState(context, raft.log.applied))
+        raft.outbox.read_states.append(ReadState(context, raft.log.applied))
 
     monkeypatch.setattr(read_index, "request", request)
     expect_violation("stale read")
@@ -167,7 +167,7 @@ def test_a_follower_that_commits_beyond_the_last_new_entry(monkeypatch):
     def append_entries(raft, message):
         following.handle_append_entries(raft, message)
         is_accepted = raft.log.term(message.previous_index) == message.previous_term
-        if is_accepted and raft.installing is None and message.commit > raft.committed:
+        if is_accepted and raft.following.installing is None and message.commit > raft.committed:
             raft.log.commit_to(min(message.commit, raft.last_index))
 
     monkeypatch.setitem(raft.HANDLERS[Role.FOLLOWER], AppendEntries, append_entries)

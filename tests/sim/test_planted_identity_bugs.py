@@ -7,7 +7,7 @@ import pytest
 from miniraft.member.identity import introduction, recognition, rules
 from miniraft.member.identity.rules import Action
 from miniraft.raft import election, replication
-from miniraft.raft.message import RejectReason
+from miniraft.raft.message import VoteResult
 from miniraft.raft.quorum import majority_index
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
@@ -41,7 +41,7 @@ def test_a_stale_directory_that_is_not_recognised(monkeypatch):
 
 
 def test_a_stale_directory_that_votes_at_once(monkeypatch):
-    monkeypatch.setattr(election, "_consent", lambda _: RejectReason.NONE)
+    monkeypatch.setattr(election, "_granted_vote", lambda _: VoteResult.GRANTED)
     expect_violation("by the vote of", ROLLBACKS)
 
 

@@ -52,13 +52,13 @@ def test_counting_majorities_over_the_membership_before_the_last_change(monkeypa
         return apply_config_change(raft, kind, member_id)
 
     def advance_commit(raft):
-        match = {voter: follower.match for voter, follower in raft.followers.items()}
+        match = {voter: follower.match for voter, follower in raft.replication.followers.items()}
         match[raft.member_id] = raft.durability.index
         voters = before.get(id(raft), raft.config).voters
         index = majority_index([match.get(voter, 0) for voter in voters])
         if index > raft.log.committed and raft.log.term(index) == raft.term:
             raft.log.commit_to(index)
-            raft.append_due = True
+            raft.replication.append_due = True
 
     monkeypatch.setattr(Raft, "apply_config_change", remember)
     monkeypatch.setattr(replication, "advance_commit", advance_commit)
@@ -113,13 +113,13 @@ def test_a_refused_change_that_takes_effect(monkeypatch):
 
 def test_a_removed_leader_that_keeps_leading(monkeypatch):
     def update(raft):
-        raft.followers = {
-            member_id: raft.followers.get(member_id) or replication.new_progress(raft, member_id)
+        raft.replication.followers = {
+            member_id: raft.replication.followers.get(member_id) or replication.new_progress(raft, member_id)
             for member_id in raft.config.members
             if member_id != raft.member_id
         }
         raft.reads.recipients = []
-        raft.append_due = True
+        raft.replication.append_due = True
         replication.advance_commit(raft)
 
     monkeypatch.setattr(leadership, "membership_changed", update)

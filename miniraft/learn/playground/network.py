@@ -181,6 +181,7 @@ def _fields(message: raft.Message, names: dict[int, str]) -> dict[str, Any]:
     }
     if isinstance(message, raft.RequestVoteReply):
         found = {"granted": message.granted} | found
+        found["result"] = raft.VoteResult(message.result).name.lower().replace("_", " ")
     if "reason" in found:
         found["reason"] = raft.RejectReason(found["reason"]).name.lower().replace("_", " ")
     if "target" in found:

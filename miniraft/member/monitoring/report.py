@@ -124,8 +124,8 @@ def election_timer(service: Service, now_ms: int) -> pb.Timer | None:
     if raft.role == Role.LEADER or raft.member_id not in raft.config.voters:
         return None
     since_tick_ms = min(now_ms - service.history.ticked_ms, tick_ms)
-    remaining_ms = (raft.election_timeout - raft.election_elapsed) * tick_ms - since_tick_ms
-    return pb.Timer(remaining_ms=max(0, remaining_ms), length_ms=raft.election_timeout * tick_ms)
+    remaining_ms = (raft.timer.timeout - raft.timer.elapsed) * tick_ms - since_tick_ms
+    return pb.Timer(remaining_ms=max(0, remaining_ms), length_ms=raft.timer.timeout * tick_ms)
 
 
 def _members(service: Service, now_ms: int) -> list[pb.Member]:
@@ -213,7 +213,7 @@ def _describe(what: raft_event.Observation | MembersChanged, tick_ms: int) -> tu
         case raft_event.ElectionStarted():
             fields["silence_ms"] = _uint32(fields.pop("ticks_without_leader") * tick_ms)
         case raft_event.VoteCast() | raft_event.VoteReceived():
-            fields["refusal"] = int(fields.pop("reject_reason"))
+            fields["refusal"] = int(fields.pop("result"))
         case raft_event.SteppedDown():
             fields["role"] = _ROLES[what.role]
         case raft_event.TransferStarted():

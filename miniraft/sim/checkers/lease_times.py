@@ -119,7 +119,9 @@ class LeaseTimeChecker:
         is_any_paused = any(server.process and server.process.is_paused for server in self._world.servers)
         has_good_links = self._has_good_links or self._world.network.is_healed
         network = self._world.network  # so may a connection that stalls
-        is_any_paused |= any(network.has_control_fault(peer, leader.member_id) for peer in raft.followers)
+        is_any_paused |= any(
+            network.has_control_fault(peer, leader.member_id) for peer in raft.replication.followers
+        )
         is_applying = raft.term == term and raft.applied >= index and raft.transfer is None
         return is_applying and has_good_links and not is_any_paused
 

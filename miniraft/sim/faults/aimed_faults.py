@@ -18,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.pb.rpc_pb2 import MemberRemoveRequest, MemberUpdateRequest
-from miniraft.raft.message import ForwardProposals
+from miniraft.raft.message import ForwardProposals, VoteResult
 from miniraft.raft.observation import LeaderElected, VoteCast
 from miniraft.sim.world import Observer
 
@@ -62,7 +62,7 @@ class AimedFaults(Observer):
         """Schedules the faults for this batch."""
         options, chance = self._options, self._random.random
         for seen in effects.observations:
-            if isinstance(seen, VoteCast) and seen.granted and not seen.pre_vote:
+            if isinstance(seen, VoteCast) and seen.result == VoteResult.GRANTED and not seen.pre_vote:
                 if chance() < options.after_vote_share:
                     self._soon(partial(self._faults.crash, server, _BRIEF_MS))
             elif isinstance(seen, LeaderElected):

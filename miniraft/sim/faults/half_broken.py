@@ -56,7 +56,7 @@ class HalfBroken:
         if leader is None:
             return
         victim = leader if self._random.random() < _LEADER_SHARE else self._random.choice(voters)
-        handovers = max(server.member.raft.handovers.count for server in voters if server.member)
+        handovers = max(server.member.raft.liveness.handover_count for server in voters if server.member)
         self._since_us = scheduler.now_us + _STEP_US
         if victim is not leader:
             self._since_us += _TRANSFER_AFTER_US

@@ -195,7 +195,7 @@ def test_a_write_that_may_be_in_a_snapshot_fails_early_and_is_not_proposed_again
     cluster.pump()
     cluster.lose = lambda message: own_id in (message.receiver, message.sender)
     for node in (leader, successor):
-        node.member.raft.leader_gone = True
+        node.member.raft.timer.leader_gone = True
     leader.member.requests.transfer_leadership("move", successor.member.member_id, cluster.now_ms)
     cluster.pump()
     for number in range(10):

@@ -17,7 +17,7 @@ def test_acknowledgements_wait_for_a_slow_commit(tmp_path, monkeypatch):
             leader = cluster.servers[await cluster.wait_for_leader()]
             slow = cluster.servers[cluster.followers()[0]]
             raft = leader.node.member.raft
-            progress = raft.followers[slow.node.member.member_id]
+            progress = raft.replication.followers[slow.node.member.member_id]
             committer = slow.node._committer
             committer.in_thread(lambda: disk_works.wait(PATIENCE_SECONDS))
             try:

@@ -26,6 +26,7 @@ from miniraft.raft.message import (
     RequestVoteReply,
     TimeoutNow,
     TransferLeadership,
+    VoteResult,
 )
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.peers.codec import (
@@ -71,7 +72,7 @@ MESSAGES = st.one_of(
     st.builds(Heartbeat, *HEADER, U64, U64, U64, U64),
     st.builds(HeartbeatReply, *HEADER, U64),
     st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans(), U64, U64, U64),
-    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), REASONS, U64, U64, U64),
+    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), st.sampled_from(VoteResult), U64, U64, U64),
     st.builds(TimeoutNow, *HEADER),
     st.builds(ForwardProposals, *HEADER, U64, U64, U64, st.just([]) | entries(), U64),
     st.builds(ReadIndex, *HEADER, U64),

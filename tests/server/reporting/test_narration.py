@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from miniraft.raft import observation
-from miniraft.raft.message import RejectReason
+from miniraft.raft.message import VoteResult
 from miniraft.raft.narration import Narrator
 from miniraft.raft.observation import (
     ElectionStarted,
@@ -40,7 +40,7 @@ def test_an_election_won():
         VoteReceived(3, 1, True, True, 0, 1, 0, 2),
         VoteReceived(3, 2, True, True, 0, 2, 0, 2),
         ElectionStarted(3, False, 12, "timeout"),
-        VoteReceived(3, 3, False, False, RejectReason.LEADER_ALIVE, 1, 1, 2),
+        VoteReceived(3, 3, False, False, VoteResult.LEADER_ALIVE, 1, 1, 2),
         VoteReceived(3, 2, True, False, 0, 2, 1, 2),
         LeaderElected(3),
     ) == [
@@ -116,8 +116,8 @@ def test_failed_attempts_are_logged_with_exponential_backoff():
 def test_a_voter_logs_its_votes_and_reasons_for_refusal():
     assert messages(
         VoteCast(3, 2, True, False, 0),
-        VoteCast(3, 3, False, False, RejectReason.ALREADY_VOTED),
-        VoteCast(4, 3, False, True, RejectReason.LOG_BEHIND),
+        VoteCast(3, 3, False, False, VoteResult.ALREADY_VOTED),
+        VoteCast(4, 3, False, True, VoteResult.LOG_BEHIND),
         LeaderChanged(3, 2, 0),
     ) == [
         "gave its vote to m2 for term 3",
@@ -148,7 +148,7 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
 
 
 def test_fields_contain_the_vote_counts():
-    event = new_narrator().describe(VoteReceived(3, 2, False, False, RejectReason.LOG_BEHIND, 1, 1, 2), 0)
+    event = new_narrator().describe(VoteReceived(3, 2, False, False, VoteResult.LOG_BEHIND, 1, 1, 2), 0)
     assert event.fields["voter"] == "m2"
     assert (event.fields["granted_count"], event.fields["rejected_count"], event.fields["quorum"]) == (
         1,
@@ -180,3 +180,14 @@ def test_a_full_disk_is_reported_as_full():
     message = disk_failure("keyspace", OSError(errno.ENOSPC, "the store failed: Input/output error", "db"))
     assert message.endswith("'db'; the disk is full: free some space, then start the member again")
     assert "; check the disk, then" in disk_failure("log", OSError(errno.EIO, "Input/output error"))
+
+
+def test_the_vote_of_a_recovering_member_is_logged_as_given():
+    result = VoteResult.GRANTED_WHILE_RECOVERING
+    caveat = "it is catching up, so its vote counts only if all voters agree"
+    assert messages(
+        VoteCast(3, 2, True, False, result), VoteReceived(4, 3, True, False, result, 1, 0, 2)
+    ) == [
+        f"gave its vote to m2 for term 3: {caveat}",
+        f"received the vote of m3 (1 of 2 needed): {caveat}",
+    ]

@@ -42,7 +42,7 @@ def test_a_restarted_follower_serves_before_the_next_tick_and_starts_no_election
             for name in cluster.followers():
                 await cluster.stop(name)
                 raft = (await asyncio.wait_for(cluster.start(name), PATIENCE_SECONDS)).node.member.raft
-                assert (cluster.leader(), raft.term, raft.campaign_term) == (leader, term, 0)
+                assert (cluster.leader(), raft.term, raft.candidacy.term) == (leader, term, 0)
 
     asyncio.run(scenario())
 
