@@ -59,7 +59,7 @@ def _run(words: list[str]) -> int:
 
 
 def _is_called_etcd() -> bool:
-    """Under that name, as in the image, --help lists the flags as etcd's does."""
+    """Whether the program was started as `etcd`, as in the image. Then --help lists the flags like etcd."""
     return os.path.basename(sys.argv[0]) == "etcd"  # noqa: PTH119 (pathlib is slow to import)
 
 

@@ -1,16 +1,16 @@
-"""Creates the certificates for a cluster: two certificate authorities, members and clients.
+"""Creates the certificates for a cluster: two certificate authorities (CAs), members and clients.
 
     miniraft certs --out certs/out --member n1=10.0.0.1,n1.example --member n2=10.0.0.2
 
-The output folder contains:
+The output directory contains:
 
-    ca.crt peer-ca.crt            the authorities for client traffic and for peer traffic
+    ca.crt peer-ca.crt            the CAs for client traffic and for peer traffic
     ca.key peer-ca.key            their keys; needed only to sign more certificates
     NAME-server.crt/.key          a member, for connections from clients
     NAME-peer.crt/.key            a member, for connections to and from peers
     client.crt/.key               a client, here the user root; additional clients are client-NAME.crt
 
-There are two authorities because, with only one, every client certificate would also give access to the peer
+There are two CAs because, with only one, every client certificate would also give access to the peer
 port, and so allow clients to send Raft messages.
 """
 

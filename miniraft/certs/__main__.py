@@ -59,7 +59,7 @@ def instructions(directory: Path, request: Request) -> Iterator[str]:
 
 
 @click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option("--out", default=DEFAULT_DIRECTORY, show_default=True, help="Output folder.")
+@click.option("--out", default=DEFAULT_DIRECTORY, show_default=True, help="Output directory.")
 @click.option(
     "--member",
     "members",

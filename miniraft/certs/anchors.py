@@ -33,7 +33,7 @@ def find_anchor(presented: Sequence[bytes], trusted: Sequence[bytes], *, of_clie
     with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):  # of serial number 0, for instance
         sent = [x509.load_der_x509_certificate(presented[0]), *_readable(presented[1:])]
         names = {certificate.issuer.public_bytes() for certificate in sent}
-        # A system has more than a hundred authorities: parse only those that can matter.
+        # A system has more than a hundred CAs: parse only those that can matter.
         relevant = [certificate for certificate in trusted if any(name in certificate for name in names)]
         ca_certificates = _readable(relevant)
         chain = find_chain(sent, ca_certificates, usage, datetime.now(UTC))
@@ -56,7 +56,10 @@ def _readable(encoded: Iterable[bytes]) -> list[x509.Certificate]:
 def _anchor(
     chain: Chain, known: Sequence[x509.Certificate], usage: x509.ObjectIdentifier
 ) -> x509.Certificate | None:
-    """`known` are the presented and the trusted certificates."""
+    """Returns the certificate that OpenSSL must trust directly to accept a chain that Go accepts.
+
+    Returns None if OpenSSL needs no help. `known` are the presented and the trusted certificates.
+    """
     leaf, *issuers = chain
     key_usage = extension(leaf, x509.KeyUsage)
     if (
@@ -76,7 +79,10 @@ def _anchor(
 
 
 def _has_other_purpose(certificate: x509.Certificate, usage: x509.ObjectIdentifier) -> bool:
-    """OpenSSL obeys nsCertType, which Go ignores, and ignores anyExtendedKeyUsage, which Go obeys."""
+    """Whether OpenSSL would reject a certificate as not meant for `usage`.
+
+    OpenSSL obeys nsCertType, which Go ignores, and ignores anyExtendedKeyUsage, which Go obeys.
+    """
     usages = extension(certificate, x509.ExtendedKeyUsage)
     types = [
         extension.value.public_bytes()[3:4]
@@ -89,12 +95,15 @@ def _has_other_purpose(certificate: x509.Certificate, usage: x509.ObjectIdentifi
 
 
 def _hides_issuer(issued: x509.Certificate, issuer: x509.Certificate) -> bool:
-    """OpenSSL finds an issuer by names and identifiers; for Go, the signature decides."""
+    """Whether OpenSSL may fail to recognize `issuer` as the issuer of `issued`.
+
+    OpenSSL finds an issuer by names and identifiers; for Go, the signature decides.
+    """
     identifier = extension(issued, x509.AuthorityKeyIdentifier)
     actual = extension(issuer, x509.SubjectKeyIdentifier)
     if issued.subject == issued.issuer:
         return True  # it may be taken for self-signed
     return identifier is not None and (
-        identifier.authority_cert_serial_number is not None  # which changes when the authority is renewed
+        identifier.authority_cert_serial_number is not None  # which changes when the CA is renewed
         or (actual is not None and identifier.key_identifier != actual.digest)
     )

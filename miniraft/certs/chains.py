@@ -86,7 +86,10 @@ def _candidates(
 
 
 def _is_valid(chain: Chain, usage: x509.ObjectIdentifier, now: datetime) -> bool:
-    """Raises InvalidSignature, and the errors in UNREADABLE."""
+    """Whether each certificate of a chain is valid for `usage` and was issued by the next one.
+
+    Raises InvalidSignature, and the errors in UNREADABLE.
+    """
     if not all(_is_usable(certificate, usage, now) for certificate in chain):
         return False
     for depth in reversed(range(1, len(chain))):  # from the top, so that only trusted keys are used

@@ -1,4 +1,4 @@
-"""Name constraints: the names for which an authority may issue certificates (RFC 5280, 4.2.1.10)."""
+"""Name constraints: the names for which a CA may issue certificates (RFC 5280, 4.2.1.10)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def satisfies(names: Sequence[x509.GeneralName], constraints: x509.NameConstrain
 
 
 def are_hosts_allowed(chain: Sequence[bytes]) -> bool:
-    """Whether each authority of a verified chain may issue the DNS names and addresses below it.
+    """Whether each CA of a verified chain may issue the DNS names and addresses below it.
 
     OpenSSL compares them as text, and so misses that `*.a.test` and `b.a.test.` stand for an excluded
     `b.a.test`. Certificates are in DER, the leaf first. Raises what `cryptography` does for unreadable ones.

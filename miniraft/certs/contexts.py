@@ -47,7 +47,10 @@ class _Handshake:
     first_context: ssl.SSLContext  # keeps alive what OpenSSL still refers to
 
     def do_handshake(self, *arguments: Any) -> None:
-        """Raises ssl.SSLCertVerificationError also if the certificate is for another or a barred host."""
+        """Performs the TLS handshake, then checks name constraints and the server's host name.
+
+        Raises ssl.SSLCertVerificationError also if the certificate is for another host or a forbidden one.
+        """
         super().do_handshake(*arguments)  # type: ignore[misc]
         self.finish_handshake()
 
@@ -83,7 +86,7 @@ class EtcdContext(ssl.SSLContext):
         return super().__new__(cls, protocol)
 
     def __init__(self, _protocol: int, set_up: Callable[[ssl.SSLContext], None]) -> None:
-        """`set_up` gives a context this end's certificate and limits, but no authorities."""
+        """`set_up` gives a context this end's certificate and limits, but no CAs."""
         self._set_up = set_up
         self._ca_certificates: list[bytes] | None = None  # in DER; None: the system's
         self._anchored: dict[bytes, ssl.SSLContext] = {}  # by the certificate that each trusts
@@ -94,7 +97,7 @@ class EtcdContext(ssl.SSLContext):
         set_up(self)
 
     def trust(self, file: File | None) -> None:
-        """Trusts the certificates in a PEM file, or else the system's authorities. Raises OSError."""
+        """Trusts the certificates in a PEM file, or else the system's CAs. Raises OSError."""
         if not file:
             self.load_default_certs()
             return
@@ -103,7 +106,10 @@ class EtcdContext(ssl.SSLContext):
             self.load_verify_locations(path)
 
     def examine_chains(self) -> None:
-        """Makes later handshakes accept the chains that only Go accepts. These import `cryptography`."""
+        """Makes later handshakes also accept certificate chains that Go accepts and OpenSSL rejects.
+
+        Those handshakes import `cryptography`.
+        """
         # Not through the property of ssl.SSLContext, which under eventlet calls itself without end.
         vars(_ssl._SSLContext)["_msg_callback"].__set__(self, _on_message)
         self.examines_chains = True
@@ -212,7 +218,7 @@ def seekable(file: File) -> Iterator[File]:
 @contextmanager
 def as_file(data: bytes) -> Iterator[str]:
     """Yields the path of a file with this content, for this user only. On Linux it is in memory."""
-    if hasattr(os, "memfd_create"):  # a container may have no folder to write to
+    if hasattr(os, "memfd_create"):  # a container may have no directory to write to
         with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
             file.write(data)
             yield f"/proc/self/fd/{file.fileno()}"

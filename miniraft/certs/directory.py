@@ -1,4 +1,4 @@
-"""The private folder of certificates. Files are written atomically and overwritten only on request.
+"""The private directory of certificates. Files are written atomically and overwritten only on request.
 
 A file gets its final name only once it is complete and synced. A lock serializes concurrent runs. A key is
 written before its certificate, so an interrupted run leaves at most a key, which the next run uses.
@@ -44,7 +44,7 @@ class Owner(NamedTuple):
 
 
 class CertificateDirectory:
-    """A folder of certificates and keys."""
+    """A directory of certificates and keys."""
 
     def __init__(self, path: Path, owner: Owner | None = None) -> None:
         self.path = path
@@ -52,7 +52,7 @@ class CertificateDirectory:
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
-        """Creates the folder if it is missing, and locks it against other runs."""
+        """Creates the directory if it is missing, and locks it against other runs."""
         try:
             with contextlib.suppress(FileExistsError):  # a concurrent run may have just created it
                 self.path.mkdir(mode=DIRECTORY_MODE, parents=True)
@@ -60,7 +60,7 @@ class CertificateDirectory:
             handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:
             raise CertificateError(
-                f"cannot use the folder {self.path}: {error.strerror}; choose another with --out"
+                f"cannot use the directory {self.path}: {error.strerror}; choose another with --out"
             ) from None
         try:
             import fcntl  # Windows has none, and is to get an explanation instead of an ImportError
@@ -71,7 +71,7 @@ class CertificateDirectory:
             os.close(handle)
 
     def exists(self, name: str) -> bool:
-        """Whether the folder contains this file."""
+        """Whether the directory contains this file."""
         return os.path.lexists(self.path / name)
 
     def certificate(self, name: str) -> x509.Certificate:
@@ -94,7 +94,7 @@ class CertificateDirectory:
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CertificateError(
                 f"{self.path / name} is not an elliptic-curve key, so miniraft did not create it; "
-                "choose another folder with --out"
+                "choose another directory with --out"
             )
         return key
 
@@ -108,7 +108,7 @@ class CertificateDirectory:
         self.write(name, certificate.public_bytes(Encoding.PEM), CERTIFICATE_MODE, replace=replace)
 
     def set_owner(self, name: str = "") -> None:
-        """Sets the owner of a file, or of the folder itself, if an owner was requested."""
+        """Sets the owner of a file, or of the directory itself, if an owner was requested."""
         if self.owner is None:
             return
         path = self.path / name
@@ -155,7 +155,7 @@ class CertificateDirectory:
 
 
 def _give_new_name(file: Path, name: Path) -> None:
-    """Raises FileExistsError if the name is taken, and OSError."""
+    """Links or renames `file` to `name`, never overwriting. Raises FileExistsError or another OSError."""
     try:
         os.link(file, name)  # atomic, unlike the check below
     except OSError:  # SMB shares and mounted buckets have no hard links

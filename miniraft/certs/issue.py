@@ -42,7 +42,7 @@ def new_key() -> ec.EllipticCurvePrivateKey:
 def make_ca(
     common_name: str, key: ec.EllipticCurvePrivateKey, days: int, *, since: datetime | None = None
 ) -> x509.Certificate:
-    """Returns a self-signed authority that can sign only leaf certificates. `since`: by default, now."""
+    """Returns a self-signed CA that can sign only leaf certificates. `since`: by default, now."""
     name = _name(common_name)
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (

@@ -1,6 +1,6 @@
-"""Creates the requested certificates that a folder lacks, and keeps the valid ones.
+"""Creates the requested certificates that a directory lacks, and keeps the valid ones.
 
-An existing certificate must match its key, be signed by the folder's authority, not have expired and cover
+An existing certificate must match its key, be signed by the directory's CA, not have expired and cover
 every requested host. Anything else is an error. Files are replaced only on request: `renew` replaces a
 certificate and keeps its key, `new_keys` replaces both.
 """
@@ -39,7 +39,7 @@ class Member(NamedTuple):
 
 
 class Request(NamedTuple):
-    """The certificates that a folder should contain."""
+    """The certificates that a directory should contain."""
 
     members: tuple[Member, ...]
     client_name: str = "root"  # common name of client.crt, which etcd uses as the user name
@@ -106,7 +106,7 @@ def make(directory: CertificateDirectory, request: Request) -> list[Outcome]:
 
 
 def _set_owners(directory: CertificateDirectory, outcomes: Sequence[Outcome]) -> None:
-    """Sets the owner of all files except the authorities' keys, which no member needs."""
+    """Sets the owner of all files except the CA keys, which no member needs."""
     for outcome in outcomes:
         directory.set_owner(outcome.file)
         key = outcome.file.removesuffix(".crt") + ".key"
@@ -156,14 +156,14 @@ def _check_existing(directory: CertificateDirectory, leaf: _Leaf, request: Reque
     if not directory.exists(f"{leaf.ca}.crt"):
         raise CertificateError(
             f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; "
-            "put it back, or choose another folder with --out"
+            "put it back, or choose another directory with --out"
         )
     try:
         certificate.verify_directly_issued_by(directory.certificate(f"{leaf.ca}.crt"))
     except (InvalidSignature, ValueError, TypeError):
         raise CertificateError(
-            f"{path} was not signed by the {leaf.ca}.crt in its folder; "
-            "move one of them away, or choose another folder with --out"
+            f"{path} was not signed by the {leaf.ca}.crt in its directory; "
+            "move one of them away, or choose another directory with --out"
         ) from None
     if not request.renew and (problem := next(_problems(certificate, leaf), None)):
         raise CertificateError(f"{path} {problem}")
@@ -201,7 +201,8 @@ def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> 
         if certificate.not_valid_after_utc <= datetime.now(UTC):
             raise CertificateError(
                 f"the CA {directory.path / name}.crt expired on {_day(certificate)}; "
-                "create a new set in another folder with --out, and let members trust both during the switch"
+                "create a new set in another directory with --out, "
+                "and let members trust both during the switch"
             )
         return Outcome(f"{name}.crt", "kept", certificate.not_valid_after_utc)
     subject = "miniraft peer authority" if name == "peer-ca" else "miniraft authority"
@@ -227,7 +228,7 @@ def _plan(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> str
     if directory.exists(f"{leaf.ca}.crt") and not directory.exists(f"{leaf.ca}.key"):
         raise CertificateError(
             f"cannot create {file}: the CA's key, {directory.path / leaf.ca}.key, is missing; "
-            "put it back, or create a new set in another folder with --out"
+            "put it back, or create a new set in another directory with --out"
         )
     return action
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 # OpenSSL's codes for a failed verification
-UNKNOWN_CA = frozenset({2, 7, 18, 19, 20, 21, 27})  # 7: an authority has its name, but another key
+UNKNOWN_CA = frozenset({2, 7, 18, 19, 20, 21, 27})  # 7: a CA has its name, but another key
 NOT_YET_VALID, EXPIRED = OUT_OF_DATE = 9, 10
 HOST_MISMATCH, ADDRESS_MISMATCH = NAME_MISMATCH = 62, 64
 WRONG_PURPOSE = 26
@@ -63,5 +63,5 @@ _WEAKNESSES: dict[str | int | None, Weakness] = {
 
 
 def weakness(error: Exception) -> Weakness | None:
-    """Returns what an error of the ssl module says about a certificate, or None if it is another error."""
+    """Returns the certificate weakness that an ssl error reports, or None for any other error."""
     return _WEAKNESSES.get(getattr(error, "verify_code", None) or getattr(error, "reason", None))

@@ -2,8 +2,8 @@
 
     raise ListenError(Advice("the port is in use; stop that process", Setting(flag, ", or change {}")))
 
-The layer that finds a fault does not know whether its user has flags, a chart's values or the arguments of a
-constructor. The program knows, and has `Words` for them.
+The layer that finds a problem does not know whether its user has flags, a chart's values or the arguments of
+a constructor. The program knows, and has `Words` for them.
 
 A message that may end up in a member's log also marks its cause, and where its remedy begins:
 
@@ -41,7 +41,7 @@ class Fix(NamedTuple):
 
 
 class Task(Enum):
-    """What each kind of user does in a different way."""
+    """A maintenance task whose instructions depend on how miniraft is deployed."""
 
     REPLACE_MEMBER = "replace a member whose data is lost"
     RECOVER_MAJORITY = "go on after a majority is lost"
@@ -66,7 +66,7 @@ class Words(NamedTuple):
     tasks: Mapping[Task, str] = {}
 
     def say(self, text: str) -> str:
-        """Returns an `Advice` in these words, and any other text as it is."""
+        """Renders an `Advice` with this program's wording. Returns any other string unchanged."""
         return "".join(map(self.say_part, text.parts)) if isinstance(text, Advice) else text
 
     def say_part(self, part: Part) -> str:
@@ -84,7 +84,10 @@ class Words(NamedTuple):
 
 
 class Advice(str):
-    """A message in the default words, which keeps its parts. So do `+` and `str(error)`, but no f-string."""
+    """A message string in the default wording that keeps its parts, so that `Words` can reword it.
+
+    The parts survive `+` and `str(error)`, but not an f-string.
+    """
 
     parts: tuple[Part, ...]
 
@@ -105,7 +108,7 @@ class Advice(str):
 
 
 class Split(NamedTuple):
-    """A message, taken apart. What it does not mark is empty."""
+    """A message split into cause, evidence and fix. Parts that the message does not mark are empty."""
 
     cause: str
     evidence: str

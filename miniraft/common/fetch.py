@@ -22,7 +22,7 @@ class Answer(NamedTuple):
 
 
 class Request(NamedTuple):
-    """What to ask for. Both ways to send it raise OSError, and ValueError for a bad or too long answer."""
+    """An HTTP request. Sending it raises OSError, or ValueError for a malformed or too long response."""
 
     path: str
     method: str = "GET"

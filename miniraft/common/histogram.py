@@ -46,9 +46,9 @@ class Histogram:
 
 
 class BatchedHistogram:
-    """For a value of each request: `observe` only appends it, which more than halves the cost.
+    """A histogram for per-request values: `observe` only appends to a list, which more than halves the cost.
 
-    The owner must call `settle` now and then, which bounds the memory. For one thread.
+    The owner must call `settle` regularly to count the values and bound the memory. Not thread-safe.
     """
 
     __slots__ = ("_histogram", "_values", "observe")

@@ -49,7 +49,7 @@ class Observed(NamedTuple):
 
 
 class Loss(NamedTuple):
-    """A checked declaration. By default, nothing is lost."""
+    """The members that the operator declared lost, and which commands that permits. By default, none."""
 
     permission: Permission = Permission.NONE
     member_ids: frozenset[int] = frozenset()
@@ -62,7 +62,10 @@ class Loss(NamedTuple):
 
 
 def declare(text: str, members: Sequence[Observed]) -> Loss:
-    """Checks the value of --lost: names or IDs with commas between them, or `all`."""
+    """Checks the value of --lost against the observed members, and returns what it permits.
+
+    The value is a comma-separated list of names or IDs, or `all`.
+    """
     if not text:
         return Loss()
     lost: list[Observed] = []

@@ -71,7 +71,7 @@ def install_command(*arguments: str) -> str:
 
 
 def windows_command(words: Sequence[str]) -> str:
-    """Returns a line that both cmd.exe and PowerShell run. If there is none, it says whom it is for."""
+    """Returns a command line for cmd.exe and PowerShell, with a comment if only PowerShell can run it."""
     program, *arguments = map(windows_word, words)
     if program[2:4] == ":\\":  # PowerShell takes a line that begins with a quote for a string
         program = f'{program[1:3]}"{program[3:]}'
@@ -108,8 +108,8 @@ def module_command(module: str, *arguments: str) -> list[str]:
 def python_command(statement: str, *arguments: str) -> list[str]:
     """Returns the command that runs a statement in a new Python, with the same miniraft as this one.
 
-    Its search path has no folder of the user's, where a `queue.py` would replace Python's: neither the
-    working directory nor what a script or pytest has added. Folders of installed packages are passed on.
+    Its `sys.path` has none of the user's directories, where a `queue.py` would shadow Python's: neither the
+    working directory nor what a script or pytest has added. Directories of installed packages are kept.
     """
     directory = os.path.dirname(miniraft.__path__[0])  # noqa: PTH120 (pathlib is slow to import)
     installed = [entry for entry in sys.path if _has_installed_packages(entry)]

@@ -1,6 +1,6 @@
-"""Shows how far long work is.
+"""Reports the progress of long operations.
 
-The work takes an `OnProgress` and calls it as often as it likes. Whoever starts the work passes a `Progress`
+An operation takes an `OnProgress` and calls it as often as it likes. Its caller passes a `Progress`
 (for a user), `AtIntervals` (for a log) or `no_progress`. Work that cannot be counted names its steps instead.
 """
 

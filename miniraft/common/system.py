@@ -41,7 +41,7 @@ def exit_on_windows(program: str) -> None:
 
 # Files -------------------------------------------------------------------------------------
 def sync(descriptor: int) -> None:
-    """Makes a file or folder durable. Raises OSError.
+    """Makes a file or directory durable. Raises OSError.
 
     On macOS, fsync leaves the data in the drive's cache; only F_FULLFSYNC flushes that.
     """
@@ -69,10 +69,10 @@ def sync_data(descriptor: int) -> None:
 
 
 def sync_name(path: Path) -> None:
-    """Makes the name of a user's new file durable, by syncing its folder. Raises OSError.
+    """Makes the name of a user's new file durable, by syncing its directory. Raises OSError.
 
-    Does nothing where no program can: on Windows, on some network file systems, and in a folder that this
-    user may write to but not list.
+    Does nothing where that is impossible: on Windows, on some network file systems, and in a directory that
+    this user may write to but not list.
     """
     if IS_WINDOWS:
         return
@@ -92,7 +92,7 @@ def sync_name(path: Path) -> None:
 
 
 def write_synced(path: Path, content: bytes, mode: int = 0o600) -> None:
-    """Writes and syncs a draft, in place of one that a crash has left. Raises OSError.
+    """Writes and syncs a temporary file, replacing one left by a crash. Raises OSError.
 
     It is created with its mode and opened once: some volumes refuse chmod, or a second open for writing.
     """
@@ -220,7 +220,7 @@ def max_resident_bytes() -> int:
 def use_one_malloc_arena() -> None:
     """Lets each thread reuse the memory that others have allocated and freed. Call it before they start.
 
-    With glibc's arena for each thread, the log that a thread reads at startup costs up to 90 MB for good.
+    With glibc's per-thread arenas, reading the log in a thread at startup permanently costs up to 90 MB.
     """
     if IS_LINUX:
         import ctypes

@@ -184,7 +184,7 @@ class Signal:
 
 
 class Turn(Future[None]):
-    """The next step of a long operation. It gets in line once something waits for it."""
+    """A future for the next step of a long operation. It is queued only once something waits for it."""
 
     __slots__ = ("_get_in_line",)
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from miniraft.storage.log.recovery import RecoveredLog
 
     Log = Callable[..., None]  # is called with a level, a message and fields
-    Step = Callable[[Path, Path, Log], None]  # gets the directory and the folder of its Raft log
+    Step = Callable[[Path, Path, Log], None]  # gets the data directory and its log directory
 
 
 def _add_identity(root: Path, _wal: Path, _log: Log) -> None:

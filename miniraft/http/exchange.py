@@ -118,7 +118,7 @@ class Exchange(ABC):
     @property
     @abstractmethod
     def has_capacity(self) -> bool:
-        """Whether the output buffer has room. Writers of large bodies wait while it has none."""
+        """Whether the output buffer has free space. Writers of large bodies wait while it is full."""
 
     @property
     @abstractmethod
@@ -130,7 +130,10 @@ class Exchange(ABC):
         """Discards what is queued, also after `end`. The client sees that the response is incomplete."""
 
     def meter(self) -> None:  # noqa: B027 (only HTTP/2 has such a limit)
-        """Declares, before the response, that the application limits its memory instead of the connection."""
+        """Exempts the response from the connection's memory limit, because the application limits it.
+
+        Call it before responding.
+        """
 
     @abstractmethod
     def consumed(self, size_bytes: int) -> None:
@@ -140,7 +143,7 @@ class Exchange(ABC):
         """Lets the client send at least this much more, also while the connection is throttled."""
 
     def throttle_connection(self) -> Callable[[], None]:
-        """Lets the other requests of the connection send only their first bytes. Returns what ends this."""
+        """Lets the connection's other requests send only their first bytes. Returns a function to undo it."""
         return lambda: None
 
     def expect_one_message(self) -> None:  # noqa: B027 (most have nothing to do)

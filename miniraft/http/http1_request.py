@@ -65,10 +65,11 @@ def find_end_of_head(data: bytes) -> int:
 
 
 def _with_crlf(head: bytes) -> bytes:
-    """Accepts the bare line feeds of `printf` and `echo` (RFC 9112, 2.2), where they can hide nothing.
+    """Returns a request head with bare line feeds replaced by CR LF, where that is safe (RFC 9112, 2.2).
 
-    They may end the head, or all of its lines. Between lines that end with CR LF they are left for the parser
-    to reject: a proxy may have read "X: a<LF>Content-Length: 5" as one header.
+    `printf` and `echo` send them. They may end the head, or all of its lines. Between lines that end with
+    CR LF they are left for the parser to reject: a proxy may have read "X: a<LF>Content-Length: 5" as one
+    header.
     """
     lines = head.removesuffix(b"\n").removesuffix(b"\r").removesuffix(b"\n").removesuffix(b"\r")
     if b"\r" not in lines:
@@ -156,7 +157,7 @@ class _HeadParser:
     __slots__ = ("_parser", "headers", "keeps_alive", "method", "target", "upgrades")
 
     def __init__(self, raw: bytes) -> None:
-        """Raises BadRequest."""
+        """Parses a complete request head. Raises BadRequest."""
         self.target = b""
         self.headers: list[tuple[bytes, bytes]] = []
         self.method = b""
@@ -177,15 +178,15 @@ class _HeadParser:
             raise BadRequest(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, f"more than {MAX_HEADERS} headers")
 
     def on_url(self, target: bytes) -> None:
-        """Called by the parser."""
+        """Parser callback: stores the request target."""
         self.target = target
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        """Called by the parser."""
+        """Parser callback: stores a header, with its name in lower case."""
         self.headers.append((name.lower(), value.rstrip(b" \t")))  # RFC 9112, 5.1
 
     def on_headers_complete(self) -> None:
-        """Called by the parser."""
+        """Parser callback: stores the method, and whether to keep the connection alive or upgrade it."""
         self.method = self._parser.get_method()
         self.keeps_alive = self._parser.should_keep_alive()
         self.upgrades = self._parser.should_upgrade()
@@ -224,10 +225,10 @@ class ChunkedBody:
         return body, data[start:]
 
     def on_body(self, piece: bytes) -> None:
-        """Called by the parser."""
+        """Parser callback: collects a piece of the body."""
         self._pieces.append(piece)
         self._framing_bytes = 0
 
     def on_message_complete(self) -> None:
-        """Called by the parser."""
+        """Parser callback: marks the body as complete."""
         self.has_ended = True

@@ -57,7 +57,7 @@ class Pace:
     __slots__ = ("_keys", "_size_bytes", "_step_bytes", "_step_keys")
 
     def __init__(self, step_keys: int = 0, step_bytes: int = 0) -> None:
-        """0: the default."""
+        """Sets the keys and bytes per step; 0 selects the default."""
         self._step_keys = step_keys or STEP_KEYS
         self._step_bytes = step_bytes or STEP_BYTES
         self._keys = self._size_bytes = 0  # handled in the current step

@@ -13,7 +13,7 @@ from miniraft.storage.steps import STEP_BYTES, STEP_KEYS
 
 @dataclass(slots=True)
 class Thresholds:
-    """Each is at least 1, and at most its default."""
+    """The sizes at which storage work is split into steps or batched. Each is from 1 to its default."""
 
     step_keys: int = STEP_KEYS  # that one step of a read or write handles
     step_bytes: int = STEP_BYTES

@@ -152,7 +152,7 @@ def test_an_interrupted_run_is_resumed_with_the_same_key(tmp_path):
 
 @pytest.fixture
 def existing(tmp_path):
-    """A complete folder, and a function that asserts that `make` fails with a message and changes nothing."""
+    """A complete directory, and a function to assert that `make` fails with a message and changes nothing."""
     directory = tmp_path / "out"
     make(CertificateDirectory(directory), TWO_MEMBERS)
 

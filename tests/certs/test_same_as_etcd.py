@@ -157,7 +157,7 @@ def test_members_verdict_on_each_other_and_their_warnings_agree(made, version):
             return not warnings_at_start(files, f"--tls-max-version={version}")
         return False
 
-    # OpenSSL sends the authority along, so these two are like "any-usage-of-leaf-and-intermediate".
+    # OpenSSL sends the CA along, so these two are like "any-usage-of-leaf-and-intermediate".
     expected = WE_ACCEPT - {"any-usage-of-both", "common-name-outside-constraints"}
     expected -= {"ecdsa-may-not-sign"} if version == "TLS1.2" else set()
     assert {name for name, files in made.items() if members_connect(files, version)} == expected
@@ -191,7 +191,7 @@ def test_the_advised_command_fixes_the_certificate(tmp_path, form, cause):
 
 @pytest.mark.programs
 def test_an_accepted_certificate_does_not_become_a_ca(tmp_path):
-    """Not even one that says it is: its own authority allows none below itself."""
+    """Not even one that says it is: its own CA allows none below itself."""
     maker = forms.Maker(tmp_path)
     maker.make_ca(extensions={"basicConstraints": "CA:TRUE,pathlen:0"})
     maker.leaf("ca", forms.ANY | {"basicConstraints": "CA:TRUE"}, name="odd")

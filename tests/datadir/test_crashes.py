@@ -210,7 +210,7 @@ def assert_etcds_is_kept(base, wal):
 
 
 def assert_nothing_old_is_used(copy, wal):
-    """While etcd could run on a directory, all its files are there, and a takeover begins again."""
+    """While etcd could run on a directory, all its files are there, and a migration begins again."""
     expected = 7
     if (copy / "data" / "member" / "snap" / "1.snap").exists():
         assert {name: (copy / wal / name).read_bytes() for name in ETCDS_LOG} == ETCDS_LOG

@@ -202,7 +202,7 @@ def test_writes_and_syncs_are_measured():
 
 # On a real disk ---------------------------------------------------------------------------
 class RealDiskHarness(Harness):
-    """A LogWriter on a real folder, with small segments."""
+    """A LogWriter on a real directory, with small segments."""
 
     def __init__(self, directory):
         self.loop = asyncio.get_running_loop()

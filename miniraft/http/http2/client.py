@@ -59,7 +59,7 @@ class Http2Client(Http2Connection):
 
     # Responses --------------------------------------------------------------------------------
     def _handle_headers(self, flags: int, stream_id: int, block: bytes) -> None:
-        """HEADERS (6.2) with its CONTINUATION frames: the headers or trailers of a response."""
+        """Handles a HEADERS frame (6.2) with its CONTINUATION frames: a response's headers or trailers."""
         fields = self._table.read(block)
         stream = self.streams.get(stream_id)
         ended = bool(flags & END_STREAM)
@@ -91,7 +91,7 @@ class Http2Client(Http2Connection):
         return status[:1] != b"1"
 
     def _handle_data(self, flags: int, stream_id: int, data: bytes) -> None:
-        """DATA (6.1)."""
+        """Handles a DATA frame (6.1)."""
         stream = self.streams.get(stream_id)
         if stream is not None and not stream.has_response:
             raise Malformed("DATA came before the response headers")

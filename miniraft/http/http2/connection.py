@@ -184,7 +184,10 @@ class Http2Connection(BodyReceiver):
         self._check_stalled(now_ms)
 
     def refill_reset_tokens(self, now_ms: int) -> None:
-        """Accounts for the time that has passed. After a pause, the driver calls this before `receive`."""
+        """Refills the token bucket that limits stream resets, by the time that has passed.
+
+        After a pause, the driver calls this before `receive`.
+        """
         elapsed_ms = 0 if self._refilled_ms is None else now_ms - self._refilled_ms
         if elapsed_ms >= 0:
             self._reset_tokens = min(self._reset_tokens + elapsed_ms, _MAX_RESET_TOKENS)
@@ -205,7 +208,7 @@ class Http2Connection(BodyReceiver):
 
     # Frames -----------------------------------------------------------------------------------
     def _handle_headers(self, flags: int, stream_id: int, block: bytes) -> None:
-        """HEADERS (6.2) with its CONTINUATION frames."""
+        """Handles a HEADERS frame (6.2) with its CONTINUATION frames."""
         raise NotImplementedError
 
     def _buffer_input(self, data: bytes) -> bytes:
@@ -299,7 +302,7 @@ class Http2Connection(BodyReceiver):
 
     # Bodies -----------------------------------------------------------------------------------
     def _handle_data(self, flags: int, stream_id: int, data: bytes) -> None:
-        """DATA (6.1)."""
+        """Handles a DATA frame (6.1)."""
         self._received_bytes += len(data)
         stream = self.streams.get(stream_id)
         if (
@@ -390,7 +393,7 @@ class Http2Connection(BodyReceiver):
         return stream_id > self._last_stream_id or not stream_id & 1
 
     def _handle_rst_stream(self, _flags: int, stream_id: int, payload: bytes) -> None:
-        """RST_STREAM (6.4)."""
+        """Handles a RST_STREAM frame (6.4)."""
         if self._is_idle(stream_id):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "RST_STREAM came on a stream never opened")
         stream = self.streams.get(stream_id)
@@ -416,7 +419,7 @@ class Http2Connection(BodyReceiver):
         take(self, flags, stream_id, payload)
 
     def _handle_window_update(self, _flags: int, stream_id: int, payload: bytes) -> None:
-        """WINDOW_UPDATE (6.9)."""
+        """Handles a WINDOW_UPDATE frame (6.9)."""
         size_bytes = read_number(payload)
         stream = self.streams.get(stream_id)
         if stream is not None:
@@ -431,7 +434,7 @@ class Http2Connection(BodyReceiver):
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE came on a stream never opened")
 
     def _handle_settings(self, flags: int, _stream_id: int, payload: bytes) -> None:
-        """SETTINGS (6.5)."""
+        """Handles a SETTINGS frame (6.5)."""
         if len(payload) % 6 or (flags & ACK and payload):
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid length")
         if flags & ACK:
@@ -450,7 +453,7 @@ class Http2Connection(BodyReceiver):
             self.set_initial_window(values[Setting.INITIAL_WINDOW_SIZE])
 
     def _handle_ping(self, flags: int, _stream_id: int, payload: bytes) -> None:
-        """PING (6.7)."""
+        """Handles a PING frame (6.7)."""
         if flags & ACK:
             self._ping_acknowledged(payload)
         else:
@@ -464,7 +467,7 @@ class Http2Connection(BodyReceiver):
         """Called when the other end has acknowledged a ping."""
 
     def _handle_goaway(self, _flags: int, _stream_id: int, payload: bytes) -> None:
-        """GOAWAY (6.8)."""
+        """Handles a GOAWAY frame (6.8)."""
         if len(payload) < 8:
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY has fewer than eight bytes")
         self._goaway_received(read_number(payload), payload[8:].decode("utf-8", "replace"))
@@ -473,7 +476,7 @@ class Http2Connection(BodyReceiver):
         """The other end accepts no more streams."""
 
     def _handle_priority(self, _flags: int, _stream_id: int, _payload: bytes) -> None:
-        """PRIORITY (6.3) is obsolete and ignored (5.3.2)."""
+        """Handles a PRIORITY frame (6.3), which is obsolete and ignored (5.3.2)."""
 
     def _handle_misplaced(self, _flags: int, _stream_id: int, _payload: bytes) -> None:
         """CONTINUATION without HEADERS (6.10), and PUSH_PROMISE, which this end never allows (8.4)."""

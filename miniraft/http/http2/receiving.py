@@ -84,7 +84,7 @@ class BodyReceiver(Sender):
                 self._credit(stream)
 
     def _credit(self, stream: Http2Stream) -> None:
-        """Announces what was consumed, once that is a quarter of what the stream could be allowed to send.
+        """Sends a WINDOW_UPDATE for the consumed bytes, once they are a quarter of the available window.
 
         With a window of 2 MiB, that is 512 KiB while nothing is unconsumed. But if a message of 1.8 MiB
         follows one of 500 KiB, it is announced too, or the second message could never be completed.
@@ -123,7 +123,10 @@ class BodyReceiver(Sender):
         self._announce_initial_window(self._stream_window_bytes)
 
     def _announce_initial_window(self, size_bytes: int) -> None:
-        """The change applies to open streams too, whose windows may become negative (6.9.2)."""
+        """Sends a SETTINGS frame with a new initial window size for streams.
+
+        The change applies to open streams too, whose windows may become negative (6.9.2).
+        """
         self._initial_bytes = size_bytes
         if not self.is_over:
             self._unacknowledged_settings += 1
@@ -157,7 +160,10 @@ class BodyReceiver(Sender):
         self._received_bytes, self._update_bytes = 0, window_bytes // 2
 
     def _report_progress(self, now_ms: int) -> None:
-        """Shows the sender of a large body that this end is alive: its pings are queued behind that body."""
+        """Sends a WINDOW_UPDATE at intervals while a large body arrives, to show that this end is alive.
+
+        The sender cannot tell from its pings, which are queued behind that body.
+        """
         if (
             self._received_bytes >= DEFAULT_FRAME_BYTES
             and now_ms >= self._progress_due_ms

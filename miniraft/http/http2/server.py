@@ -67,7 +67,7 @@ class Http2Server(Http2Connection):
 
     # Requests ---------------------------------------------------------------------------------
     def _handle_headers(self, flags: int, stream_id: int, block: bytes) -> None:
-        """HEADERS (6.2) with its CONTINUATION frames."""
+        """Handles a HEADERS frame (6.2) with its CONTINUATION frames."""
         if stream_id <= self._last_stream_id or not stream_id & 1:
             self._handle_trailers(flags, stream_id, block)
             return

@@ -87,7 +87,7 @@ class Http2Stream:
         return self.waiting_bytes
 
     def meter(self) -> None:
-        """Declares, before the response, that the application limits its memory instead of the connection."""
+        """Exempts the response from the connection's memory limit, because the application limits it."""
         self.is_metered = True
 
     @property
@@ -104,7 +104,7 @@ class Http2Stream:
         self.connection.open_window(self, size_bytes)
 
     def throttle_connection(self) -> Callable[[], None]:
-        """Lets all streams of the connection send only their first bytes. Returns what ends this."""
+        """Lets all streams of the connection send only their first bytes. Returns a function to undo it."""
         self.connection.throttle()
         return self.connection.end_throttling
 

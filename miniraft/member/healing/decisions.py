@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from miniraft.storage.log.recovery import RecoveredLog
     from miniraft.storage.store import Store
 
-    Sightings = Mapping[str, "Sighting"]  # by wanted name; an address that does not answer has none
+    Sightings = Mapping[str, "Sighting"]  # by desired name; an address that does not answer has none
 
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 LOST_MAJORITY = (

@@ -2,6 +2,7 @@
 
 The index finds them key by key. Deleted in that order, they would touch pages all over the file in every
 commit. There may be millions, so they are kept as sorted runs of bytes, which are merged at the end.
+A "place" is the key under which the store holds a revision.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ class EarlierKeys:
         self._next = lifetimes.number_after(revision)
 
     def update_if_near(self) -> bool:
-        """Like `update`, if one step is enough for that. Returns whether it was."""
+        """Runs `update` if it needs at most one step. Returns whether the difference is now up to date."""
         missed = self._lifetimes.end - self._next
         if 0 < missed <= STEP_KEYS:
             run(self.update())

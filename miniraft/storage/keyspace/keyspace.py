@@ -237,7 +237,7 @@ class Keyspace:
             yield place, Change(key_of(pair), pair, is_tombstone(place))
 
     # Writing ----------------------------------------------------------------------------------
-    # `is_awaited=False`: nobody wants the response, so what only that would contain is not read.
+    # `is_awaited=False`: nobody waits for the response, so data that only the response needs is not read.
     def put(self, request: PutRequest, is_awaited: bool = True) -> PutResult:
         """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease)."""
         if self._writing is not None:

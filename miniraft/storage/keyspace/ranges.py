@@ -2,6 +2,8 @@
 
 Pairs are read from the store only if the index does not contain the requested data. Keys are handled a batch
 at a time, by functions that loop in C: a Python call for each key would cost more than the rest.
+
+See `key_index.py` for "place" (a pair's key in the store) and "complete" index entries.
 """
 
 from __future__ import annotations
@@ -72,7 +74,7 @@ def has_valid_order(request: RangeRequest) -> bool:
 
 
 def is_in_key_order(request: RangeRequest) -> bool:
-    """Returns whether the pairs are wanted in ascending order of their keys."""
+    """Returns whether the request asks for the pairs in ascending key order."""
     return request.sort_target == _BY_KEY and request.sort_order != _DESCEND
 
 
@@ -88,7 +90,10 @@ def keys_needed(request: RangeRequest) -> int:
 
 
 def only_entry(request: RangeRequest, entries: Sequence[Entry]) -> Entry | None:
-    """Returns the result among complete entries, if only the first by a number is wanted, as by locks."""
+    """Returns the one matching entry if the request asks for the lowest or highest revision or version.
+
+    Locks make such requests. Returns None for any other. `entries` must be complete.
+    """
     number = _COLUMNS.get(request.sort_target)
     if number is None or request.limit != 1 or request.keys_only or has_bounds(request):
         return None
@@ -197,7 +202,7 @@ class RangeReader:
         return False
 
     def take(self, cursor: KeyCursor, count: int) -> Steps[Found]:
-        """Returns the next keys within the bounds, about `wanted` at most; none only at the end."""
+        """Returns the next keys within the bounds, about `count` at most; none only at the end."""
         while True:
             keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else count)
             if self.needs_numbers:

@@ -129,7 +129,10 @@ def _run(
     is_awaited: bool,
     changes: list[Change] | None,
 ) -> TxnResult:
-    """`seen`: the revision that reads see, which is the transaction's own after its first change."""
+    """Executes the operations of the chosen branch, and returns the transaction's result.
+
+    `seen`: the revision that reads see, which is the transaction's own after its first change.
+    """
     revision = seen + 1
     change_count = size_bytes = 0
     responses: list[Any] = []

@@ -50,7 +50,7 @@ class Sizes:
         self._searches: dict[bytes, _Search] = {}  # by request; the most recently used is last
 
     def at_once(self, ranges: Sequence[RangeRequest], max_bytes: int) -> Size | None:
-        """Returns a bound for some ranges if the number of their keys keeps it within `max_bytes`."""
+        """Returns an upper bound for ranges from their key counts, or None if it exceeds `max_bytes`."""
         pairs, size_bytes, count = self._pairs, 0, 0
         for request in ranges:
             limit = request.limit if request.range_end else 1
@@ -108,7 +108,10 @@ class Sizes:
         return size
 
     def _with_changes(self, search: _Search, request: RangeRequest) -> Size | None:
-        """Assumes that every write since the search went to its range. Returns None if that is too much."""
+        """Returns the size from an earlier search, plus every write since then, as if all were in its range.
+
+        Returns None if so much has changed that the range should be searched again.
+        """
         pairs, (size_bytes, count), limit = self._pairs, search.size, request.limit
         puts, deleted = pairs.counters.puts - search.puts, pairs.index.deleted_keys - search.deleted_keys
         added_bytes = pairs.counters.put_bytes - search.put_bytes + puts * _NUMBERS_BYTES
@@ -122,7 +125,10 @@ class Sizes:
         return size_bytes + added_bytes, min(count + puts, limit if limit > 0 else NO_LIMIT)
 
     def _search(self, request: RangeRequest, revision: int, pace: Pace) -> Steps[Size]:
-        """Does not sort: of a limited range in another order than by key, it assumes the largest pairs."""
+        """Scans the index for an upper bound of the size and the number of the pairs in a range.
+
+        It does not sort: for a limited range that is not in key order, it assumes the largest pairs.
+        """
         reader, key = RangeReader(self._pairs.store, request, {}), request.key
         end = upper_bound(key, request.range_end)
         cursor = KeyCursor(self._pairs.index, key, end, revision, reverse=reader.reads_backwards)

@@ -188,13 +188,16 @@ class Transaction:
                 self._check(request[1])
 
     def check_exists(self, key: bytes) -> None:
-        """Raises KeyNotFound. For a put that keeps the previous value or lease."""
+        """Raises KeyNotFound if the key is missing. For a put that keeps the previous value or lease."""
         if self._pairs.index.find(key, self.revision - 1) is None:
             self._pairs.counters.ranges += 1
             raise KeyNotFound
 
     def _check_revision(self, revision: int) -> None:
-        """Unlike in a single range request, a negative revision counts as compacted."""
+        """Raises FutureRevision or Compacted if a revision cannot be read.
+
+        Unlike in a single range request, a negative revision counts as compacted.
+        """
         if revision > self.revision - 1:
             raise FutureRevision
         if revision < self._compact_revision:

@@ -20,7 +20,7 @@ class FileContents(Protocol):
     def __getitem__(self, part: slice, /) -> bytes: ...
 
     def find(self, needle: bytes, start: int, /) -> int:
-        """Returns the first offset of `wanted` from `start` on, or -1."""
+        """Returns the first offset of `needle` from `start` on, or -1."""
 
 
 class AppendFile(Protocol):
@@ -59,7 +59,7 @@ class AppendFile(Protocol):
 
 
 class Disk(Protocol):
-    """One folder of plain files."""
+    """One directory of plain files."""
 
     def list(self) -> Sequence[str]:
         """Returns the names of all files, sorted."""

@@ -28,8 +28,8 @@ been synced when the header was written. If a header after the bad record has a 
 was durable, may have been acknowledged, and is damaged. Otherwise the record counts as torn only if it looks
 like the result of a crash: the written data ends inside it (no record ends with a zero), or it contains a
 zero sector that was not zero when written. A flipped bit has neither effect, so it is refused even in the
-last record. Two faults remain undetected: a disk that loses whole sectors of the last sync that it confirmed,
-and the removal of the last segment.
+last record. Two failures remain undetected: a disk that loses whole sectors of the last sync that it
+confirmed, and the removal of the last segment.
 
 Entries that were written but not synced may reappear after a crash. This is safe, because they were neither
 acknowledged nor reported as failed.
@@ -172,7 +172,7 @@ def read_log(
     names = disk.list()
     segments = segments_in(names)
     if not segments:
-        raise WalError("there is no log in this folder: start the member with an empty data directory")
+        raise WalError("there is no log in this directory: start the member with an empty data directory")
     reader = SegmentReader(disk.view, segments[-1], expected)
     head = reader.begin(segments[0], chain=None)
     replay = _Replay(head, decode)

@@ -268,7 +268,7 @@ def _check_entries(entries: Sequence[Entry], first_possible: int, last_index: in
 
 
 def log_exists(disk: Disk) -> bool:
-    """Returns whether the folder contains a log. One whose creation was interrupted does not count."""
+    """Returns whether the directory contains a log. One whose creation was interrupted does not count."""
     return bool(segments_in(disk.list()))
 
 
@@ -283,10 +283,10 @@ def create_log(
 
     For a new cluster, the snapshot has index and term 0 and the initial members. For a restored cluster, it
     has the index and term of the restored data.
-    Raises WalError if the folder already contains a log. Raises OSError.
+    Raises WalError if the directory already contains a log. Raises OSError.
     """
     if log_exists(disk):
-        raise WalError("there is a log in this folder already: open it, or use an empty data directory")
+        raise WalError("there is a log in this directory already: open it, or use an empty data directory")
     remove_unfinished(disk)
     hard_state = HardState(term=snapshot.term, vote=0, commit=snapshot.index)
     segment = Segment(0, snapshot.index + 1)

@@ -1,10 +1,10 @@
 """All watches of a member. Synced watchers receive new changes, the others replay the history.
 
 A synced watcher receives each change when it is applied, or at the end of its pause (see `pauses.py`). A
-watcher is behind if it requested an earlier revision, or if its stream had no room for its events. It then
+watcher is behind if it requested an earlier revision, or if its stream was too full for its events. It then
 reads the history in small steps until it has caught up. For a slow client only its position is kept in
 memory, because the missed events are in the store. If a compaction removes them, the watch is cancelled
-instead of skipping events. So it is if its events of one revision are too large for a response.
+instead of skipping events. It is also cancelled if its events of one revision are too large for a response.
 
 A synced watcher can fall behind through no fault of its client: it reads a very large write from the history,
 and any write can fill a stream that it shares. So every watcher that leaves the synced ones pins the history:
@@ -39,7 +39,7 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 
 # So that a watcher that never catches up cannot prevent compaction
 _MAX_PINNED_REVISIONS = 100_000
-_MAX_PINNED_WAIT_MS = 60_000  # for room in its stream, in total
+_MAX_PINNED_WAIT_MS = 60_000  # for space in its stream, in total
 MAX_UNREAD_MS: Final = 10_000  # in which its client reads nothing
 
 # Limits for one step, beside `Thresholds`. A large revision takes several steps, but only one message.
@@ -144,7 +144,7 @@ class WatchHub:
             self._keyspace.unpin(held.pin)
 
     def pass_time(self, elapsed_ms: int) -> None:
-        """Ends the pins of watchers that have waited too long for their clients."""
+        """Advances time, and unpins the history for watchers that have waited too long for their clients."""
         waiting = {
             watcher: held for watcher, held in self._pinning.items() if watcher.state is WatcherState.SLOW
         }
@@ -195,7 +195,7 @@ class WatchHub:
             self._keyspace.on_changes = None
 
     def join_replay(self, watcher: Watcher) -> None:
-        """Makes a watcher read the history from its position on. Its stream must have room."""
+        """Makes a watcher read the history from its position on. Its stream must not be full."""
         watcher.state = WatcherState.REPLAYING
         self._replaying[watcher] = None
         if len(self._replaying) == 1 and self.on_replay_due is not None:
@@ -264,7 +264,7 @@ class WatchHub:
         return served
 
     def _overflow(self, watcher: Watcher, events: Sequence[WatchEvent], size_bytes: int) -> None:
-        """Makes room for events by sending those gathered before; sends them too if they are large."""
+        """Sends the events gathered so far, then gathers the new ones, or sends them too if large."""
         self.send_gathered(watcher)
         if watcher.state is not _SYNCED:
             return
@@ -280,7 +280,7 @@ class WatchHub:
             self._send(watcher, events)
 
     def _send(self, watcher: Watcher, events: Sequence[WatchEvent]) -> None:
-        """Sends the next events of a synced watcher. If there is no room, it replays them later."""
+        """Sends the next events of a synced watcher. If its stream is full, it replays them later."""
         if not watcher.stream.push_events(watcher, events[-1].revision, events):
             watcher.next_revision = events[0].revision
             self._fall_behind(watcher)

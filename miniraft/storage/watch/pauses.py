@@ -50,7 +50,7 @@ class Pauses:
         self._send_gathered = send_gathered
 
     def begin(self, served: Sequence[Watcher]) -> None:
-        """Lets watchers pause, if they are many. They have just been sent a message, and do not pause yet."""
+        """Starts a pause for watchers that were just sent a message, if they are many. None is paused yet."""
         if len(served) < self.rule.min_messages or self.call_later is None:
             return
         counts = Counter(map(_stream, served))

@@ -71,7 +71,7 @@ class WatcherState(Enum):
 
     SYNCED = "synced"  # up to date: receives each event when it occurs
     REPLAYING = "replaying"  # behind: reads the history
-    SLOW = "slow"  # behind, and its stream is full: continues to read once there is room
+    SLOW = "slow"  # behind, and its stream is full: continues to read once there is space
     ENDED = "ended"
 
 
@@ -271,7 +271,7 @@ class WatchStream:
 
     @property
     def is_full(self) -> bool:
-        """Whether the queue has no room for more events."""
+        """Whether the queue is too full for more events."""
         if self._event_bytes >= MAX_BYTES:
             return True
         return len(self._queue) - self._notice_count >= self._max_messages + len(self.watchers)
@@ -287,7 +287,7 @@ class WatchStream:
         return self._event_bytes <= MAX_BYTES // 2 and len(self._queue) <= self._max_messages // 2
 
     def push_events(self, watcher: Watcher, revision: int, events: Sequence[WatchEvent]) -> bool:
-        """Sends or queues events for one watcher. Returns False, without any change, if there is no room.
+        """Sends or queues events for one watcher. Returns False, without any change, if the queue is full.
 
         The callbacks run immediately and may cancel this watch or others.
         """
@@ -309,7 +309,7 @@ class WatchStream:
         self._push(message)
 
     def wait_for_capacity(self, watcher: Watcher) -> None:
-        """Makes the watcher continue its replay once the queue has room again."""
+        """Makes the watcher continue its replay once the queue has space again."""
         self._slow[watcher] = None
 
     def end_compacted(self, watcher: Watcher, compact_revision: int) -> None:

@@ -234,7 +234,7 @@ def test_ten_thousand_watches_do_not_slow_down_writes(api):
     keyspace = api.service.member.keyspace
 
     def seconds():
-        """Processor time of this thread: how busy the machine is does not matter."""
+        """CPU time of this thread: how busy the machine is does not matter."""
         began = time.thread_time()
         for number in range(200):
             keyspace.put(rpc.PutRequest(key=b"k%d" % (number * 50), value=b"seen"))

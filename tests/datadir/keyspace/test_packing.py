@@ -1,4 +1,4 @@
-"""Large values take little room in the file, and whoever reads them gets the bytes that were put."""
+"""Large values take little space in the file, and whoever reads them gets the bytes that were put."""
 
 import tracemalloc
 from contextlib import closing

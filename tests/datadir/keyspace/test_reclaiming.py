@@ -1,4 +1,4 @@
-"""A compaction frees room without using it up, and "in use" is about what a defragmentation leaves."""
+"""A compaction frees space without using it up, and "in use" is about what a defragmentation leaves."""
 
 import shutil
 from contextlib import closing

@@ -22,7 +22,7 @@ class MemoryKind:
     """A MemoryStore and how it crashes."""
 
     def __init__(self, directory):
-        """Memory needs no folder."""
+        """Memory needs no directory."""
 
     def open(self) -> Store:
         return MemoryStore()

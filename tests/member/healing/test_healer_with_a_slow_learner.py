@@ -1,4 +1,4 @@
-"""A leader has room for one learner, and another pod waits for its turn."""
+"""A leader accepts only one learner, and another pod waits for its turn."""
 
 import asyncio
 from types import SimpleNamespace

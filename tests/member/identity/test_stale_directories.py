@@ -1,4 +1,4 @@
-"""What a member records while it catches up, and how two histories with the same ids are told apart."""
+"""What a member records while it catches up, and how a split brain with the same ids is detected."""
 
 from random import Random
 

@@ -186,7 +186,7 @@ def test_a_write_that_exceeds_the_quota_at_apply_takes_effect_and_raises_the_ala
     assert propose.node.member.alarms.all() == (own,)
     notes = [note for effects in propose.node.effects for note in effects.notes]
     assert AlarmChanged(own, is_raised=True) in notes
-    # Raised again after it was disarmed without making room.
+    # Raised again after it was disarmed without freeing space.
     propose.alarm(AlarmRequest.DEACTIVATE, NOSPACE)
     propose.cluster.tick()
     assert not propose.node.member.alarms.any

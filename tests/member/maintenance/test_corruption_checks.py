@@ -1,4 +1,4 @@
-"""No check blames a sound member, wherever the members are in the log and in their compactions."""
+"""No check blames an intact member, wherever the members are in the log and in their compactions."""
 
 from collections import deque
 from functools import partial

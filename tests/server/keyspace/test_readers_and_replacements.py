@@ -68,7 +68,7 @@ async def snapshot_from_the_leader(cluster, server):
 
 @pytest.mark.parametrize("replacement", [defragmentation, snapshot_from_the_leader])
 def test_all_readers_get_their_answers(tmp_path, monkeypatch, replacement):
-    # Without room for a file, the backup reads the keyspace for as long as its client takes.
+    # Without disk space for a file, the backup reads the keyspace for as long as its client takes.
     monkeypatch.setattr(snapshot_stream, "free_disk_bytes", lambda _directory: 0)
 
     def fill(url):

@@ -1,4 +1,4 @@
-"""--quota-uncompressed-bytes, with values that take almost no room in the file."""
+"""--quota-uncompressed-bytes, with values that take almost no space in the file."""
 
 import json
 import re

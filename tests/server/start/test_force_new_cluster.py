@@ -90,7 +90,7 @@ def forced(m1):
 
 
 async def formed(tmp_path):
-    """The folder of m1, which has formed a cluster of two with m2."""
+    """The directory of m1, which has formed a cluster of two with m2."""
     m1 = StartingMember(tmp_path)
     m1.close(await m1.start())
     m1.directory = DataDirectory(tmp_path / "m1")

@@ -395,7 +395,7 @@ def test_read_log_changes_nothing():
     assert contents.end_offset == start
     assert len(contents.recovered.entries) == 3
     assert (disk.read(FIRST), disk.calls) == (before, calls)
-    with pytest.raises(WalError, match="no log in this folder"):
+    with pytest.raises(WalError, match="no log in this directory"):
         read_log(LossyDisk())
 
 

@@ -54,12 +54,12 @@ def test_a_restored_log_begins_at_its_snapshot(disk):
 
 def test_no_second_log_in_a_directory(disk):
     small_log(disk)
-    with pytest.raises(WalError, match="a log in this folder already"):
+    with pytest.raises(WalError, match="a log in this directory already"):
         small_log(disk)
 
 
 def test_no_log_in_an_empty_directory(disk):
-    with pytest.raises(WalError, match="no log in this folder"):
+    with pytest.raises(WalError, match="no log in this directory"):
         open_log(disk)
 
 
