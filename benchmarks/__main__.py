@@ -1,6 +1,6 @@
 """Compares a three-member cluster of miniraft with one of etcd under the same loads.
 
-Needs Linux, h2load, wrk, and etcd on the PATH or in the folder MINIRAFT_REAL_ETCD. All servers listen on
+Needs Linux, h2load, wrk, and etcd on the PATH or in the directory MINIRAFT_REAL_ETCD. All servers listen on
 127.0.0.1, keep their data in TMPDIR, and are stopped at the end. benchmarks/README.md explains the results.
 """
 
@@ -66,8 +66,8 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 def choose(names: Sequence[str], texts: Sequence[str] | None) -> list[str]:
     """Returns the names that contain one of `texts`, or all names. `x` also matches `×`."""
-    wanted = [text.lower().replace("×", "x") for text in texts or [""]]
-    return [name for name in names if any(text in name.lower().replace("×", "x") for text in wanted)]
+    patterns = [text.lower().replace("×", "x") for text in texts or [""]]
+    return [name for name in names if any(text in name.lower().replace("×", "x") for text in patterns)]
 
 
 def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]:
@@ -84,7 +84,7 @@ def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]
                 name, command = unpack(options.against, Path(directory) / "earlier")
             except ValueError as error:
                 raise SystemExit(f"--against: {error}") from error
-            # First, so that today's code is measured right beside each of the others.
+            # First, so that today's code is measured right next to each of the others.
             make = {
                 name: partial(Cluster, name, command, certificate, shared_ports=options.shared_ports),
                 **make,

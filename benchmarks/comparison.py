@@ -35,7 +35,7 @@ class Comparison:
         self._make = make
         self._seconds = seconds
         self._clusters: dict[str, Cluster] = {}
-        self._idle: dict[str, float] = {}  # processor time of an idle cluster, in seconds per second
+        self._idle: dict[str, float] = {}  # CPU time of an idle cluster, in seconds per second
 
     def run(self, loads: Sequence[Load], costs: Sequence[str], rounds: int) -> None:
         """Measures all rows in each round, so that a noisy minute affects only one round of a few rows."""

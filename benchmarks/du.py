@@ -1,7 +1,7 @@
 """What does `miniraft du` cost on a large keyspace, and what does a writer feel? `python -m benchmarks.du`.
 
 The writer puts a key every 5 ms through the member that du reads: for ten seconds before, and meanwhile.
-Its p99 is in ms. "member s" is that member's processor time, "others" the load from other programs.
+Its p99 is in ms. "member s" is that member's CPU time, "others" the load from other programs.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def p99_ms(client: Client, is_over: Callable[[], bool]) -> float:
 
 
 class Round(NamedTuple):
-    """The figures of one run of du."""
+    """The results of one run of du."""
 
     keys: int
     seconds: float
@@ -116,8 +116,8 @@ def measure(cluster: Cluster, count: int, rounds: int) -> None:
     _print_row("median", [statistics.median(column) for column in zip(*found, strict=True)])
 
 
-def _print_row(name: str, figures: Sequence[float]) -> None:
-    print(f"{name:9}{figures[0]:9.0f}", *(f"{figure:10.1f}" for figure in figures[1:]), flush=True)
+def _print_row(name: str, values: Sequence[float]) -> None:
+    print(f"{name:9}{values[0]:9.0f}", *(f"{value:10.1f}" for value in values[1:]), flush=True)
 
 
 def main() -> None:

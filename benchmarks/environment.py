@@ -36,7 +36,7 @@ def interrupt_on_signals() -> None:
 
 
 def find_etcd() -> Path | None:
-    """Finds the real etcd, in the folder MINIRAFT_REAL_ETCD or on the PATH."""
+    """Finds the real etcd, in the directory MINIRAFT_REAL_ETCD or on the PATH."""
     program = shutil.which("etcd", path=os.environ.get("MINIRAFT_REAL_ETCD") or None)
     return Path(program) if program else None
 
@@ -46,7 +46,7 @@ def missing(etcd: Path | None, *, alone: bool = False, tools: bool = True) -> st
     packages = [package for tool, package in TOOLS.items() if tools and shutil.which(tool) is None]
     steps = [f"apt-get install {' '.join(packages)}"] if packages else []
     if etcd is None and not alone:
-        steps.append(f"put etcd on the PATH, or its folder in MINIRAFT_REAL_ETCD ({RELEASES})")
+        steps.append(f"put etcd on the PATH, or its directory in MINIRAFT_REAL_ETCD ({RELEASES})")
     return f"To run the benchmarks: {'; '.join(steps)}" if steps else ""
 
 
@@ -69,7 +69,7 @@ def systems(
 
 
 def unpack(commit: str, directory: Path) -> tuple[str, list[str]]:
-    """Copies a commit of miniraft into a folder; returns its short hash and the command that runs it.
+    """Copies a commit of miniraft into a directory; returns its short hash and the command that runs it.
 
     Raises ValueError if the repository has no such commit.
     """
@@ -84,7 +84,7 @@ def unpack(commit: str, directory: Path) -> tuple[str, list[str]]:
         raise ValueError(f"{REPOSITORY} has no commit {commit!r} with the package miniraft; see `git log`")
     directory.mkdir()
     subprocess.run(["tar", "-x", "-C", str(directory)], input=archive.stdout, check=True)
-    # `python -m` prefers the package in its working folder, or with PYTHONSAFEPATH that on PYTHONPATH.
+    # `python -m` prefers the package in its working directory, or with PYTHONSAFEPATH that on PYTHONPATH.
     return name, ["env", "-C", str(directory), f"PYTHONPATH={directory}", sys.executable, "-m", "miniraft"]
 
 
@@ -96,7 +96,7 @@ def about(etcd: Path | None, extent: str, *, is_one_member: bool = False) -> str
     members, likewise = ("One member", "one") if is_one_member else ("Three members", "three")
     return (
         f"{members} of {MINIRAFT} ({f'{commit}, ' if commit else ''}Python {platform.python_version()})"
-        f"{f' and {likewise} of {ETCD} {version}' if etcd else ''} on {os.cpu_count()} processors, "
+        f"{f' and {likewise} of {ETCD} {version}' if etcd else ''} on {os.cpu_count()} CPUs, "
         f"data on {file_system}; {extent}; {datetime.now(UTC):%Y-%m-%d}."
     )
 

@@ -165,7 +165,7 @@ class Transactions(Ranges):
     """
 
     path = "/etcdserverpb.KV/Txn"
-    directory, value, lease = b"/registry/leases", OBJECT, 0
+    prefix, value, lease = b"/registry/leases", OBJECT, 0
 
     def start(self) -> None:
         """See Generator."""
@@ -173,7 +173,7 @@ class Transactions(Ranges):
         super().start()
 
     def _request(self, client: int) -> bytes:
-        key = b"%b/node-%d" % (self.directory, client)
+        key = b"%b/node-%d" % (self.prefix, client)
         seen = Compare(target=Compare.MOD, key=key, mod_revision=self._revisions[client])
         get = RequestOp(request_range=RangeRequest(key=key))
         change = self._change(key, self._revisions[client])
@@ -201,19 +201,19 @@ class Transactions(Ranges):
 class LargeUpdates(Transactions):
     """Updates of objects of the size of a pod."""
 
-    directory, value = b"/registry/pods", objects.value(0, 6000)
+    prefix, value = b"/registry/pods", objects.value(0, 6000)
 
 
 class LeasedUpdates(Transactions):
     """Updates of objects that expire, such as events."""
 
-    directory, lease = b"/registry/events", LEASE
+    prefix, lease = b"/registry/events", LEASE
 
 
 class Deletes(Transactions):
     """Creates and deletes an object in turn."""
 
-    directory = b"/registry/secrets"
+    prefix = b"/registry/secrets"
 
     def _change(self, key: bytes, revision: int) -> RequestOp:
         return RequestOp(request_delete_range={"key": key}) if revision else super()._change(key, revision)

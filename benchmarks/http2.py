@@ -1,7 +1,7 @@
-"""Measures the processor time of HTTP/2 and gRPC alone: `python -m benchmarks.http2`.
+"""Measures the CPU time of HTTP/2 and gRPC alone: `python -m benchmarks.http2`.
 
 The requests are recorded from grpcio (`tests/http/blocks`) and answered immediately. This measures only
-frames, headers and messages, without sockets, protobuf or a member. Beside each figure stands that
+frames, headers and messages, without sockets, protobuf or a member. Each result is printed next to that
 of the library that our code replaces.
 """
 
@@ -78,7 +78,7 @@ def _h2(answer: bytes) -> Exchange:
 
 
 def _best_us(make: Callable[[], Exchange], first: list[bytes], timed: list[bytes]) -> float:
-    """Returns the shortest processor time for each of `timed`, on new objects that were given `first`."""
+    """Returns the shortest CPU time for each of `timed`, on new objects that were given `first`."""
     best = float("inf")
     for _ in range(_ROUNDS):
         take = make()

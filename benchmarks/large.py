@@ -57,14 +57,14 @@ ANY_SIZE = (("grpc.max_receive_message_length", -1),)
 class Data:
     """Keys with values of equal size. The names sort in the order of their numbers."""
 
-    directory: bytes
+    prefix: bytes
     keys: int
     value_bytes: int
     keys_in_transaction: int
 
     def key(self, number: int) -> bytes:
         """Returns the key with this number."""
-        return b"/%s/%08d" % (self.directory, number)
+        return b"/%s/%08d" % (self.prefix, number)
 
     def transactions(self) -> Iterator[bytes]:
         """Yields serialized transactions that write all keys."""
@@ -237,7 +237,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.large", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default 5)")
     parser.add_argument("--quick", action="store_true", help="one round with a tenth of the data")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write all figures to this file")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write all results to this file")
     options = parser.parse_args()
     interrupt_on_signals()
     results, status = Results(), 0

@@ -173,8 +173,8 @@ class Recipe(Contenders):
         if entered.responses[1].response_range.kvs[0].create_revision != created:
             get_previous = _by_creation(RangeRequest.DESCEND, created - 1)
             while (found := RangeResponse.FromString((yield RANGE, get_previous))).kvs:
-                wanted = {"key": found.kvs[0].key, "start_revision": found.header.revision}
-                yield WATCH, WatchRequest(create_request=wanted)
+                creation = {"key": found.kvs[0].key, "start_revision": found.header.revision}
+                yield WATCH, WatchRequest(create_request=creation)
             own = RangeResponse.FromString((yield RANGE, get_own))
             if not own.kvs:
                 self.errors += 1

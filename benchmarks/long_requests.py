@@ -76,7 +76,7 @@ class LongRequests:
         yield "the largest value", range_(every(limit=1, sort_order="DESCEND", sort_target="VALUE"))
         for page in range(0, data.keys, max(1, data.keys // 20)):
             yield "a page of 500 at an old revision", range_(data.request(page, limit=500, revision=old))
-        election = LeaderRequest(name=b"/" + data.directory)
+        election = LeaderRequest(name=b"/" + data.prefix)
         yield "the leader of an election among all keys", partial(self._post, "election/leader", election)
         yield "the hash of the keyspace", self._call("Maintenance/HashKV", rpc.HashKVRequest())
 
@@ -103,10 +103,6 @@ class LongRequests:
             "revocation of the lease",
             self._call("Lease/LeaseRevoke", rpc.LeaseRevokeRequest(ID=self._lease)),
         )
-
-    def compaction(self, revision: int) -> Requests:
-        """Yields a compaction."""
-        yield "compaction", self._call("KV/Compact", rpc.CompactionRequest(revision=revision))
 
     def _call(self, method: str, request: Message) -> Callable[[], object]:
         call: UnaryStream = self._channel.unary_stream(f"/etcdserverpb.{method}")
@@ -178,12 +174,12 @@ def measure(cluster: Cluster, data: Data) -> None:
     probe.kill()
 
 
-def new_parser(name: str, description: str | None) -> argparse.ArgumentParser:
-    """Returns a parser for the options of `filled_cluster`."""
-    parser = argparse.ArgumentParser(prog=f"python -m benchmarks.{name}", description=description)
+def parse_options() -> argparse.Namespace:
+    """Parses the command line."""
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.long_requests", description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000, help="number of keys (default 1,000,000)")
     parser.add_argument("--etcd", action="store_true", help="test the real etcd instead")
-    return parser
+    return parser.parse_args()
 
 
 @contextmanager
@@ -211,7 +207,7 @@ def term(cluster: Cluster) -> int:
 
 def main() -> int:
     """Runs the command; returns 0 if the leader did not change."""
-    with filled_cluster(new_parser("long_requests", __doc__).parse_args()) as (cluster, data):
+    with filled_cluster(parse_options()) as (cluster, data):
         before = term(cluster)
         measure(cluster, data)
         changes = term(cluster) - before

@@ -1,4 +1,4 @@
-"""Processor time from /proc: of processes, of other programs, and of the host."""
+"""CPU time from /proc: of processes, of other programs, and of the host."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ class Reading(NamedTuple):
     """The machine's counters at one moment, in seconds since boot."""
 
     clock: float
-    processes: dict[int, float]  # processor time of each process, by its id
-    busy: float  # of all processors together
-    stolen: float  # processor time that the host gave to other virtual machines
+    processes: dict[int, float]  # CPU time of each process, by its id
+    busy: float  # of all CPUs together
+    stolen: float  # CPU time that the host gave to other virtual machines
 
 
 def process_seconds(stat: str) -> float:
@@ -29,12 +29,12 @@ def process_seconds(stat: str) -> float:
 
 
 def exact_seconds(processes: Iterable[int]) -> float:
-    """Returns the processor time of running processes together. Unlike /proc, it is not rounded to ticks."""
+    """Returns the CPU time of running processes together. Unlike /proc, it is not rounded to ticks."""
     return sum(time.clock_gettime(~process << 3 | 2) for process in processes)  # as clock_getcpuclockid(3)
 
 
 def machine_seconds(stat: str) -> tuple[float, float]:
-    """Parses /proc/stat: returns the busy and the stolen seconds of all processors together."""
+    """Parses /proc/stat: returns the busy and the stolen seconds of all CPUs together."""
     user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, stat.splitlines()[0].split()[1:9])
     return (user + nice + system + irq + softirq) / TICKS_PER_SECOND, steal / TICKS_PER_SECOND
 
@@ -55,7 +55,7 @@ class Usage(NamedTuple):
     """The usage between two readings."""
 
     elapsed_seconds: float
-    processes: dict[int, float]  # processor seconds of each process
+    processes: dict[int, float]  # CPU seconds of each process
     other_load: float  # share of the machine used by other programs and the host, 0 to 1
 
 

@@ -1,4 +1,4 @@
-"""Runs one load against one cluster, and measures its processor time."""
+"""Runs one load against one cluster, and measures its CPU time."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from benchmarks.loads import Load
 
 OVERTIME_SECONDS = 300.0  # for startup and shutdown of a load generator
-QUIET = 0.2  # share of one processor that all members may use when the next load starts
+QUIET = 0.2  # share of one CPU that all members may use when the next load starts
 QUIET_TIMEOUT_SECONDS = 10.0
 
 
@@ -32,15 +32,15 @@ class Sample(NamedTuple):
     errors: int
     p50_ms: float
     p99_ms: float
-    cpu_us: float  # processor time of all members per success, minus their idle usage
-    client_busy: float  # processor time of the load generator, in seconds per second
+    cpu_us: float  # CPU time of all members per success, minus their idle usage
+    client_busy: float  # CPU time of the load generator, in seconds per second
     other_load: float  # share of the machine used by other programs and the host, 0 to 1
 
 
 def measure(load: Load, cluster: Cluster, members: Sequence[int], idle: float, seconds: float) -> Sample:
     """Runs the load for about `seconds`. Raises LoadError.
 
-    `members` are the processes of all clusters; `idle` is the processor time of this cluster without load,
+    `members` are the processes of all clusters; `idle` is the CPU time of this cluster without load,
     in seconds per second.
     """
     leader = cluster.leader()
@@ -97,7 +97,7 @@ def _observe(
 
 
 def idle_share(processes: Sequence[int], seconds: float) -> float:
-    """Returns the processor time of processes, in seconds per second, measured for `seconds`."""
+    """Returns the CPU time of processes, in seconds per second, measured for `seconds`."""
     before = machine.read(processes)
     time.sleep(seconds)
     usage = machine.between(before, machine.read(processes))

@@ -110,7 +110,7 @@ def measure(directory: Path, *words: str) -> str:
 
 
 def bytes_of(name: str, status: str) -> int:
-    """Returns a figure in the text of /proc/PID/status."""
+    """Returns a value in the text of /proc/PID/status."""
     found = re.search(rf"{name}:\s+(\d+) kB", status)
     return int(found[1]) << 10 if found else 0
 
@@ -128,7 +128,7 @@ def main() -> int:
         return 1
     interrupt_on_signals()
     rows = [
-        "| input | values | processor time | wall time | peak memory | with mapped files |",
+        "| input | values | CPU time | wall time | peak memory | with mapped files |",
         "|---" * 6 + "|",
     ]
     cases = (

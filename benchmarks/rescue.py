@@ -72,7 +72,7 @@ def main() -> int:
         print_progress(missing(etcd, tools=False))
         return 1
     interrupt_on_signals()
-    print("| directory | result | processor time | wall time | peak memory | with mapped files |")
+    print("| directory | result | CPU time | wall time | peak memory | with mapped files |")
     print("|---" * 6 + "|")
     with tempfile.TemporaryDirectory(prefix="benchmark-rescue-") as name:
         directory = Path(name)

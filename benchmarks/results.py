@@ -102,5 +102,5 @@ def speed(sample: Sample) -> float:
 
 
 def efficiency(sample: Sample) -> float:
-    """Requests per second of processor time; higher is better."""
+    """Requests per second of CPU time; higher is better."""
     return 1 / sample.cpu_us if sample.cpu_us else 0.0

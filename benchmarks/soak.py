@@ -2,7 +2,7 @@
 
 Three members get Kubernetes's traffic, with its watches, leases and compactions. Each interval also has a
 backup, and leases that expire. Every few intervals, one of two members is killed or stopped, and started
-again. The third runs throughout, so that a leak can show. The exit status is 1 if a figure of any member
+again. The third runs throughout, so that a leak can show. The exit status is 1 if a resource of any member
 keeps growing, or if a result was wrong.
 """
 
@@ -78,10 +78,10 @@ def thirds(samples: Sequence[Usage]) -> list[Usage]:
 
 
 def growing(samples: Sequence[Usage]) -> list[str]:
-    """Returns the figures that are clearly higher in the last third than in the one before."""
+    """Returns the resources whose usage is clearly higher in the last third than in the one before."""
     _, middle, last = thirds(samples)
-    figures = zip(Usage._fields, middle, last, _SLACK, strict=True)
-    return [name for name, before, after, slack in figures if after > _ALLOWED_GROWTH * before + slack]
+    values = zip(Usage._fields, middle, last, _SLACK, strict=True)
+    return [name for name, before, after, slack in values if after > _ALLOWED_GROWTH * before + slack]
 
 
 def _interval(cluster: Cluster, subject: Subject, schedule: Schedule, random: Random) -> None:

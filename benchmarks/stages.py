@@ -1,4 +1,4 @@
-"""`python -m benchmarks.stages`: the processor time of a request by stage, without sockets and disks.
+"""`python -m benchmarks.stages`: the CPU time of a request by stage, without sockets and disks.
 
 Three complete members run in this process. The leader receives HTTP/2 input and produces responses, messages
 between members are encoded and decoded as between servers, and log records are encoded but not written. Each

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from benchmarks.results import Results, Round, T
 
 MAX_OTHER_LOAD = 0.1  # share of the machine; above it, requests per second are not reliable
-CLIENT_BOUND = 0.9  # share of a processor; above it, the load generator may be the bottleneck
+CLIENT_BOUND = 0.9  # share of a CPU; above it, the load generator may be the bottleneck
 
 
 def markdown(results: Results) -> str:
@@ -32,7 +32,7 @@ def markdown(results: Results) -> str:
 def _loads(results: Results, other: str) -> list[str]:
     if not results.loads:
         return []
-    heads = ["load", "requests/s", "ratio", "processor µs", "ratio", "p50 ms", "p99 ms", "errors"]
+    heads = ["load", "requests/s", "ratio", "CPU µs", "ratio", "p50 ms", "p99 ms", "errors"]
     pair = partial(pair_cell, other=other)
     rows = [
         [
@@ -114,7 +114,7 @@ def _notes(results: Results, others: Sequence[str]) -> Iterator[str]:
     usual = statistics.median(other_load)
     yield (
         f"- Other programs took {usual:.0%} of the machine (median; maximum {max(other_load):.0%})."
-        + (" That is a lot: trust processor time, not requests per second." if usual > MAX_OTHER_LOAD else "")
+        + (" That is a lot: trust CPU time, not requests per second." if usual > MAX_OTHER_LOAD else "")
     )
     if bound := [
         name for name, some in samples.items() if any(sample.client_busy > CLIENT_BOUND for sample in some)
@@ -130,5 +130,5 @@ def _notes(results: Results, others: Sequence[str]) -> Iterator[str]:
 
 
 def _client_limit(sample: Sample) -> float:
-    """Estimates the rate of the load generator with a processor of its own and an infinitely fast server."""
+    """Estimates the rate of the load generator with a CPU of its own and an infinitely fast server."""
     return sample.per_second / sample.client_busy if sample.client_busy else 0.0

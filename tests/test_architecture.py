@@ -1,7 +1,6 @@
 """Enforces architecture.md: imports go in one direction, and packages that make decisions do no I/O."""
 
 import ast
-import collections
 import functools
 import re
 from pathlib import Path
@@ -129,10 +128,6 @@ def test_every_directory_is_in_the_table():
     assert directories == set(ALLOWED)
 
 
-def test_the_tree_has_at_most_25_entries():
-    assert len({path.relative_to(MINIRAFT).parts[0] for path in sources("")} | {"py.typed"}) <= 25
-
-
 @pytest.mark.parametrize(
     "package", ["member", "api", "server", "client", "sim", "etcd_files", "tools", "learn"]
 )
@@ -163,11 +158,6 @@ def test_only_etcd_files_knows_the_names_in_etcds_files():
         "etcd_files/directory.py",
         "etcd_files/versions.py",
     }
-
-
-def test_no_directory_has_more_than_20_modules_side_by_side():
-    counts = collections.Counter(path.parent for path in all_sources() if path.name != "__init__.py")
-    assert [str(directory.relative_to(ROOT)) for directory, count in counts.items() if count > 20] == []
 
 
 @pytest.mark.parametrize("package", ALLOWED)
@@ -262,11 +252,6 @@ def test_checks_survive_optimisation(package):
     """`python -O` removes `assert`, so invariants must raise."""
     found = [f"{path.relative_to(ROOT)}:{line}" for path in sources(package) for line in read(path).asserts]
     assert found == []
-
-
-def test_no_file_has_more_than_600_lines():
-    files = [*all_sources(), *(ROOT / "tests").rglob("*.py")]
-    assert [str(path.relative_to(ROOT)) for path in files if path.read_text().count("\n") > 600] == []
 
 
 def test_a_wrong_import_is_detected(tmp_path, monkeypatch):

@@ -1,7 +1,7 @@
 """Searches for bloat: workloads after which miniraft's database is larger than etcd's.
 
-Draws workloads, ages one member of each system through rounds of writes and compactions, and prints the worst
-ratios of the file's peak and of its size after a defragmentation. Needs etcd on the PATH or in the folder
+Generates workloads, ages one member of each system through rounds of writes and compactions, and prints the
+worst ratios of the file's peak and of its size after a defragmentation. Needs etcd on the PATH or in
 MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
 """
 
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks.bloat.aging import age
-from benchmarks.bloat.workloads import NAMED, draw
+from benchmarks.bloat.workloads import NAMED, generate
 from benchmarks.clusters import make_certificate
 from benchmarks.environment import about, find_etcd, interrupt_on_signals, missing, print_progress, systems
 from benchmarks.loads import LoadError
@@ -36,10 +36,10 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--workloads", type=int, default=100, help="number to draw (default 100)")
+    parser.add_argument("--workloads", type=int, default=100, help="number to generate (default 100)")
     parser.add_argument("--seed", type=int, default=1, help="seed of the first workload (default 1)")
     parser.add_argument("--only", nargs="+", metavar="SEED", help=f"just these seeds, or: {', '.join(NAMED)}")
-    parser.add_argument("--megabytes", type=float, default=22, help="of a drawn workload (default 22)")
+    parser.add_argument("--megabytes", type=float, default=22, help="of a generated workload (default 22)")
     parser.add_argument("--worst", type=int, default=5, help="number of rows for each ratio (default 5)")
     options = parser.parse_args(arguments)
     if min(options.workloads, options.worst) < 1 or not 0 < options.megabytes <= _MAX_MEGABYTES:
@@ -60,7 +60,8 @@ def report(results: Sequence[Aged], worst: int) -> str:
     for result in dict.fromkeys([*by_peak[:worst], *by_defragmented[:worst]]):
         peak = f"{result.peak_ratio:.2f} | {result.etcd.peak / 1e6:.1f} / {result.ours.peak / 1e6:.1f}"
         sizes = f"{result.etcd.defragmented / 1e6:.1f} / {result.ours.defragmented / 1e6:.1f}"
-        cells = f"{peak} | {result.defragmented_ratio:.2f} | {sizes} | {result.workload.name} | {result.workload.text}"
+        workload = result.workload
+        cells = f"{peak} | {result.defragmented_ratio:.2f} | {sizes} | {workload.name} | {workload.text}"
         lines.append(f"| {cells} |")
     estimates = [result.ours.in_use / result.ours.defragmented for result in results]
     lines += [
@@ -91,7 +92,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         makers = systems(etcd, make_certificate(Path(directory)), size=1)
         for name in names:
             try:
-                results.append(result := age(NAMED.get(name) or draw(int(name), options.megabytes), makers))
+                results.append(
+                    result := age(NAMED.get(name) or generate(int(name), options.megabytes), makers)
+                )
             except (LoadError, OSError) as error:
                 raise SystemExit(f"workload {name}: {error}") from error
             ratios = f"peak {result.peak_ratio:.2f}, defragmented {result.defragmented_ratio:.2f}"

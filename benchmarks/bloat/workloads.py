@@ -1,4 +1,4 @@
-"""Workloads that age a database: drawn from a seed, or one of a few named ones. No I/O."""
+"""Workloads that age a database: generated from a seed, or one of a few named ones. No I/O."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ NAMED = {
 }
 
 
-def draw(seed: int, megabytes: float) -> Workload:
+def generate(seed: int, megabytes: float) -> Workload:
     """Returns a workload whose keys and history take at least about so much before a compaction."""
     random = Random(seed)
     smallest_bytes = round(_log_uniform(random, 20, random.choice((3000, 10_000, 200_000))))

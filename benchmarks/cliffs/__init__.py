@@ -1,1 +1,1 @@
-"""A search for requests on which miniraft spends much more processor time than etcd."""
+"""A search for requests on which miniraft spends much more CPU time than etcd."""

@@ -1,8 +1,8 @@
-"""Searches for cliffs: requests on which miniraft spends much more processor time than etcd.
+"""Searches for cliffs: requests on which miniraft spends much more CPU time than etcd.
 
-Draws shapes of requests from the options of the API, sends each for a moment to three members of each
+Generates shapes of requests from the options of the API, sends each for a moment to three members of each
 system, measures the worst again for longer, and prints the ten worst. Needs Linux, and etcd on the PATH or in
-the folder MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
+the directory MINIRAFT_REAL_ETCD. benchmarks/README.md has the method.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.cliffs.keyspace import FOLDERS
 from benchmarks.cliffs.search import Search, fill
-from benchmarks.cliffs.shapes import draw
+from benchmarks.cliffs.shapes import generate
 from benchmarks.clusters import make_certificate
 from benchmarks.environment import about, find_etcd, interrupt_on_signals, missing, print_progress, systems
 from benchmarks.loads import LoadError
@@ -37,7 +37,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--shapes", type=int, default=500, help="number of shapes to draw (default 500)")
+    parser.add_argument("--shapes", type=int, default=500, help="number of shapes to generate (default 500)")
     parser.add_argument("--seed", type=int, default=1, help="seed of the first shape (default 1)")
     parser.add_argument("--only", type=int, nargs="+", metavar="SEED", help="measure just these shapes")
     parser.add_argument("--seconds", type=float, default=0.1, help="first run of a shape (default 0.1)")
@@ -59,7 +59,7 @@ def report(worst: Sequence[Cost], first: Sequence[Cost]) -> str:
         lines.append(f"| {cost.ratio:.2f} | {times} | {cost.shape.seed} | {cost.shape.text} |")
     ratios = [cost.ratio for cost in first]
     lines.append(
-        f"\nOf {len(ratios)} shapes, {sum(ratio >= 1 for ratio in ratios)} took miniraft no more processor "
+        f"\nOf {len(ratios)} shapes, {sum(ratio >= 1 for ratio in ratios)} took miniraft no more CPU "
         f"time than etcd; the median ratio is {statistics.median(ratios):.2f}."
     )
     return "\n".join(lines)
@@ -72,16 +72,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if problem := missing(etcd, tools=False):
         raise SystemExit(problem)
     interrupt_on_signals()
-    directories = [directory for directory in FOLDERS if directory.keys <= options.max_keys]
+    folders = [folder for folder in FOLDERS if folder.keys <= options.max_keys]
     with ExitStack() as stack:
         certificate = make_certificate(Path(stack.enter_context(tempfile.TemporaryDirectory())))
         clusters = {name: stack.enter_context(make()) for name, make in systems(etcd, certificate).items()}
         for name, cluster in clusters.items():
-            print_progress(f"{name}: writing {sum(directory.keys for directory in directories):,} keys")
+            print_progress(f"{name}: writing {sum(folder.keys for folder in folders):,} keys")
             cluster.start()
-        filled = {fill(cluster, directories) for cluster in clusters.values()}
+        filled = {fill(cluster, folders) for cluster in clusters.values()}
         seeds = options.only or range(options.seed, options.seed + options.shapes)
-        shapes = [draw(seed, directories, min(filled)) for seed in seeds]
+        shapes = [generate(seed, folders, min(filled)) for seed in seeds]
         search = Search(clusters)
         try:
             first = search.measure(shapes, options.seconds, 1)
@@ -90,7 +90,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             worst = search.measure(suspects, 3 * options.seconds, _ROUNDS)[: options.worst]
         except LoadError as error:
             raise SystemExit(str(error)) from error
-    print(f"{about(etcd, 'processor time of all members for one request')}\n\n{report(worst, first)}")
+    print(f"{about(etcd, 'CPU time of all members for one request')}\n\n{report(worst, first)}")
     return 0
 
 

@@ -1,4 +1,4 @@
-"""The keys, history and leases that the drawn requests find. Both systems get the same."""
+"""The keys, history and leases that the generated requests find. Both systems get the same."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 MAX_OPERATIONS = 128  # of a transaction, by default
-SPARE_LEASE = 1 << 40  # for the keys that drawn requests write
+SPARE_LEASE = 1 << 40  # for the keys that generated requests write
 _OTHER_LEASES = 200
 _LEASE_SECONDS = 7 * 24 * 3600
 _MAX_LEASED_KEYS = 5000
@@ -20,7 +20,7 @@ _CHANGED = 5  # one key in so many changes after the old revision
 
 
 class Folder(NamedTuple):
-    """Keys with a common prefix, which drawn requests read but do not change."""
+    """Keys with a common prefix, which generated requests read but do not change."""
 
     keys: int
     value_bytes: int

@@ -1,4 +1,4 @@
-"""Fills the clusters, and measures the processor time of shapes on each in turn."""
+"""Fills the clusters, and measures the CPU time of shapes on each in turn."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _FIRST_REQUEST = RangeRequest(key=b"nothing", serializable=True)
 
 
 class Cost(NamedTuple):
-    """The processor time of all members for one request of a shape, in µs."""
+    """The CPU time of all members for one request of a shape, in µs."""
 
     shape: Shape
     ours_us: float
@@ -40,12 +40,12 @@ class Cost(NamedTuple):
         return self.etcd_us / self.ours_us
 
 
-def fill(cluster: Cluster, directories: Sequence[keyspace.Folder]) -> keyspace.Revisions:
+def fill(cluster: Cluster, folders: Sequence[keyspace.Folder]) -> keyspace.Revisions:
     """Writes the keyspace. One request follows the other, so that every system gets the same revisions."""
     with closing(Sender(cluster.ports[cluster.leader()].grpc, 1)) as sender:
-        sender.repeat([keyspace.leases(directories)], 0)
+        sender.repeat([keyspace.leases(folders)], 0)
         revisions = []
-        for transactions in keyspace.creations(directories), keyspace.changes(directories):
+        for transactions in keyspace.creations(folders), keyspace.changes(folders):
             sender.repeat([list(transactions)], 0)
             revisions.append(TxnResponse.FromString(sender.last_response).header.revision)
     return keyspace.Revisions(*revisions)
@@ -56,7 +56,7 @@ class Search:
 
     def __init__(self, clusters: Mapping[str, Cluster]) -> None:
         self._clusters = clusters
-        self._idle: dict[str, float] = {}  # processor time without load, in seconds per second
+        self._idle: dict[str, float] = {}  # CPU time without load, in seconds per second
         wait_until_quiet([process for cluster in clusters.values() for process in cluster.process_ids()])
         for system, cluster in clusters.items():
             before = machine.exact_seconds(cluster.process_ids())

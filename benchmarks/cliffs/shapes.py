@@ -1,4 +1,4 @@
-"""Draws requests from the options of the API. A shape depends only on its seed, and can be repeated."""
+"""Generates requests from the options of the API. A shape depends only on its seed, and can be repeated."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Shape(NamedTuple):
     writes: bool
 
 
-def draw(seed: int, folders: Sequence[Folder], revisions: Revisions) -> Shape:
+def generate(seed: int, folders: Sequence[Folder], revisions: Revisions) -> Shape:
     """Returns the shape of a seed."""
     first = _Drawing(seed, 0, folders, revisions)
     text, requests = first.requests()

@@ -1,1 +1,1 @@
-"""An embedded member beside PySyncObj: `python -m benchmarks.embed`."""
+"""An embedded member compared with PySyncObj: `python -m benchmarks.embed`."""

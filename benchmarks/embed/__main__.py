@@ -45,7 +45,7 @@ class Instance:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,
-                start_new_session=True,  # like a member: Linux divides a busy processor between sessions
+                start_new_session=True,  # like a member: Linux divides a busy CPU between sessions
             )
         self._log = directory / "log"
         self.start_seconds: float = self._read()
@@ -94,7 +94,7 @@ def roles(instances: list[Instance]) -> tuple[Instance, Instance]:
 
 
 def measure(system: str, seconds: float) -> dict[str, float]:
-    """Returns the figures of one round."""
+    """Returns the results of one round."""
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-bench-")))
         ports = stack.enter_context(contextlib.closing(HeldPorts(3)))
@@ -108,24 +108,24 @@ def measure(system: str, seconds: float) -> dict[str, float]:
         instances = [start(name) for name in members]
         leader, follower = roles(instances)
         processes = [process for instance in instances for process in instance.processes]
-        before, figures = machine.read(processes), {}
+        before, results = machine.read(processes), {}
         for role, instance in (("the leader", leader), ("a follower", follower)):
-            figures[f"one write at {role}, ms"] = 1000 * instance.ask("latency", seconds)
+            results[f"one write at {role}, ms"] = 1000 * instance.ask("latency", seconds)
             rate = instance.ask("count_writes", seconds) / seconds
-            figures[f"writes a second at {role}, {IN_FLIGHT} in flight"] = rate
+            results[f"writes a second at {role}, {IN_FLIGHT} in flight"] = rate
         other_load = machine.between(before, machine.read(processes)).other_load
 
         leader, follower = roles(instances)
         paused_at = leader.send(signal.SIGSTOP)
-        figures["no write after the leader is paused, s"] = follower.ask("first_write") - paused_at
+        results["no write after the leader is paused, s"] = follower.ask("first_write") - paused_at
         leader.send(signal.SIGCONT)
 
         leader, follower = roles(instances)
         killed_at = leader.send(signal.SIGKILL)
-        figures["no write after the leader is killed, s"] = follower.ask("first_write") - killed_at
+        results["no write after the leader is killed, s"] = follower.ask("first_write") - killed_at
         leader.end()
-        figures["start on existing data, with imports, s"] = start(leader.name).start_seconds
-        return figures | {"other programs' share of the machine, %": 100 * other_load}
+        results["start on existing data, with imports, s"] = start(leader.name).start_seconds
+        return results | {"other programs' share of the machine, %": 100 * other_load}
 
 
 def main() -> int:
@@ -148,9 +148,8 @@ def main() -> int:
     print(f"PySyncObj {version}, Python {sys.version.split()[0]}; median (lowest to highest) of the rounds\n")
     print(f"| | {' | '.join(SYSTEMS)} |\n|---|---|---|---|")
     for row in rounds[SYSTEMS[0]][0]:
-        print(
-            f"| {row} | {' | '.join(_cell([sample[row] for sample in rounds[system]]) for system in SYSTEMS)} |"
-        )
+        cells = (_cell([sample[row] for sample in rounds[system]]) for system in SYSTEMS)
+        print(f"| {row} | {' | '.join(cells)} |")
     return 0
 
 

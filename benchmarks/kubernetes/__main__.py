@@ -32,8 +32,8 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
     )
     add("--rounds", type=int, default=3, help="runs of each system at each rate (default 3)")
     add("--no-etcd", action="store_true", help="measure only miniraft")
-    add("--json", type=Path, metavar="FILE", help="write all figures to this file")
-    add("--plot", type=Path, metavar="FILE", help="draw the figures as SVG")
+    add("--json", type=Path, metavar="FILE", help="write all results to this file")
+    add("--plot", type=Path, metavar="FILE", help="draw the results as SVG")
     add("--from", type=Path, metavar="FILE", dest="source", help="read a file of --json instead of measuring")
     options = parser.parse_args(arguments)
     if not 0.001 <= options.scale <= 1:
@@ -44,7 +44,7 @@ def parse(arguments: list[str] | None) -> argparse.Namespace:
         parser.error("--plot draws ratios to etcd; leave out --no-etcd")
     for file in (options.json, options.plot):
         if file and (file.is_dir() or not file.parent.is_dir()):
-            parser.error(f"cannot write {file}; name a file in a folder that exists")
+            parser.error(f"cannot write {file}; name a file in a directory that exists")
     return options
 
 

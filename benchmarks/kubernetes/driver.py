@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from benchmarks.kubernetes.ledger import Ledger, Watcher
     from benchmarks.kubernetes.schedule import Step
 
-MAX_STEPS = API_SERVERS * 200  # under way at the highest rate: kube-apiserver's limit on writes in flight
+MAX_STEPS = API_SERVERS * 200  # in flight at the highest rate: kube-apiserver's limit on writes in flight
 MAX_UNDELIVERED = 10_000  # events; a rate counts only if the watchers keep up
 DEADLINE_SECONDS = 34  # of kube-apiserver's writes
 SILENCE_SECONDS = 60.0  # without a response or an event, after which a cluster is given up
@@ -83,7 +83,7 @@ class Driver:
         self._running: dict[Stream, _Running] = {}
         self._responses: dict[Stream, bytes] = {}
         self._queues: dict[bytes, deque[tuple[Step, float]]] = {}  # by key in use: the steps that wait for it
-        self._under_way = 0
+        self._in_flight = 0
         self._played = Played()
         self._heard = self._next_tick = now()
         self._on_tick: Callable[[], None] = lambda: None
@@ -104,7 +104,7 @@ class Driver:
         self._epoll.close()
 
     def play(self, steps: Sequence[Step], *, is_paced: bool, on_tick: Callable[[int], None]) -> Played:
-        """Starts each step at its time, whatever is still under way, or else as soon as there is room.
+        """Starts each step at its time, whatever is still in flight, or else as soon as one ends.
 
         Returns when all have ended and all events have arrived. `on_tick` gets the number of started steps.
         """
@@ -119,12 +119,12 @@ class Driver:
                 while (left := planned - now()) > 0:
                     self._turn(min(left, TICK_SECONDS))
             else:
-                while self._under_way >= MAX_STEPS or self._ledger.undelivered >= MAX_UNDELIVERED:
+                while self._in_flight >= MAX_STEPS or self._ledger.undelivered >= MAX_UNDELIVERED:
                     self._turn(TICK_SECONDS)
                 planned = now()
             played.lateness.append(now() - planned)
             self._submit(step, planned)
-        while self._under_way or not self._is_delivered():
+        while self._in_flight or not self._is_delivered():
             self._turn(TICK_SECONDS)
         played.elapsed = now() - began
         return played
@@ -146,7 +146,7 @@ class Driver:
             self._on_tick()
             if time_now - self._heard > SILENCE_SECONDS:
                 raise TimeoutError(
-                    f"no response or event for {SILENCE_SECONDS:g} s, with {self._under_way} steps under way "
+                    f"no response or event for {SILENCE_SECONDS:g} s, with {self._in_flight} steps in flight "
                     f"and {self._ledger.undelivered} events missing"
                 )
 
@@ -163,7 +163,7 @@ class Driver:
         return connection
 
     def _submit(self, step: Step, planned: float) -> None:
-        self._under_way += 1
+        self._in_flight += 1
         if step.key in self._queues:
             self._queues[step.key].append((step, planned))
         else:
@@ -216,7 +216,7 @@ class Driver:
             self._call(running, path, request.SerializeToString())
 
     def _finish(self, step: Step, latency: float) -> None:
-        self._under_way -= 1
+        self._in_flight -= 1
         self._played.latencies[step.action].append((step.at_seconds, latency))
         if step.action is Action.GET_REVISION:
             request = framed(shapes.PROGRESS.SerializeToString())

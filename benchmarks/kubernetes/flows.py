@@ -49,7 +49,7 @@ class Flows:
         self._values = 0
         self._leases = list(ledger.leases)[-API_SERVERS:]  # the current one of each API server
         self._lease_of: dict[bytes, int] = {}  # by event
-        self._listing: list[int] = []  # for each list under way, a revision that is not after its own
+        self._listing: list[int] = []  # for each list in flight, a revision that is not after its own
         self._claims = self._claimed = self._compacted = 0  # the key's version, and two revisions
         self._flows: dict[Action, Callable[[Step, float], Flow]] = {
             Action.CREATE: self._write,

@@ -120,7 +120,7 @@ class Ledger:
         return all(watcher.revision >= last.get(watcher.resource, 0) for watcher in self.watchers.values())
 
     def settle(self, revision: int) -> list[float]:
-        """Checks the cluster's revision and all events since the last call, once nothing is under way.
+        """Checks the cluster's revision and all events since the last call, once nothing is in flight.
 
         Returns the seconds from the planned time of each write until each watcher had its event.
         """

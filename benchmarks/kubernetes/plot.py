@@ -15,7 +15,7 @@ from benchmarks.table import pair_cell
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from benchmarks.kubernetes.report import Figure, Report
+    from benchmarks.kubernetes.report import Metric, Report
 
 VALUES, LEFT, RIGHT = 290, 312, 540  # the right edge of the values, and the ends of the scale
 ROW, GAP = 17, 8
@@ -33,8 +33,8 @@ LINES = """
 
 def plot(report: Report) -> str:
     """Returns the SVG. Raises ValueError if no round ran on both systems."""
-    figures = [figure for figure in report.figures() if figure.ratios()]
-    if not figures:
+    metrics = [metric for metric in report.metrics() if metric.ratios()]
+    if not metrics:
         raise ValueError("there is nothing to draw: no round ran on both systems")
     body = [_text(MARGIN, 28, f"{MINIRAFT} compared with {ETCD} under Kubernetes's load", "title")]
     top = 32
@@ -42,8 +42,8 @@ def plot(report: Report) -> str:
         top += 16
         body.append(_text(MARGIN, top, line, "quiet"))
     top += 34
-    body += _ratios(figures, top)
-    top += len(figures) * ROW + len({figure.group for figure in figures}) * (ROW + GAP) + 44
+    body += _ratios(metrics, top)
+    top += len(metrics) * ROW + len({metric.group for metric in metrics}) * (ROW + GAP) + 44
     body.append(_text(MARGIN, top, ";  ".join(f"{name}: {pair}" for name, pair in report.totals().items())))
     body += _timeline(report, top + 32)
     height = top + CHART_HEIGHT + 92
@@ -65,15 +65,15 @@ def _text(x: float, y: float, text: str, style: str = "", anchor: str = "start")
     )
 
 
-def _ratios(figures: list[Figure], top: int) -> Iterator[str]:
-    spreads = [spread(figure.ratios()) for figure in figures]
+def _ratios(metrics: list[Metric], top: int) -> Iterator[str]:
+    spreads = [spread(metric.ratios()) for metric in metrics]
     first = math.floor(math.log2(min(0.5, *(spread.low for spread in spreads))))
     last = math.ceil(math.log2(max(2.0, *(spread.high for spread in spreads))))
 
     def x(ratio: float) -> float:
         return round(LEFT + (math.log2(ratio) - first) / (last - first) * (RIGHT - LEFT), 1)
 
-    bottom = top + len(figures) * ROW + len({figure.group for figure in figures}) * (ROW + GAP) + GAP
+    bottom = top + len(metrics) * ROW + len({metric.group for metric in metrics}) * (ROW + GAP) + GAP
     yield _text(VALUES, top - 6, f"{MINIRAFT} / {ETCD}", "quiet", "end")
     yield _text(x(1) - 6, top - 6, "← worse", anchor="end")
     yield _text(x(1) + 6, top - 6, "better →")
@@ -84,14 +84,14 @@ def _ratios(figures: list[Figure], top: int) -> Iterator[str]:
             label = f"{2**power}" if power >= 0 else f"1/{2**-power}"
             yield _text(x(2.0**power), bottom + 15, label, "quiet", "middle")
     group = ""
-    for figure, ratio in zip(figures, spreads, strict=True):
-        if figure.group != group:
-            group = figure.group
+    for metric, ratio in zip(metrics, spreads, strict=True):
+        if metric.group != group:
+            group = metric.group
             yield _text(MARGIN, top + GAP + 13, group, "group")
             top += ROW + GAP
         middle, side = top + ROW / 2, "more" if ratio.median > 1 else "less"
-        yield _text(MARGIN, top + 13, figure.name)
-        yield _text(VALUES, top + 13, pair_cell(figure.rounds, figure.value), "quiet", "end")
+        yield _text(MARGIN, top + 13, metric.name)
+        yield _text(VALUES, top + 13, pair_cell(metric.rounds, metric.value), "quiet", "end")
         yield f'<path class="{side}" d="M{x(1)} {middle - 5}H{x(ratio.median)}v10H{x(1)}z"/>'
         yield f'<path class="range" d="M{x(ratio.low)} {middle}H{x(ratio.high)}"/>'
         yield _text(WIDTH - MARGIN, top + 13, f"{ratio.median:.2f}", anchor="end")

@@ -48,7 +48,7 @@ class Run:
 
     @property
     def cpu_us(self) -> float:
-        """Processor time for each request."""
+        """CPU time for each request."""
         return self.cpu_seconds * 1e6 / max(1, self.requests)
 
 
@@ -67,7 +67,7 @@ class Faults:
         self.wrong += wrong
 
 
-class Figure(NamedTuple):
+class Metric(NamedTuple):
     """One row of the table and the plot."""
 
     group: str
@@ -109,26 +109,26 @@ class Report:
         except (KeyError, TypeError, AttributeError, ValueError) as error:
             raise ValueError(f"this is not a file written by this command's --json: {error!r}") from error
 
-    def figures(self) -> list[Figure]:
+    def metrics(self) -> list[Metric]:
         """Returns the rows that have been measured."""
         paced, fastest = self.paced, self.fastest
-        figures = [
-            Figure(PACED, "writes, p50 ms", paced, lambda run: run.write_p50_ms),
-            Figure(PACED, "writes, p99 ms", paced, lambda run: run.write_p99_ms),
-            Figure(PACED, "slowest write, ms", paced, lambda run: run.write_max_ms),
-            Figure(PACED, "gets, p99 ms", paced, lambda run: run.read_p99_ms),
-            Figure(PACED, "watch delay, p99 ms", paced, lambda run: run.watch_p99_ms),
-            Figure(PACED, "list of pods, ms", paced, lambda run: run.pod_list_ms),
-            Figure(PACED, "processor µs per request", paced, lambda run: run.cpu_us),
-            Figure(PACED, "resident memory, MB", paced, lambda run: run.resident_bytes / 1e6),
-            Figure(PACED, "without mapped files, MB", paced, lambda run: run.anonymous_bytes / 1e6),
-            Figure(PACED, "database size, MB", paced, lambda run: run.database_bytes / 1e6),
-            Figure(FASTEST, "requests/s", fastest, lambda run: run.per_second, is_cost=False),
-            Figure(FASTEST, "writes, p99 ms", fastest, lambda run: run.write_p99_ms),
-            Figure(FASTEST, "processor µs per request", fastest, lambda run: run.cpu_us),
-            Figure(FASTEST, "resident memory, MB", fastest, lambda run: run.resident_bytes / 1e6),
+        metrics = [
+            Metric(PACED, "writes, p50 ms", paced, lambda run: run.write_p50_ms),
+            Metric(PACED, "writes, p99 ms", paced, lambda run: run.write_p99_ms),
+            Metric(PACED, "slowest write, ms", paced, lambda run: run.write_max_ms),
+            Metric(PACED, "gets, p99 ms", paced, lambda run: run.read_p99_ms),
+            Metric(PACED, "watch delay, p99 ms", paced, lambda run: run.watch_p99_ms),
+            Metric(PACED, "list of pods, ms", paced, lambda run: run.pod_list_ms),
+            Metric(PACED, "CPU µs per request", paced, lambda run: run.cpu_us),
+            Metric(PACED, "resident memory, MB", paced, lambda run: run.resident_bytes / 1e6),
+            Metric(PACED, "without mapped files, MB", paced, lambda run: run.anonymous_bytes / 1e6),
+            Metric(PACED, "database size, MB", paced, lambda run: run.database_bytes / 1e6),
+            Metric(FASTEST, "requests/s", fastest, lambda run: run.per_second, is_cost=False),
+            Metric(FASTEST, "writes, p99 ms", fastest, lambda run: run.write_p99_ms),
+            Metric(FASTEST, "CPU µs per request", fastest, lambda run: run.cpu_us),
+            Metric(FASTEST, "resident memory, MB", fastest, lambda run: run.resident_bytes / 1e6),
         ]
-        return [figure for figure in figures if figure.rounds]
+        return [metric for metric in metrics if metric.rounds]
 
     def totals(self) -> dict[str, str]:
         """Returns the number of each kind of fault, as pairs."""
@@ -143,8 +143,8 @@ class Report:
 def markdown(report: Report) -> str:
     """Returns the table, with notes."""
     rows = [
-        [figure.group, figure.name, pair_cell(figure.rounds, figure.value), ratio_cell(figure.ratios())]
-        for figure in report.figures()
+        [metric.group, metric.name, pair_cell(metric.rounds, metric.value), ratio_cell(metric.ratios())]
+        for metric in report.metrics()
     ]
     rows += [["in all", name, pair, ""] for name, pair in report.totals().items()]
     table = table_lines(["", "", " / ".join(report.faults), "ratio"], rows)
@@ -162,13 +162,9 @@ def _notes(report: Report) -> Iterator[str]:
         busy = pair_cell(rounds, lambda run: 100 * run.generator_cpu_seconds / run.seconds)
         others = statistics.median(run.other_load for runs in rounds for run in runs.values())
         yield (
-            f"- {group[0].upper()}{group[1:]}, the generator took {busy} % of a processor, and other "
+            f"- {group[0].upper()}{group[1:]}, the generator took {busy} % of a CPU, and other "
             f"programs {others:.0%} of the machine."
-            + (
-                " That is a lot: trust processor time, not latencies and rates."
-                if others > MAX_OTHER_LOAD
-                else ""
-            )
+            + (" That is a lot: trust CPU time, not latencies and rates." if others > MAX_OTHER_LOAD else "")
         )
     if report.paced:
         rate = short(statistics.median(run.per_second for runs in report.paced for run in runs.values()))

@@ -163,7 +163,7 @@ class Subject:
         )
         progress.end(
             f"{run.per_second:,.0f} requests/s, p99 of writes {run.write_p99_ms:,.0f} ms, "
-            f"{run.cpu_seconds:.1f} s of processor time, {run.resident_bytes / 1e6:,.0f} MB, "
+            f"{run.cpu_seconds:.1f} s of CPU time, {run.resident_bytes / 1e6:,.0f} MB, "
             f"{played.errors.total()} errors, {elections} elections, {len(self._ledger.wrong)} wrong"
         )
         self._ledger.wrong.clear()

@@ -1,6 +1,6 @@
 """Compares miniraft with etcd on slow links between the members, and the memory that a snapshot takes.
 
-Needs Linux with user namespaces, /dev/net/tun, iproute2, and etcd on the PATH or in the folder
+Needs Linux with user namespaces, /dev/net/tun, iproute2, and etcd on the PATH or in the directory
 MINIRAFT_REAL_ETCD. Everything runs in private network namespaces. Exits with 1 if miniraft misses a target.
 """
 

@@ -1,4 +1,4 @@
-"""The search for cliffs draws valid requests from all options, and reports what it has measured."""
+"""The search for cliffs generates valid requests from all options, and reports what it has measured."""
 
 import re
 from contextlib import closing
@@ -9,7 +9,7 @@ from benchmarks.cliffs.__main__ import main
 from benchmarks.cliffs.keyspace import FOLDERS, Revisions
 from benchmarks.cliffs.search import fill
 from benchmarks.cliffs.sender import Sender
-from benchmarks.cliffs.shapes import draw
+from benchmarks.cliffs.shapes import generate
 from benchmarks.clusters import make_certificate
 from benchmarks.environment import systems
 from benchmarks.loads import LoadError
@@ -21,12 +21,12 @@ REVISIONS = Revisions(100, 200)
 
 
 def test_a_seed_decides_the_shape():
-    assert draw(7, FOLDERS, REVISIONS) == draw(7, FOLDERS, REVISIONS)
-    assert len({draw(seed, FOLDERS, REVISIONS).text for seed in range(50)}) > 40
+    assert generate(7, FOLDERS, REVISIONS) == generate(7, FOLDERS, REVISIONS)
+    assert len({generate(seed, FOLDERS, REVISIONS).text for seed in range(50)}) > 40
 
 
 def test_a_hundred_shapes_use_the_options_of_the_api():
-    texts = " ".join(draw(seed, FOLDERS, REVISIONS).text for seed in range(1, 101))
+    texts = " ".join(generate(seed, FOLDERS, REVISIONS).text for seed in range(1, 101))
     options = {field.name for field in RangeRequest.DESCRIPTOR.fields} - {"key", "range_end"}
     others = {
         "prev_kv",
@@ -51,7 +51,9 @@ def test_every_shape_can_be_repeated_and_an_error_ends_the_search(tmp_path):
         revisions = fill(cluster, folders)
         with closing(Sender(cluster.ports[0].grpc, 2)) as sender:
             for seed in range(60):
-                twice = [[*requests, *requests] for requests in draw(seed, folders, revisions).requests[:2]]
+                twice = [
+                    [*requests, *requests] for requests in generate(seed, folders, revisions).requests[:2]
+                ]
                 assert sender.repeat(twice, 0) == sum(map(len, twice))
             with pytest.raises(LoadError, match="gRPC status 11"):
                 sender.repeat([[RangeRequest(key=b"a", revision=10**9)]], 0)

@@ -209,7 +209,7 @@ def test_ratios_above_one_are_better_in_the_table_and_the_plot(tmp_path, capsys)
     [
         ("--scale=0", "--scale must be from 0.001 to 1"),
         ("--seconds=0", "must be at least 1"),
-        ("--json=/nonexistent/out", "name a file in a folder that exists"),
+        ("--json=/nonexistent/out", "name a file in a directory that exists"),
         (f"--from={__file__}", "not a file written by this command's --json"),
     ],
 )

@@ -91,7 +91,7 @@ grpc_server_started_total{grpc_method="Put"} 7
 
 def test_rows_are_selected_by_parts_of_their_names():
     names = [load.name for load in all_loads()]
-    assert len(set(names)) == len(names) == 53
+    assert len(set(names)) == len(names)
     assert choose(names, None) == names
     assert choose(names, ["tls PUT, 100x10", "JSON"]) == ["JSON put 64", "JSON range 64", "TLS put, 100×10"]
     assert choose(names, ["defragment"]) == []

@@ -1,4 +1,4 @@
-"""Parsing processor times from /proc."""
+"""Parsing CPU times from /proc."""
 
 import os
 import time

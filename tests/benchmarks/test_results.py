@@ -64,7 +64,7 @@ def test_the_table_has_ratios_errors_and_a_noise_warning():
     assert "| 35 / 0 |" in text
     assert "| memory, MB | 100 / 250 | 2.50 |" in text
     assert "maximum 40%" in text
-    assert "trust processor time" in text
+    assert "trust CPU time" in text
 
 
 def test_the_table_of_a_single_system():

@@ -42,6 +42,7 @@ from miniraft.client import (
 from miniraft.client import messages as pb
 from tests.support.free_ports import free_port
 from tests.support.server_under_test import PROGRAMS, running_server
+from tests.support.waiting import until
 
 WAIT_SECONDS = 20
 
@@ -214,8 +215,7 @@ def test_closing_a_client_whose_member_has_just_disconnected(server, monkeypatch
         client.put("quiet", "1")
         watch.next(WAIT_SECONDS)
         waiting = threads.submit(watch.next)
-        while not any(link._is_waiting for link in client._connection.transport._links.values()):
-            time.sleep(0.001)
+        until(lambda: any(link._is_waiting for link in client._connection.transport._links.values()))
         client.close()
         assert isinstance(waiting.exception(WAIT_SECONDS), ClosedError)
 
@@ -298,8 +298,7 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
         received = []
         thread = Thread(target=lambda: received.append(run(stream.receive(2))))
         thread.start()
-        while not stream._link._is_waiting:
-            time.sleep(0.001)
+        until(lambda: stream._link._is_waiting)
         if os.fork() == 0:
             run(transport.close())
             os._exit(0)

@@ -16,7 +16,7 @@ from miniraft.client import AsyncClient, Client, UnavailableError, key, prefix, 
 from miniraft.pb import election_pb2, health_pb2, lock_pb2, rpc_pb2
 from miniraft.testing.etcd import Etcd
 from tests.support.free_ports import free_port
-from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
 
 
 def test_every_request_of_the_api_is_in_the_table():
@@ -166,13 +166,13 @@ def test_an_abandoned_watch_stops_its_threads(etcd):
         for event in client.watch("a", start=1):
             assert event.text == "1"
             break
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        # The server in this process starts threads too, when it first needs them.
-        while new := [
-            thread for thread in threading.enumerate() if thread not in before and "etcd" in thread.name
-        ]:
-            assert time.monotonic() < deadline, new
-            time.sleep(0.01)
+
+        def new_threads():  # the server in this process starts threads too, when it first needs them
+            return [
+                thread for thread in threading.enumerate() if thread not in before and "etcd" in thread.name
+            ]
+
+        until(lambda: not new_threads(), new_threads)
 
 
 def test_a_unix_socket_is_an_endpoint_too(tmp_path):

@@ -4,7 +4,6 @@ import contextlib
 import os
 import subprocess
 import sys
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
 from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.waiting import until
 
 
 def saved(address, path):
@@ -248,12 +248,14 @@ class ControlPlane:
                 process.wait()
 
     def _wait(self, process):
-        limit = time.monotonic() + PATIENCE_SECONDS
-        while (answer := self.etcdctl("get", "x", check=False)).code != 0:
-            log = (self.directory / "member.log").read_text(errors="replace")[-2000:]
-            assert process.poll() is None, log
-            assert time.monotonic() < limit, answer.error_text + log
-            time.sleep(0.1)
+        def log():
+            return (self.directory / "member.log").read_text(errors="replace")[-2000:]
+
+        def serves():
+            assert process.poll() is None, log()
+            return self.etcdctl("get", "x", check=False).code == 0
+
+        until(serves, log)
 
     def etcdctl(self, *words, check=True):
         """Runs etcdctl-py with the flags that Kubernetes courses use."""

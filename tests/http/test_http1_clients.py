@@ -14,6 +14,7 @@ from miniraft.http.http1 import Http1Connection
 from tests.support.http_connections import Request, listening
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
+from tests.support.waiting import eventually
 
 LARGE = b"0123456789abcdef" * 64 * 1024  # 1 MiB
 
@@ -28,11 +29,6 @@ class Application:
         return Http1Connection(
             caller, lambda exchange: self.requests.append(ConsumedRequest(exchange)), on_output
         )
-
-    async def until(self, condition):
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while not condition():  # noqa: ASYNC110
-                await asyncio.sleep(0.005)
 
 
 class ConsumedRequest(Request):
@@ -173,7 +169,7 @@ def test_aiohttp():
     async def scenario(application, port):
         async def lines():
             for number in range(3):
-                await application.until(lambda number=number: len(received) == number)
+                await eventually(lambda number=number: len(received) == number)
                 yield b"%d\n" % number
 
         received = []
@@ -209,7 +205,7 @@ def test_a_websocket():
                 assert socket.close_code == 1000
             async with session.ws_connect(url) as socket:
                 await socket.send_str("hello")
-            await application.until(lambda: application.requests[-1].is_gone)
+            await eventually(lambda: application.requests[-1].is_gone)
             assert socket.close_code == 1000
         assert not request.is_gone
 
@@ -238,11 +234,11 @@ def test_a_disconnect_cancels_a_pending_request(disconnect):
     async def scenario(application, port):
         with socket.create_connection(("127.0.0.1", port), PATIENCE_SECONDS) as client:
             client.sendall(b"POST /wait HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}")
-            await application.until(lambda: application.requests and application.requests[0].has_ended)
+            await eventually(lambda: application.requests and application.requests[0].has_ended)
             await asyncio.sleep(0.05)
             assert not application.requests[0].is_gone, "the client is still connected"
             disconnect(client)
-            await application.until(lambda: application.requests[0].is_gone)
+            await eventually(lambda: application.requests[0].is_gone)
             with contextlib.suppress(OSError):
                 assert client.recv(1000).startswith(b"HTTP/1.1 499 ")
                 assert client.recv(1000) == b"", "the connection must be closed"

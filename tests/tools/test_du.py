@@ -50,17 +50,14 @@ def counted_in_snapshot(client, file):
         for places, values in contents.runs(b"key"):
             for place, value in zip(places, values, strict=True):
                 pair = kv_pb2.KeyValue.FromString(value)
-                directory = pair.key.decode()[:3]
-                stored[directory] += 1
-                stored_bytes[directory] += len(pair.key) + len(pair.value)
+                folder = pair.key.decode()[:3]
+                stored[folder] += 1
+                stored_bytes[folder] += len(pair.key) + len(pair.value)
                 live[pair.key.decode()] = 0 if is_tombstone(place) else len(pair.key) + len(pair.value)
-    sizes = {
-        directory: [size for key, size in live.items() if size and key[:3] == directory]
-        for directory in stored
-    }
+    sizes = {folder: [size for key, size in live.items() if size and key[:3] == folder] for folder in stored}
     return {
-        directory: (len(own), sum(own), stored[directory] - len(own), stored_bytes[directory] - sum(own))
-        for directory, own in sizes.items()
+        folder: (len(own), sum(own), stored[folder] - len(own), stored_bytes[folder] - sum(own))
+        for folder, own in sizes.items()
     }
 
 

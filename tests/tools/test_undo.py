@@ -354,12 +354,12 @@ def test_the_page(tmp_path, program):
     [(1, "The last deletion took 2 keys"), (0, "Keys with a lease were last deleted")],
 )
 def test_history_counts_deleted_keys_with_a_lease_and_leads_back_to_them(operator, plain, conclusion):
-    client, directory = operator.client, f"leased{plain}/"
-    client.put(f"{directory}a", "v", lease=int(client.leases.grant(1000)))
+    client, folder = operator.client, f"leased{plain}/"
+    client.put(f"{folder}a", "v", lease=int(client.leases.grant(1000)))
     if plain:
-        client.put(f"{directory}b", "v")
-    client.delete(prefix(directory))
-    _, err = operator.run("history", directory, "--prefix")
+        client.put(f"{folder}b", "v")
+    client.delete(prefix(folder))
+    _, err = operator.run("history", folder, "--prefix")
     assert conclusion in err
     operator.run(*without_connection(printed_command(err)), "--yes")
-    assert operator.values(directory) == [b"v"] * (1 + plain)
+    assert operator.values(folder) == [b"v"] * (1 + plain)

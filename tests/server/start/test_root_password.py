@@ -7,8 +7,8 @@ import pytest
 from miniraft.client import AsyncClient, UnauthenticatedError
 from miniraft.server.server import StartError, start_server
 from miniraft.server.start import root_password
-from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import single_config
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
@@ -30,9 +30,7 @@ def test_it_serves_only_behind_the_password_and_changes_only_what_differs(tmp_pa
             if changed:
                 before = users.revision
                 file.write_text(changed)
-                async with asyncio.timeout(PATIENCE_SECONDS):
-                    while users.revision == before:  # noqa: ASYNC110 (there is no event)
-                        await asyncio.sleep(0.01)
+                await eventually(lambda: users.revision != before, "the new password")
             async with AsyncClient(server.client_urls) as anybody:
                 with pytest.raises(UnauthenticatedError):
                     await anybody.put("key", "value")

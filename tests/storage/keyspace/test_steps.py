@@ -389,7 +389,7 @@ def test_which_requests_need_no_steps():
 @pytest.mark.parametrize("options", [{}, {"sort_order": "DESCEND"}, {"min_mod_revision": 1}])
 def test_a_list_ends_although_keys_are_created_faster_than_a_step_reads(steps_of_two, options):
     keyspace = new_keyspace()
-    for key in (b"%s/%d" % (directory, number) for directory in (b"a", b"c", b"e") for number in range(5)):
+    for key in (b"%s/%d" % (folder, number) for folder in (b"a", b"c", b"e") for number in range(5)):
         put(keyspace, key)
     delete(keyspace, b"c/0")
     request = rpc.RangeRequest(**EVERYTHING, **options)
@@ -399,8 +399,8 @@ def test_a_list_ends_although_keys_are_created_faster_than_a_step_reads(steps_of
         steps.append(len(steps))
         assert len(steps) < 30
         delete(keyspace, b"c/3")
-        for directory in (b"b", b"d", b"f"):
+        for folder in (b"b", b"d", b"f"):
             for number in range(10):
-                put(keyspace, b"%s/%02d/%d" % (directory, len(steps), number))
+                put(keyspace, b"%s/%02d/%d" % (folder, len(steps), number))
 
     assert finish(keyspace.range_in_steps(request), write)[0] == expected
