@@ -23,7 +23,7 @@ BIN := $(VENV)/bin
 unexport ARGS
 # With cached bytecode, members start three times as fast.
 unexport PYTHONDONTWRITEBYTECODE
-# Nothing is written outside the checkout and the temporary folder.
+# Nothing is written outside the checkout and the temporary directory.
 export PIP_NO_CACHE_DIR = 1
 # The markers of the tests that only `make test-all` runs
 LONG := slow or programs
@@ -64,7 +64,7 @@ define pytest_and_lint
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
-# More workers than processors, because many tests wait for other processes.
+# More workers than CPUs, because many tests wait for other processes.
 test: WORKERS = 4
 test: $(VENV)/installed-dev
 	$(call pytest_and_lint,lint-python)

@@ -22,8 +22,8 @@
 #   docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait
 #
 # On the host, n1 listens on https://127.0.0.1:23791, n2 on 23792 and so on; PORT_N1, PORT_N2, ... change the ports,
-# and PORT_VIEW that of the web UI. A second clone, in a folder with a different name, runs a separate cluster and needs
-# different ports.
+# and PORT_VIEW that of the web UI. A second clone, in a directory with a different name, runs a separate cluster and
+# needs different ports.
 
 x-member: &member
   image: miniraft  # built by the service `certs`
@@ -66,7 +66,7 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER_STATE: new
   ETCD_INITIAL_CLUSTER_TOKEN: miniraft-compose
   ETCD_SELF_HEAL: "true"  # a member whose volume was deleted gets its place back
-  MINIRAFT_COMPOSE_DIR: /cluster  # says whether n4 and n5 are wanted: see miniraft/server/start/compose.py
+  MINIRAFT_COMPOSE_DIR: /cluster  # says whether n4 and n5 are desired members: see miniraft/server/start/compose.py
   ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381

@@ -41,7 +41,7 @@ networkPolicy:
   clients: []  # as in a policy's `from`, such as [{podSelector: {matchLabels: {app: shop}}}]; empty: this namespace
 
 tls:
-  # Without Secrets or an issuer, the chart generates an authority and certificates, and keeps them.
+  # Without Secrets or an issuer, the chart generates a CA and certificates, and keeps them.
   # Your own Secrets, each with tls.crt, tls.key and ca.crt; docs/operating/helm.md lists the names that they must have.
   memberSecret: ""
   clientSecret: ""
@@ -63,9 +63,9 @@ auth:
 backup:
   claim: ""  # an existing PersistentVolumeClaim
   s3:
-    url: ""  # s3://bucket/folder
+    url: ""  # s3://bucket/prefix
     secret: ""  # a Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if needed, AWS_ENDPOINT_URL
-    caSecret: ""  # a Secret with ca.crt, if a private authority has signed the server's certificate
+    caSecret: ""  # a Secret with ca.crt, if a private CA has signed the server's certificate
   schedule: "0 * * * *"
   keep: "24"  # the newest 24; or 30d, or 7,30d
 
@@ -73,7 +73,7 @@ backup:
 restore:
   claim: ""  # an existing PersistentVolumeClaim
   s3:
-    url: ""  # s3://bucket/folder, or a file's URL
+    url: ""  # s3://bucket/prefix, or a file's URL
     secret: ""  # these two are as for backups; empty: those of the backups, if the bucket is the same
     caSecret: ""
   file: ""  # another snapshot than the newest: its path in that place

@@ -1,6 +1,6 @@
-"""Restores a backup as the folder `data` of a volume. Safe to interrupt and to repeat.
+"""Restores a backup as the directory `data` of a volume. Safe to interrupt and to repeat.
 
-Arguments: the volume; a snapshot or a folder of backups, as a path or in S3; flags for `etcdutl-py`.
+Arguments: the volume; a snapshot or a directory of backups, as a path or in S3; flags for `etcdutl-py`.
 It imports nothing of miniraft, so that it works with the image of any release.
 """
 
@@ -21,23 +21,23 @@ RECORD, FINGERPRINT = "restored-from", "restored-files"  # in the data directory
 HASH_BYTES = 32  # at the end of a snapshot
 
 
-class Folder:
+class Directory:
     """Backups on a volume."""
 
     def is_file(self, place: str) -> bool:
-        """Also if nothing is there: etcdutl-py then says so."""
+        """Whether `place` is not a directory. True if it is missing, too: etcdutl-py then reports that."""
         return not Path(place).is_dir()
 
     def names(self, place: str) -> list[str]:
-        """Returns the names in a folder."""
+        """Returns the names in a directory."""
         return [entry.name for entry in Path(place).iterdir()]
 
     def fetch(self, location: str) -> Path:
-        """Returns a local file."""
+        """Returns the path of a local file with the backup at `location`."""
         return Path(location)
 
 
-class Bucket(Folder):
+class Bucket(Directory):
     """Backups in S3."""
 
     def __init__(self, scratch: Path) -> None:
@@ -48,7 +48,10 @@ class Bucket(Folder):
             self._s3 = boto3.client("s3")
 
     def is_file(self, place: str) -> bool:
-        """Asks without listing, which a user who may read one file need not be allowed."""
+        """Whether a URL names an object.
+
+        It does not list the bucket, which the user may not be allowed to.
+        """
         from botocore.exceptions import ClientError
 
         bucket, key = self._split(place)
@@ -61,7 +64,7 @@ class Bucket(Folder):
                 return False
 
     def names(self, place: str) -> list[str]:
-        """See Folder."""
+        """See Directory."""
         bucket, directory = self._split(place.rstrip("/") + "/")
         with self._explaining(f"list {place}"):
             pages = self._s3.get_paginator("list_objects_v2").paginate(
@@ -72,7 +75,7 @@ class Bucket(Folder):
             ]
 
     def fetch(self, location: str) -> Path:
-        """See Folder."""
+        """See Directory."""
         self._download.unlink(missing_ok=True)
         with self._explaining(f"download {location}"):
             self._s3.download_file(*self._split(location), str(self._download))
@@ -93,7 +96,7 @@ class Bucket(Folder):
             sys.exit(
                 f"Could not {action}: {error}\nCheck restore.s3.url. restore.s3.secret needs "
                 "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for a server other than Amazon's, "
-                "AWS_ENDPOINT_URL; restore.s3.caSecret has a private authority."
+                "AWS_ENDPOINT_URL; restore.s3.caSecret has a private CA."
             )
 
 
@@ -107,8 +110,11 @@ def is_intact(file: Path) -> bool:
         return opened.read() == digest.digest()
 
 
-def choose(source: Folder, place: str, restored: str) -> tuple[str, Path | None, list[str]]:
-    """Returns the backup's location, its file unless it is `restored` already, and warnings."""
+def choose(source: Directory, place: str, restored: str) -> tuple[str, Path | None, list[str]]:
+    """Chooses the backup to restore: `place` if it is a file, or else the newest intact one in it.
+
+    Returns its location, a local file (None if it is the one `restored` already), and warnings.
+    """
     if source.is_file(place):
         return place, None if place == restored else source.fetch(place), []
     found = sorted(filter(None, map(BACKUP.fullmatch, source.names(place))), key=lambda match: match[1])
@@ -127,14 +133,17 @@ def choose(source: Folder, place: str, restored: str) -> tuple[str, Path | None,
             )
         return location, file, warnings
     problem = (
-        f"Found no intact backup in {place}. Name the folder that the backup job has written to, as in "
+        f"Found no intact backup in {place}. Name the directory that the backup job has written to, as in "
         "backup.s3.url or backup.claim; for another snapshot, give its name in restore.file."
     )
     sys.exit("\n".join([*warnings, problem]))
 
 
 def fingerprint(data: Path) -> str:
-    """Changes as soon as a member runs on the directory."""
+    """Returns the names, sizes and times of a data directory's files.
+
+    They change once a member runs on it.
+    """
     files = {str(file.relative_to(data)): file.stat() for file in data.glob("member*/**/*") if file.is_file()}
     return repr(sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files.items()))
 
@@ -153,9 +162,12 @@ def earlier_restore(data: Path) -> str:
 
 
 def restore(volume: Path, place: str, flags: list[str], scratch: Path) -> None:
-    """The data directory appears whole, with the record of what it is, or not at all."""
+    """Restores the chosen backup as `volume`/data.
+
+    The directory appears atomically, together with a record of the backup that it came from.
+    """
     data, new, old = volume / "data", volume / "restoring", volume / "replaced"
-    source = Bucket(scratch) if place.startswith("s3://") else Folder()
+    source = Bucket(scratch) if place.startswith("s3://") else Directory()
     location, file, warnings = choose(source, place, earlier_restore(data))
     print(*warnings, f"Restoring {location}", sep="\n", flush=True)
     if file is None:
@@ -183,20 +195,20 @@ def restore(volume: Path, place: str, flags: list[str], scratch: Path) -> None:
 
 
 def sync(path: Path) -> None:
-    """Makes a file, or the names in a folder, durable."""
+    """Makes a file, or the names in a directory, durable."""
     descriptor = os.open(path, os.O_RDONLY)
     os.fsync(descriptor)
     os.close(descriptor)
 
 
 def main(volume: str, place: str, *flags: str) -> None:
-    """Waits for the pod of an earlier attempt, which may still be stopping."""
+    """Restores under a lock on the volume, because the pod of an earlier attempt may still be stopping."""
     try:
         with Path(volume, "restore.lock").open("w") as lock, tempfile.TemporaryDirectory() as scratch:
             fcntl.flock(lock, fcntl.LOCK_EX)
             restore(Path(volume), place, list(flags), Path(scratch))
     except OSError as error:
-        sys.exit(f"Could not restore: {error}. Check the room on the volumes, and podSecurityContext.")
+        sys.exit(f"Could not restore: {error}. Check the volumes' free space, and podSecurityContext.")
 
 
 if __name__ == "__main__":

@@ -18,7 +18,10 @@ if not password:
 
 
 def is_in_force() -> bool:
-    """Setting the same password again would end root's sessions, and make all signed tokens invalid."""
+    """Whether authentication is on and root already has this password.
+
+    Setting the same password again would end root's sessions, and make all signed tokens invalid.
+    """
     try:
         with Client.from_env(user="root", password=password, timeout=TIMEOUT_SECONDS) as client:
             return client.auth.enabled()

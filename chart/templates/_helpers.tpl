@@ -142,7 +142,7 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The pod template of a job or the page, up to its own part of `spec`. Takes (list $ COMPONENT). */}}
+{{/* The pod template of a job or the web UI, up to its own part of `spec`. Takes (list $ COMPONENT). */}}
 {{- define "miniraft.jobPod" -}}
 {{- $jobs := (first .).Values.jobs | default dict -}}
 metadata:
@@ -159,8 +159,8 @@ spec:
 {{- end }}
 
 {{/*
-Its container. Without a request, a busy node gives it next to no time. A quota that has made the members take limits
-admits no other pod without them.
+The container of a job or the web UI. Without a CPU request, a busy node gives it almost no CPU time. It gets the
+members' limits, because a ResourceQuota that requires limits admits no pod without them.
 */}}
 {{- define "miniraft.jobContainer" -}}
 {{- $resources := dict "requests" (dict "cpu" "50m" "memory" "64Mi") }}
@@ -174,7 +174,7 @@ admits no other pod without them.
 resources: {{- (.Values.jobs).resources | default $resources | toYaml | nindent 2 }}
 {{- end }}
 
-{{/* The variables, mount and volume with which boto3 trusts a private authority. Each takes the Secret's name. */}}
+{{/* The variables, mount and volume with which boto3 trusts a private CA. Each takes the Secret's name. */}}
 {{- define "miniraft.s3Env" -}}
 {{ if . }}- {name: AWS_CA_BUNDLE, value: /certs/s3/ca.crt}{{ end }}
 {{- end }}

@@ -58,7 +58,7 @@ data:
   tls.key: {{ b64enc $ca.Key }}
 
 {{- range $kind, $one := $wanted }}
-{{- /* A certificate is kept for as long as its authority and its hosts are the same. */}}
+{{- /* A certificate is kept for as long as its CA and its hosts are the same. */}}
 {{- $inputs := list $ca.Cert $one | toJson | sha256sum }}
 {{- $old := lookup "v1" "Secret" $namespace (print $name "-" $kind) }}
 {{- $data := $old.data }}

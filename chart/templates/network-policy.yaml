@@ -11,7 +11,7 @@ spec:
   ingress:
     - ports: [{port: 2379}]
       from:
-        # The chart's jobs, and the page
+        # The chart's jobs, and the web UI
         - podSelector:
             matchLabels: {{- omit (fromYaml $members) "app.kubernetes.io/component" | toYaml | nindent 14 }}
         {{- .Values.networkPolicy.clients | default (list (dict "podSelector" dict)) | toYaml | nindent 8 }}

@@ -25,7 +25,7 @@ rules:
     resources: [namespaces]
     resourceNames: [{{ quote .Release.Namespace }}]
     verbs: [get]
-  # To found no cluster beside the volumes of pods that were scaled away
+  # To avoid bootstrapping a new cluster beside the volumes of pods that were scaled away
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     resourceNames: {{- range until 9 }}

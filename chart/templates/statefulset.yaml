@@ -70,7 +70,7 @@ spec:
             - --peer-cert-file=/certs/member/tls.crt
             - --peer-key-file=/certs/member/tls.key
             - --peer-trusted-ca-file=/certs/member/ca.crt
-            # Clients have the same authority, but not this name.
+            # Clients' certificates have the same CA, but not this name.
             - --peer-cert-allowed-hostname={{ $name }}-0.{{ $domain }}
             - --auto-compaction-retention={{ .Values.autoCompactionRetention | default 0 }}
             - --auto-defragment
@@ -130,7 +130,7 @@ spec:
             secretName: {{ quote $passwordSecret }}
             items: [{key: {{ include "miniraft.rootPasswordKey" . | quote }}, path: password}]
             defaultMode: 288
-            # Only a new cluster cannot do without: a member that restarts has the password in its data.
+            # Only a new cluster needs this Secret: a member that restarts has the password in its data.
             optional: true
         {{- end }}
         {{- include "miniraft.clientVolumes" . | nindent 8 }}

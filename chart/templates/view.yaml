@@ -12,7 +12,7 @@ spec:
       containers:
         - name: view
           {{- include "miniraft.jobContainer" . | nindent 10 }}
-          # The page has no login, so no other pod may reach it. The viewer's lines would put keys in the log.
+          # The web UI has no login, so no other pod may reach it. The viewer's lines would put keys in the log.
           command: [sh, -c, "exec miniraft view --plain --listen=127.0.0.1:2378 >/dev/null"]
           env: {{- include "miniraft.clientEnv" (include "miniraft.address" .) | nindent 12 }}
           volumeMounts: {{- include "miniraft.clientMounts" . | nindent 12 }}

@@ -85,7 +85,7 @@ def range_request(arguments: list[str], flags: dict[str, Any], *, listing: bool 
 
 
 def _sorting(order: str, target: str, flags: dict[str, Any]) -> dict[str, Any]:
-    """Without an order, a target sorts ascending. Keys need no sorting, as they are returned in order."""
+    """Returns the sort fields of a range request. The default order is ascending; by key, that needs none."""
     if order not in {"", *_ORDERS}:
         raise CommandError(f"bad sort order {flags['order']}", ExitCode.BAD_FEATURE)
     if target not in {"", *_TARGETS}:
@@ -306,9 +306,10 @@ def compaction(call: Invocation) -> None:
 
 
 def _wait_for_each(call: Invocation, request: pb.CompactionRequest) -> None:
-    """Only the member that was asked has finished. A defragmentation of another would free too little.
+    """Waits until every endpoint has finished a physical compaction, by sending each the same request.
 
-    A member of etcd refuses the same request again, but only once it has finished too.
+    Only the member that was asked is known to have finished, and defragmenting another would free too little.
+    A member of etcd refuses the repeated request, but only once it has finished too.
     """
     from etcdctl_py.commands.maintenance import chosen_endpoints
 

@@ -152,7 +152,7 @@ def keep_alive(call: Invocation) -> None:
 def _renew(
     call: Invocation, request: pb.LeaseKeepAliveRequest, left_seconds: float
 ) -> pb.LeaseKeepAliveResponse | None:
-    """Returns None if no member has renewed the lease within its TTL: like etcdctl, take it for expired."""
+    """Renews a lease, retrying for `left_seconds`. Returns None if that runs out, which counts as expiry."""
     deadline = call.cluster.now() + left_seconds
     try:
         return call.cluster.send_patiently(rpcs.LEASE_KEEP_ALIVE, request, call.console, left_seconds)

@@ -87,7 +87,7 @@ def elect(call: Invocation) -> None:
 
 
 def _interrupt_on_signals(call: Invocation) -> None:
-    """Also for SIGINT, which a command that a script has started with `&` would otherwise ignore."""
+    """Makes SIGINT and SIGTERM raise KeyboardInterrupt. A command started with `&` would ignore SIGINT."""
     if call.console.uses_process_streams:
         for name in (signal.SIGINT, signal.SIGTERM):
             signal.signal(name, signal.default_int_handler)

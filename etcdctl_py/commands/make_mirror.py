@@ -65,7 +65,10 @@ class Mirror:
             request.key = answer.kvs[-1].key + b"\0"
 
     def _send(self, cluster: Cluster, rpc: Rpc[Answer], request: Message) -> Answer:
-        """Fails at once before the first key is copied, when the address is probably wrong."""
+        """Sends a request, retrying through outages once a key has been copied.
+
+        Before that it fails at once, because the address is probably wrong.
+        """
         if self.copied:
             return cluster.send_patiently(rpc, request, self._call.console)
         return cluster.send(rpc, request, limited=False)

@@ -83,7 +83,10 @@ class Cluster:
     def send_patiently(
         self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
     ) -> Answer:
-        """Like `send`, for a long-running command: it outlasts a restart, and says why it waits."""
+        """Like `send`, but retries while the members are unreachable, and says why.
+
+        For long-running commands.
+        """
         deadline = self.now() + timeout_seconds
         try:
             with self.explaining():

@@ -132,7 +132,7 @@ class Context(NamedTuple):
         return [*self.command.flags, *(self.parent.flags if self.parent else ())]
 
     def read_flags(self, words: list[str]) -> tuple[dict[str, Any], list[str], int | None]:
-        """Does the same as `FlagSet.parse`. Raises CommandError, with advice."""
+        """Parses the command's flags, as `FlagSet.parse` does. Raises CommandError, with advice."""
         flags = FlagSet((*self.flags, HELP))
         try:
             return flags.parse(words)

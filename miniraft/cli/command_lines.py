@@ -98,7 +98,10 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
 
 
 def note_on_variables(console: Console, options: Options) -> list[str]:
-    """Returns a line to go before commands that leave out variables: they may be set for this one only."""
+    """Returns a note that the printed commands need the same ETCDCTL_* variables; none if they do not.
+
+    The user may have set those variables for this one command only.
+    """
     if console.connect or IS_WINDOWS:  # there, as at the playground's prompt, they are set for every command
         return []
     is_short = command_line(console, options, ()) != command_line(console, options, (), is_whole=True)

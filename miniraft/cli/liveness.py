@@ -22,7 +22,10 @@ def sign_of_life(client_urls: Sequence[str], peer_urls: Sequence[str], timeout_s
 
 
 def _answers(url: str, path: str, timeout_seconds: float) -> bool:
-    """An open port is not enough: a proxy accepts connections for a member that is gone."""
+    """Whether a server answers a TLS handshake or an HTTP request at a URL.
+
+    An open port is not enough: a proxy accepts connections for a member that is gone.
+    """
     try:
         url = address(url, tls=False)
         if uses_tls(url):

@@ -141,7 +141,7 @@ def former_commands(path: str, words: Iterable[str]) -> list[str]:
 
 
 def replacement_of(name: str) -> str:
-    """Returns what to write instead of such a flag, which is often another flag; "" if there is nothing."""
+    """Returns what to write instead of a v2 or server flag, given without dashes; "" if nothing."""
     return _SERVER_FLAGS.get(name) or _V2_FLAGS.get(name, "")
 
 

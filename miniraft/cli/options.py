@@ -125,9 +125,9 @@ class Options:
         return Options(values | own | {"endpoints": [endpoint]}, given)
 
     def words(self, renamed: Mapping[str, str] | None = None) -> Words:
-        """Returns the words for advice: a variable that is set stands for its flag, since both is an error.
+        """Returns how advice names each option: by its variable if that is set, since a flag would conflict.
 
-        `renamed` has the flags that stand for others, as for a second server.
+        `renamed` maps flags to those that replace them, as for a second server.
         """
         names = {f"--{flag.long}": f"--{flag.long}" for flag in GLOBAL_FLAGS}
         names |= {f"--{name}": variable(name) for name in self.only_variables}

@@ -1,4 +1,4 @@
-"""Recognises several clusters under one cluster id. Does no I/O.
+"""Detects a split brain: several clusters under one cluster id. Does no I/O.
 
 A member that is started with --force-new-cluster keeps the id, and so do the members that it has left. Ids
 are also equal if separate clusters were started or restored with the same flags.
@@ -23,7 +23,7 @@ class Standpoint(NamedTuple):
 
     @property
     def own(self) -> pb.Member | None:
-        """Its own entry in its member list."""
+        """The member's own entry in its member list."""
         return next((member for member in self.members if self.status.header.member_id == member.ID), None)
 
 
@@ -43,7 +43,10 @@ def sides_of(standpoints: Iterable[Standpoint]) -> list[list[Standpoint]]:
 
 
 def _are_apart(one: Standpoint, other: Standpoint) -> bool:
-    """Different leaders alone prove nothing: a member may not have heard of the last election."""
+    """Whether two members belong to different sides of a split brain.
+
+    Different leaders alone prove nothing: a member may not have heard of the last election.
+    """
     if one.own and other.own and one.own.ID == other.own.ID:
         return set(one.own.clientURLs) != set(other.own.clientURLs)
     return one.status.leader != other.status.leader and (_disowns(one, other) or _disowns(other, one))

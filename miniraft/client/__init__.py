@@ -8,7 +8,7 @@
         for event in client.watch(prefix("stock/")):
             print(event.key, event.text)
 
-The files at the top are the way of a request: `client.py` has the methods and `keyspace.py` their arguments.
+The top-level modules handle a request: `client.py` has the methods and `keyspace.py` their arguments.
 `connection.py` chooses a member, sends the request and reconnects, by the rules in `retry.py`.
 
     leases/     leases, locks and elections

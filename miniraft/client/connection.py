@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 Answer = TypeVar("Answer", bound="Message")
 Result = TypeVar("Result")
 
-_WARNING_INTERVAL_SECONDS = 60.0  # for each endpoint: while all are down, the client goes round and round
+_WARNING_INTERVAL_SECONDS = 60.0  # for each endpoint: while all are down, the client cycles through them
 
 
 def log(level: Literal["debug", "info", "warning"], message: str, *arguments: object) -> None:
@@ -99,7 +99,10 @@ class Connection(NamedTuple):
         await self.flag().wait(min(seconds, self.left))
 
     async def finish(self, work: Callable[[Connection], Coroutine[Any, Any, Result]]) -> Result:
-        """Runs clean-up that is safe to repeat. If it is interrupted, it runs again in the background."""
+        """Runs clean-up work that is safe to repeat.
+
+        If it is interrupted, it runs again in the background.
+        """
         try:
             return await work(self)
         except (Exception, GeneratorExit):
@@ -161,7 +164,7 @@ class Connection(NamedTuple):
         return self.login is not None and bool(self.login.user)
 
     def check_open(self) -> None:
-        """Raises ClosedError."""
+        """Raises ClosedError if the client is closed."""
         if self.closed.is_set():
             raise client_closed()
 

@@ -56,9 +56,9 @@ def certificates_of_file(file: File) -> list[Certificate]:
 def certificate_at(
     url: str, timeout_seconds: float, cert: File | None, key: File | None, *, only_looks: bool = False
 ) -> Certificate:
-    """Returns the certificate that a server presents, valid or not; sends it no data.
+    """Returns the certificate that a server presents, valid or not, without sending any request.
 
-    `only_looks`: see `_look_at`. Raises OSError and ValueError.
+    With `only_looks`, the handshake is not completed (see `_look_at`). Raises OSError and ValueError.
     """
     context = make_context(None, cert, key, verify=False)
     if only_looks:

@@ -61,7 +61,7 @@ class Verdict(Enum):
 
 
 def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdict:
-    """Applies the table above."""
+    """Returns what to do after a failure, by the table in the module's docstring."""
     if failure.message in STALE_TOKEN:
         if has_password:
             return Verdict.LOG_IN
@@ -125,7 +125,7 @@ class Retry:
         return min(left, self._timeout / len(self._endpoints)) if self._repeatable else left
 
     def failed(self, failure: RpcFailure, endpoint: str, now: float) -> tuple[Verdict, float]:
-        """Returns REPEAT or LOG_IN, and the delay before it.
+        """Records a failed attempt. Returns REPEAT or LOG_IN, and the delay before the next attempt.
 
         Raises EtcdError if the failure has to be reported, or if the time is up.
         """
@@ -262,7 +262,7 @@ class HedgedCalls:
         return None
 
     def _follow_progress(self) -> bool:
-        """Chooses a member whose response has grown; returns whether there is one."""
+        """Keeps only the call whose response has begun to arrive or grown; returns whether there is one."""
         for endpoint, call in self._calls.items():
             if call.received_bytes > self._seen_bytes.get(call, 0):
                 self._seen_bytes[call] = call.received_bytes

@@ -6,11 +6,11 @@
             ...
 
 The program's processes run `etcd.py` and `supervisor.py`, or only `visitor.py`; the member's process runs
-`member.py` and `placement.py`. They meet in `directory.py`. `members.py` and `trouble.py` decide, and do no I/O.
+`member.py` and `placement.py`. Both use the files in `directory.py`. `members.py` and `trouble.py` do no I/O.
 
-No process is in charge: they agree by file locks, which end with their holder. The settings are in the
-folder, so a worker of an earlier deployment restarts the member with the newest. The member heals as with
---self-heal. Which list of members counts is not stored, so the keyspace stays the program's.
+No process is in charge: they coordinate by file locks, which end with their holder. The settings are stored
+in the directory, so even a worker of an earlier deployment restarts the member with the newest ones. The
+member heals as with --self-heal. The agreed member list is not stored, so the keyspace stays the program's.
 """
 
 from miniraft.embed.directory import EmbedError

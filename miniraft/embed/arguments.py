@@ -1,4 +1,4 @@
-"""Takes the arguments of `EmbeddedEtcd` as they come from a file or a variable. No I/O."""
+"""Normalises the arguments of `EmbeddedEtcd`, which may come from a file or a variable. No I/O."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from miniraft.embed.members import EXAMPLE
 
 
 def text_of(value: object, argument: str) -> str:
-    """Returns it without a byte order mark and the space around it. Raises ValueError."""
+    """Returns an argument as text, without a byte order mark and surrounding space. Raises ValueError."""
     if isinstance(value, bytes):
         is_wide = value.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # as PowerShell writes
         value = value.decode("utf-16" if is_wide else "utf-8", errors="replace")
@@ -19,7 +19,7 @@ def text_of(value: object, argument: str) -> str:
 
 
 def members_of(value: object) -> dict[str, str]:
-    """Takes a mapping, or one string like etcd's --initial-cluster. Raises ValueError."""
+    """Returns addresses by name, from a mapping or a string like --initial-cluster. Raises ValueError."""
     if isinstance(value, Mapping):
         return {text_of(name, f"members: the name {name!r}"): address for name, address in value.items()}
     forms = f'write it like {EXAMPLE}, or like "a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380"'

@@ -1,7 +1,10 @@
-"""The folder of an embedded member: a data directory, and in it `embed/`, which only its owner can enter.
+"""The files of an embedded member: a data directory, and in it `embed/`, which only its owner can access.
+
+A *user* is a process of the program that uses the member; it *enters* when it starts `EmbeddedEtcd`. New
+settings are on *trial* until the member has started with them.
 
 settings.json   what the member is to run with; while they are on trial, also the last that have worked
-status.json     how far the member has come, and why it does not serve
+status.json     how far the member's start has come, and why it does not serve
 entry.lock      held by the process that enters; a trial without it has lost its process
 release-*.lock  shared by the users that have this release of miniraft
 users.lock      shared by the processes that use the member; exclusive while the member ends
@@ -55,22 +58,25 @@ class EmbedSettings(NamedTuple):
 
     @property
     def id(self) -> str:
-        """A member ends when this changes. All releases must compute it alike."""
+        """A hash of the settings. The member ends when it changes, so all releases must compute it alike."""
         essence = json.dumps([self.name, self.members, self.fingerprint, self.release, []])
         return hashlib.sha256(essence.encode()).hexdigest()[:16]
 
     @property
     def listen(self) -> str:
-        """The argument, or "". It has no field, because 0.7 would drop that when it undoes a trial."""
+        """The `listen` argument, or "".
+
+        It is stored in `release`, because 0.7 would drop a new field when it undoes a trial.
+        """
         return self.release.partition(" ")[2]
 
     def marked(self, trial: str, listen: str) -> EmbedSettings:
-        """Returns them as this release writes them."""
+        """Returns the settings with `release` set to this release, the trial's id and `listen`."""
         return self._replace(release=f"{RELEASE}+{trial} {listen}".strip())
 
 
 class Phase(StrEnum):
-    """How far a member has come."""
+    """How far a member's start has come."""
 
     STARTING = "starting"
     STARTED = "started"  # its ports are open, and it has found no mistake; it need not have a majority
@@ -78,7 +84,7 @@ class Phase(StrEnum):
 
 
 class Status(NamedTuple):
-    """The last word of a member, or of the process that starts it."""
+    """The contents of status.json: the latest report of the member, or of the process that starts it."""
 
     phase: str = ""
     trouble: str = ""
@@ -90,7 +96,7 @@ class Status(NamedTuple):
 
 
 class MemberDirectory:
-    """Methods raise OSError."""
+    """The paths of an embedded member's files, and access to them. Methods raise OSError."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.root = Path(path).resolve()
@@ -111,12 +117,15 @@ class MemberDirectory:
         self.socket_url = f"unix://{self.socket}"
 
     def make(self) -> None:
-        """Creates what is missing, and keeps other users out. Also raises EmbedError."""
+        """Creates the private directory and socket links, closed to other users. Also raises EmbedError."""
         _make_private(self.private, self.root)
         self.link_socket()
 
     def link_socket(self) -> None:
-        """Makes `socket` lead to the member, whatever this process has as /tmp. Also raises EmbedError."""
+        """Links `socket` in /tmp to the member's socket, if the real path is unusable.
+
+        Also raises EmbedError.
+        """
         if self.socket.parent == self.private:
             return
         _make_private(self.socket.parent, self.root)
@@ -132,18 +141,18 @@ class MemberDirectory:
         return self.private / f"release-{release}.lock"
 
     def has_data(self) -> bool:
-        """Whether the member has founded or joined a cluster."""
+        """Whether the member has bootstrapped or joined a cluster."""
         return identity_file(self.root).exists()
 
     def read_settings(self) -> EmbedSettings | None:
-        """Returns None if there are none."""
+        """Returns the stored settings; None if they are missing or unreadable."""
         try:
             return EmbedSettings(**_read(self.settings_file, EmbedSettings._fields))
         except (FileNotFoundError, ValueError, TypeError):
             return None
 
     def write_settings(self, settings: EmbedSettings) -> None:
-        """Durable, because they also say whose data the folder has."""
+        """Replaces the stored settings durably, because they also say whose data the directory has."""
         self._store_settings(json.dumps(settings._asdict()))
 
     def _store_settings(self, text: str) -> None:
@@ -161,18 +170,18 @@ class MemberDirectory:
         return True
 
     def read_status(self) -> Status:
-        """Returns an empty status if there is none."""
+        """Returns the stored status; an empty one if there is none."""
         try:
             return Status(**_read(self.status_file, Status._fields))
         except (OSError, ValueError, TypeError):
             return Status()
 
     def write_status(self, status: Status) -> None:
-        """Only for the holder of member.lock."""
+        """Replaces the stored status. Only the holder of member.lock may call this."""
         self.write(self.status_file, json.dumps(status._asdict()))
 
     def write(self, file: Path, text: str) -> None:
-        """Replaces a file at once."""
+        """Replaces a file atomically."""
         self._draft(text).replace(file)
 
     def _draft(self, text: str, *, is_synced: bool = False) -> Path:
@@ -198,8 +207,8 @@ def _make_private(directory: Path, root: Path) -> None:
     found = directory.lstat()
     if found.st_uid != os.geteuid() or not stat.S_ISDIR(found.st_mode):
         raise EmbedError(
-            f"{directory} is not a folder of this user: run all processes that share {root} as one user, and "
-            "make that its owner"
+            f"{directory} is not a directory of this user: run all processes that share {root} as one user, "
+            "and make that its owner"
         )
     if stat.S_IMODE(found.st_mode) != _PRIVATE_MODE:
         directory.chmod(_PRIVATE_MODE)

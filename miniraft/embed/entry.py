@@ -1,4 +1,4 @@
-"""What is checked before a process changes the settings, because a change ends the member of the others."""
+"""Checks that run before a process changes the settings, which restarts the member that others use too."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ if TYPE_CHECKING:
 
 
 def check_same_member(directory: MemberDirectory, recorded: EmbedSettings, desired: EmbedSettings) -> None:
-    """Raises EmbedError if the folder has the data of another instance or cluster."""
+    """Raises EmbedError if the directory has the data of another instance or cluster."""
     if not (recorded.fingerprint and directory.has_data()):
         return
     found = (
         f"{directory.root} has the data of {recorded.name}, in the cluster of {', '.join(recorded.members)}"
     )
     if not desired.members:
-        raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another folder")
+        raise EmbedError(f"{found}: give name=, members= and secret= as before, or choose another directory")
     if recorded.fingerprint != desired.fingerprint:
         raise EmbedError(
-            f"{found}, which has another secret: correct the secret, or choose another folder. To change a "
-            "cluster's secret, stop all instances and delete embed/settings.json in the folder of each"
+            f"{found}, which has another secret: correct the secret, or choose another directory. To change "
+            "a cluster's secret, stop all instances and delete embed/settings.json in the directory of each"
         )
     if recorded.name != desired.name:
-        raise EmbedError(f"{found}: correct the name {desired.name!r}, or give it a folder of its own")
+        raise EmbedError(f"{found}: correct the name {desired.name!r}, or give it a directory of its own")
 
 
 def check_address(running: EmbedSettings, desired: EmbedSettings) -> None:
@@ -51,12 +51,16 @@ def check_address(running: EmbedSettings, desired: EmbedSettings) -> None:
         reason = str(error.strerror).partition(" (while")[0]
         raise EmbedError(
             f"cannot listen on {desired.listen or url.removeprefix('https://')} ({reason}): give "
-            f"{desired.name} an address of this machine and a free port in {listening_argument(desired.listen)}"
+            f"{desired.name} an address of this machine and a free port in "
+            f"{listening_argument(desired.listen)}"
         ) from None
 
 
 def _check_name(name: str, host: str) -> None:
-    """The member would start under a mistyped name, but the others would refuse its certificate."""
+    """Raises EmbedError if a member's new host name does not resolve.
+
+    The member would start under a mistyped name, but the others would refuse its certificate.
+    """
     try:
         socket.getaddrinfo(host, None)
     except (OSError, UnicodeError):

@@ -1,4 +1,4 @@
-"""The class that a program uses."""
+"""`EmbeddedEtcd`, with which a program starts its member and gets a client for it."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
             etcd.client.put("greeting", "hello")
 
     With `async with`, `client` is an `AsyncClient`. A type checker learns which from `as`, or from
-    `EmbeddedEtcd[Client](...)`. Processes that give the same folder share one member.
+    `EmbeddedEtcd[Client](...)`. Processes that give the same directory share one member.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
         secret: str | bytes | None = None,
         listen: str | None = None,
     ) -> None:
-        """Takes the folder for the data, which is created if it is missing. Starts nothing yet.
+        """Takes the directory for the data, which is created if it is missing. Starts nothing yet.
 
         For a cluster, give all three: `members` has `host:port` for the name of each instance, `name` is this
         one's, and `secret` comes from `new_secret`. Without them the member is alone, and opens no port.
@@ -132,14 +132,14 @@ class EmbeddedEtcd(Generic[AnyClient]):
         if system.IS_WINDOWS:
             raise EmbedError(f"EmbeddedEtcd {system.NOT_ON_WINDOWS}")
         if self._use is not None:
-            raise RuntimeError("this EmbeddedEtcd is in use already: make another for the same folder")
+            raise RuntimeError("this EmbeddedEtcd is in use already: make another for the same directory")
         directory = self._directory
         try:
             self._use = _Use(directory, self._with_certificates())
         except OSError as error:
             raise EmbedError(
-                f"cannot run a member in {directory.root} ({error}): choose a folder on a local disk to which "
-                "this user may write"
+                f"cannot run a member in {directory.root} ({error}): choose a directory on a local disk to "
+                "which this user may write"
             ) from error
         self._client = kind([directory.socket_url])._with(endpoints=self._use)
 
@@ -157,7 +157,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
 
 
 class _Use(Endpoints):
-    """The client's way to the member. A fork becomes a user of the member with its first request."""
+    """The client's endpoint, which also keeps the member running. A fork joins in with its first request."""
 
     def __init__(self, directory: MemberDirectory, settings: EmbedSettings) -> None:
         """Waits until the member has started. Raises EmbedError, OSError."""

@@ -1,4 +1,4 @@
-"""What runs the program need not be a plain Python: it may be a server such as uWSGI, or be frozen."""
+"""Finds a Python to run the member with. The program itself may run in uWSGI, or be frozen."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _UWSGI_HOOKS = {"py-call-uwsgi-fork-hooks", "py-call-fork-hooks"}
 
 
 def check_host() -> None:
-    """Raises EmbedError if this process cannot look after a member."""
+    """Raises EmbedError if this process cannot start and supervise a member."""
     _find_python()
     uwsgi = sys.modules.get("uwsgi")
     if uwsgi is None or not hasattr(uwsgi, "masterpid") or not _UWSGI_HOOKS.isdisjoint(uwsgi.opt):
@@ -30,7 +30,7 @@ def check_host() -> None:
 def member_command(statement: str, *arguments: str) -> list[str]:
     """Returns the command that imports the module `member`, and runs a statement. Raises EmbedError."""
     python, statement = _find_python(), f"from miniraft.embed import member; {statement}"
-    if _is_frozen():  # its modules are in no folder, so that Python needs a miniraft of its own
+    if _is_frozen():  # its modules are in no directory, so that Python needs a miniraft of its own
         return [python, "-P", "-c", statement, *arguments]
     return [python, *python_command(statement, *arguments)[1:]]
 

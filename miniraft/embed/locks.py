@@ -20,14 +20,14 @@ class FileLock:
     """One holder's lock on a file. It never waits. Methods raise OSError."""
 
     def __init__(self, path: Path, descriptor: int | None = None) -> None:
-        """`descriptor`: of the lock, if it was handed over."""
+        """`descriptor` is the open lock file, if a parent process has handed the lock over."""
         self._path = path
         self._descriptor = descriptor
         self._file = None if descriptor is None else os.fstat(descriptor)
 
     @property
     def is_held(self) -> bool:
-        """False also once the file has been deleted, because the others then lock a new one."""
+        """Whether this holds the lock. False once the file is deleted, because others then lock a new one."""
         if self._file is None or not self._is_open():
             return False
         try:
@@ -36,7 +36,7 @@ class FileLock:
             return False
 
     def take(self, *, shared: bool = False) -> bool:
-        """Returns whether the lock is held now."""
+        """Tries to take the lock, without waiting. Returns whether it is held now."""
         import fcntl  # Windows has none, and is to get an explanation instead of an ImportError
 
         if self.is_held:
@@ -61,7 +61,7 @@ class FileLock:
         return True
 
     def release(self) -> None:
-        """Does nothing if it is not held. A copy in another process keeps the lock."""
+        """Releases the lock, if it is held. A copy of its descriptor in another process keeps it locked."""
         with _no_fork:
             descriptor = self._descriptor if self._is_open() else None
             self._descriptor = None
@@ -70,7 +70,7 @@ class FileLock:
                 os.close(descriptor)
 
     def _is_open(self) -> bool:
-        """A daemon closes all descriptors, and the number may be that of another file by now."""
+        """Whether the descriptor still refers to the lock file. A daemon may have closed and reused it."""
         if self._descriptor is None or self._file is None:
             return False
         try:

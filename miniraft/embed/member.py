@@ -40,7 +40,7 @@ _FOR_THE_PROGRAM = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT
 
 
 def main() -> None:
-    """Takes the folder, the descriptor of its member.lock, and the release of the process that starts it."""
+    """Runs the member. `sys.argv` has its directory, member.lock's descriptor, and the parent's release."""
     gc.disable()  # until the member has started, as in the command `miniraft`
     directory, descriptor = MemberDirectory(sys.argv[1]), int(sys.argv[2])
     os.set_inheritable(descriptor, False)
@@ -54,10 +54,10 @@ def main() -> None:
     if not _holds_sockets():
         sys.exit(
             f"{directory.root} cannot hold a Unix socket, through which the program reaches its member: "
-            "choose a folder on another file system; in WSL, one in the home folder"
+            "choose a directory on another file system; in WSL, one in the home directory"
         )
     watchman = _Watchman(directory, settings, FileLock(directory.member_lock, descriptor))
-    watchman.end_if_directory_is_lost()  # its thread may look only after the successor's data has been locked
+    watchman.end_if_directory_is_lost()  # its thread's first check could come too late
     threading.Thread(target=watchman.run, daemon=True).start()
     for file, text in zip(directory.tls_files, settings.certificates, strict=False):
         directory.write(file, text)
@@ -72,7 +72,10 @@ def main() -> None:
 
 
 def _holds_sockets() -> bool:
-    """Asks about the working directory. Other faults, such as a full disk, have better messages later."""
+    """Whether the working directory's file system supports Unix sockets.
+
+    Other errors, such as a full disk, are ignored here: they get better messages later.
+    """
     probe = Path("probe.sock")
     try:
         with socket.socket(socket.AF_UNIX) as listener:
@@ -127,14 +130,17 @@ def _cluster_flags(directory: MemberDirectory, settings: EmbedSettings) -> dict[
 
 
 def _free_port() -> int:
-    """Port 0 would not do for a member that listens on all addresses, and advertises its name."""
+    """Returns a TCP port that is free now.
+
+    Port 0 would not do, because the member must advertise the port.
+    """
     with socket.socket() as probe:
         probe.bind(("", 0))
         return int(probe.getsockname()[1])
 
 
 class _LastWords(logging.Handler):
-    """Tells the users why the member has failed."""
+    """A log handler that writes a fatal error to the status file, for the processes that use the member."""
 
     def __init__(self, placement: Embedded) -> None:
         super().__init__(log.LEVELS["fatal"])
@@ -148,7 +154,10 @@ class _LastWords(logging.Handler):
 
 
 class _Watchman:
-    """Runs in a thread, so that even a member that hangs does not outlive its users."""
+    """Ends the member when its last user is gone or its settings change, and rotates its log.
+
+    It runs in a thread, so that even a member that hangs does not outlive its users.
+    """
 
     def __init__(self, directory: MemberDirectory, settings: EmbedSettings, own_lock: FileLock) -> None:
         self._directory = directory
@@ -167,14 +176,14 @@ class _Watchman:
         os._exit(1)
 
     def end_if_directory_is_lost(self) -> None:
-        """Ends the process at once, because a clean stop could write into the folder's successor."""
+        """Exits at once if the directory was deleted or replaced: a clean stop could write to the new one."""
         with contextlib.suppress(OSError):
             if not self._own_lock.is_held:
                 os._exit(1)
 
     def _reason_to_end(self) -> str:
         self.end_if_directory_is_lost()
-        with contextlib.suppress(OSError):  # such as too many open files: the next look decides
+        with contextlib.suppress(OSError):  # such as too many open files: the next check decides
             if self._no_users.take():  # and keeps it, so that a new user waits for the next member
                 return "the last process that used this member is gone"
             settings = self._directory.read_settings()

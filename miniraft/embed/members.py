@@ -1,8 +1,8 @@
-"""The argument `members`: how it is written, and whose counts while the instances differ. No I/O.
+"""Validates the argument `members`, and decides which list applies while the instances differ. No I/O.
 
-A list counts once more than half of the voters run with it. So only one list counts at a time, and a single
-instance that comes back with an earlier one changes nothing. The voters with the list are in it themselves,
-so a majority stays when the others are removed.
+A list is agreed once more than half of the voters run with it. So only one list is agreed at a time, and a
+single instance that comes back with an earlier one changes nothing. The voters with the list are in it
+themselves, so a majority stays when the others are removed.
 """
 
 from __future__ import annotations
@@ -91,6 +91,6 @@ def listening_address(url: str, listen: str) -> tuple[str, int]:
 
 
 def agreed_list(lists: Iterable[str], voter_count: int) -> str:
-    """Returns the list that counts, or "". `lists`: one for each voter that has told its own."""
+    """Returns the member list that a majority of voters runs with, or "". `lists` has one for each voter."""
     counts = Counter(filter(None, lists))
     return next((text for text, count in counts.items() if count >= majority(voter_count)), "")

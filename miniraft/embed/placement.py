@@ -1,4 +1,4 @@
-"""Self-healing for an embedded member: it follows the list that counts, and tells its users what is wrong."""
+"""Self-healing for an embedded member: follows the agreed member list, and reports problems to its users."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _FAILURES = (EtcdError, OSError, DecodeError)
 
 
 class Embedded(SelfHeal):
-    """The placement of an embedded member."""
+    """Decides, as `SelfHeal` does, whether an embedded member bootstraps or joins; also writes its status."""
 
     def __init__(
         self, config: ServerConfig, directory: MemberDirectory, settings: EmbedSettings, release: str
@@ -64,7 +64,7 @@ class Embedded(SelfHeal):
         self._reporting: asyncio.Future[None] | None = None
 
     def report(self, phase: Phase, text: str) -> None:
-        """Tells the users how far the member has come, and why it does not serve."""
+        """Writes the member's phase, and why it does not serve, to the status file that its users read."""
         status = self._status._replace(phase=phase, trouble=text, can_lose=-1, missing="")
         if (node := self._node) is not None and not node.member.is_learner:
             can_lose, missing = self._count_voters()
@@ -106,7 +106,7 @@ class Embedded(SelfHeal):
             self._node, self._is_serving = None, False
 
     async def wait_before_serving(self, node: Node) -> None:
-        """A sole voter that expects others waits for one: its writes would have no copy."""
+        """Also waits for a second voter if others are expected: a sole voter's writes have no copy."""
         await super().wait_before_serving(node)
         while self._others and len(node.member.raft.config.voters) == 1 and not node.stopped.done():
             await node.next_events(_REPORT_SECONDS)
@@ -121,7 +121,7 @@ class Embedded(SelfHeal):
                 raise BootstrapError(reason)
             self._note_started()
 
-    # The list that counts -----------------------------------------------------------------------
+    # The agreed list ----------------------------------------------------------------------------
     async def _read_desired(self) -> DesiredMembers | None:
         node = self._node
         if node is None or not node.service.leads:
@@ -138,7 +138,7 @@ class Embedded(SelfHeal):
         return DesiredMembers(addresses_to_keep(members))
 
     async def _answers_at(self, member: MemberInfo, urls: tuple[str, ...]) -> bool:
-        """A member moves only to where it answers, because a mistyped address would cut it off."""
+        """Whether a member answers at `urls`, or has them already. A mistyped address would cut it off."""
         if urls == member.peer_urls:
             return True
         try:
@@ -147,7 +147,10 @@ class Embedded(SelfHeal):
             return False
 
     def _list_of(self, node: Node, member: MemberInfo) -> str:
-        """Returns "" if it is not known. An answer holds as long as the connection, which a restart ends."""
+        """Returns the `members` argument that a member runs with; "" if it is not known.
+
+        An answer is valid as long as the connection to that member lasts, which a restart ends.
+        """
         if member.id == node.member.member_id:
             return self.desired_members
         asked_ms, answer = self._lists.get(member.id, (0, ""))
@@ -181,7 +184,10 @@ class Embedded(SelfHeal):
         return self._count_voters()[0] >= 0
 
     def _count_voters(self) -> tuple[int, str]:
-        """Returns how many can be lost, and the names of the missing; -1 if this member does not serve."""
+        """Returns how many more voters may fail, and the names of the missing ones.
+
+        The number is -1 if this member does not serve.
+        """
         if (node := self._node) is None or not self._is_serving or not node.member.raft.leader:
             return -1, ""
         voters, own = node.member.raft.config.voters, node.member.member_id

@@ -1,4 +1,4 @@
-"""The one line that the instances share: the private key of their certificate authority, in hexadecimal.
+"""The secret that the instances share: the private key of their CA, in hexadecimal.
 
 Each instance issues its own certificate with it. The secret itself stays in the program's memory.
 """
@@ -42,7 +42,10 @@ def new_secret() -> str:
 
 
 def fingerprint(secret: str) -> str:
-    """Returns what tells secrets apart without giving them away. Raises ValueError."""
+    """Returns a hash that tells secrets apart without revealing them.
+
+    Raises ValueError if it is malformed.
+    """
     if not _SECRET.fullmatch(secret):
         raise ValueError(_NOT_A_SECRET)
     return hashlib.sha256(secret.encode()).hexdigest()[:32]

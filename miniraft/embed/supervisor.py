@@ -1,6 +1,6 @@
-"""One process's use of the shared member: keeps it running, and passes its log on.
+"""Keeps the shared member running for one process of the program, and forwards its log to `logging`.
 
-Every user supervises, so none depends on the one that started the member. They agree by the locks in
+Every such process (a user) supervises, so none depends on the one that started it. They share the locks in
 `directory.py` alone.
 
 New settings are on trial until the member has started with them. If it fails, or the process that tries them
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 START_TIMEOUT_SECONDS = 60.0
 _MAX_START_ATTEMPTS = 3  # of a member that ends without saying why
 _WAITING_POLL_SECONDS, _POLL_SECONDS = 0.01, 0.1
-_RESTART_DELAY_SECONDS: dict[str, float] = {Phase.STARTING: 1.0, Phase.FAILED: 5.0}  # after its last word
+_RESTART_DELAY_SECONDS: dict[str, float] = {Phase.STARTING: 1.0, Phase.FAILED: 5.0}  # after its last status
 _LOST_DIRECTORY_SECONDS = 1.0  # for whoever deletes it to finish
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING}
 
@@ -43,12 +43,12 @@ _log.addHandler(logging.NullHandler())  # otherwise warnings would go to stderr
 
 
 class Supervisor:
-    """Belongs to one process; a fork needs its own."""
+    """Starts and restarts the member on behalf of one process. A fork needs its own."""
 
     def __init__(self, directory: MemberDirectory, settings: EmbedSettings) -> None:
         self.problem = ""  # what keeps this process from supervising
         self._directory = directory
-        self._settings = settings  # the last good ones that were seen, in case the folder is lost
+        self._settings = settings  # the last good ones that were seen, in case the directory is lost
         self._process_id = os.getpid()
         self._use = FileLock(directory.users_lock)
         self._release = FileLock(directory.release_lock(RELEASE))
@@ -65,7 +65,10 @@ class Supervisor:
         return Supervisor(self._directory, self._settings)
 
     def enter(self) -> None:
-        """Waits until the member runs with these settings. Raises EmbedError, OSError; `leave` then too."""
+        """Makes sure that the member runs with this process's settings, and waits until it has started.
+
+        Raises EmbedError, OSError; the caller must then still call `leave`.
+        """
         directory, desired = self._directory, self._settings
         check_host()
         try:
@@ -82,11 +85,11 @@ class Supervisor:
             self._entry.release()
 
     def supervise(self) -> None:
-        """Goes on in the background, until `leave`."""
+        """Starts the thread that keeps the member running, until `leave`."""
         self._thread.start()
 
     def leave(self) -> None:
-        """Ends this use. If it was the last, waits until the member has ended."""
+        """Stops using the member. If this process was its last user, waits until it has ended."""
         self._leaving.set()
         if self._thread.is_alive():
             self._thread.join()
@@ -94,7 +97,7 @@ class Supervisor:
         self._release.release()
         self._use.release()
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS + 1
-        with contextlib.suppress(OSError):  # the folder is gone, so the member ends too
+        with contextlib.suppress(OSError):  # the directory is gone, so the member ends too
             while self._is_member_ending() and time.monotonic() < deadline:
                 time.sleep(_WAITING_POLL_SECONDS)
             self._pass_log_on()
@@ -105,7 +108,10 @@ class Supervisor:
         return self._entry.take()
 
     def _try(self, desired: EmbedSettings, last_good: EmbedSettings | None) -> None:
-        """Has the member start with other settings, and with this release. Needs entry.lock."""
+        """Restarts the member with `desired` and this release, and goes back to `last_good` if that fails.
+
+        Needs entry.lock.
+        """
         directory = self._directory
         if last_good is not None and not is_free(directory.member_lock):
             check_address(last_good, desired)
@@ -114,7 +120,7 @@ class Supervisor:
         desired = desired.marked(os.urandom(8).hex(), desired.listen)
         self._settings = desired._replace(last_good=last_good._asdict() if last_good else {})
         try:
-            with contextlib.suppress(FileNotFoundError):  # the folder is gone: `_join` makes it again
+            with contextlib.suppress(FileNotFoundError):  # the directory is gone: `_join` makes it again
                 directory.write_settings(self._settings)
             self._wait_until_started()
             if self._settings.id == desired.id:  # or a process of an earlier release has entered
@@ -130,7 +136,7 @@ class Supervisor:
             self._member.release()
 
     def _wait_until_started(self) -> None:
-        """Starts the member unless it runs."""
+        """Starts the member unless it runs, and waits until it has started with the stored settings."""
         attempts = 0
 
         def has_started() -> bool:
@@ -163,8 +169,10 @@ class Supervisor:
         )
 
     def _join(self) -> EmbedSettings | None:
-        """Counts this process as a user, also in a folder that was deleted. Returns None while the member
-        ends, and otherwise the settings in the folder: so a worker of an earlier deployment undoes nothing.
+        """Registers this process as a user, and recreates the directory if it was deleted.
+
+        Returns the stored settings, so that a worker of an earlier deployment does not bring its own back; or
+        None while the member is ending.
         """
         directory = self._directory
         if not self._use.is_held:
@@ -188,8 +196,8 @@ class Supervisor:
         if attempts == _MAX_START_ATTEMPTS:
             last_words = self._directory.log_file.read_text(errors="replace").strip().rpartition("\n")[2]
             raise EmbedError(
-                f"the member has ended {attempts} times while it started; see {self._directory.log_file}, which "
-                f"ends with: {level_and_text(last_words)[1]}"
+                f"the member has ended {attempts} times while it started; see {self._directory.log_file}, "
+                f"which ends with: {level_and_text(last_words)[1]}"
             )
 
     def _is_member_ending(self) -> bool:
@@ -280,7 +288,7 @@ class Supervisor:
 
 
 def _is_like(recorded: EmbedSettings, desired: EmbedSettings) -> bool:
-    """Whether a process with this release has recorded the same arguments."""
+    """Whether the recorded settings have the same arguments as `desired`, and are from this release."""
     arguments = {
         (settings.name, *settings.members.items(), settings.fingerprint, settings.listen)
         for settings in (recorded, desired)

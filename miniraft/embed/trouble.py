@@ -12,18 +12,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 _FORCE = (
-    f"create the file {FORCE_FILE} in the folder of one instance that has data, and restart that instance"
+    f"create the file {FORCE_FILE} in the directory of one instance that has data, and restart that instance"
 )
-_LOST_MAJORITY = f"If a majority is gone for good, {_FORCE}"
+_LOST_MAJORITY = f"If a majority is permanently lost, {_FORCE}"
 
 
 def listening_argument(listen: str) -> str:
-    """Returns where a program says on which address its member listens. `listen`: the argument, or ""."""
+    """Returns the name of the argument that sets the listening address, for a message."""
     return "listen=" if listen else "members= (behind NAT, in listen=)"
 
 
 def words_for(listen: str) -> Words:
-    """A program has the arguments of a constructor in place of flags."""
+    """Returns the wording for advice that names the arguments of `EmbeddedEtcd` in place of server flags."""
     settings = {
         "--listen-peer-urls": listening_argument(listen),
         "--listen-client-urls": listening_argument(listen),
@@ -33,14 +33,16 @@ def words_for(listen: str) -> Words:
         "--force-new-cluster": f"the file {FORCE_FILE}",
     }
     tasks = {
-        Task.REPLACE_MEMBER: "move its folder away and restart it, and the others add it again by themselves",
-        Task.RECOVER_MAJORITY: f"if a majority is gone for good, {_FORCE}",
+        Task.REPLACE_MEMBER: (
+            "move its directory away and restart it, and the others add it again by themselves"
+        ),
+        Task.RECOVER_MAJORITY: f"if a majority is permanently lost, {_FORCE}",
     }
     return Words(settings, tasks)
 
 
 class History(NamedTuple):
-    """Equal for members that belong together."""
+    """Identifies a cluster's data. It is equal for members that belong together."""
 
     cluster_id: int
     lineage: int = 0  # changed by a restore, and when a member goes on alone
@@ -70,7 +72,7 @@ class Answer(NamedTuple):
 def refusal(own: Own, answers: Sequence[Answer]) -> str:
     """Returns why a member must not start, or "".
 
-    Data vouches for a secret, because the folder has recorded it; and so does a member that accepts it.
+    A secret is taken to be right if the directory has data, which records it, or if any member accepts it.
     """
     if not own.history:
         return _other_secret(answers)
@@ -134,8 +136,8 @@ def _other_cluster(own: Own, answers: Sequence[Answer]) -> str:
     if not others:
         return ""
     return (
-        f"the folder of {own.name} has the data of another cluster than that of {_named(others)}: correct "
-        "the folder or members. To join them and give up this data, move the folder away"
+        f"the directory of {own.name} has the data of another cluster than that of {_named(others)}: correct "
+        "the directory or members. To join them and give up this data, move the directory away"
     )
 
 

@@ -1,4 +1,4 @@
-"""For a process that only visits the member in a folder: it cannot start, restart or keep it."""
+"""Access to a running embedded member for other processes, which do not start it or keep it running."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _POLL_SECONDS = 0.1
 
 
 def connect(folder: str | os.PathLike[str]) -> Client:
-    """Returns a client for the member that a program runs in this folder. Raises EmbedError if none does.
+    """Returns a client for the member that a program runs in this directory. Raises EmbedError if none does.
 
     It is for cron and `manage.py`: it needs no secret, changes no setting, and neither starts nor keeps the
     member. Use it with `with`, or close it.
@@ -29,7 +29,7 @@ def connect(folder: str | os.PathLike[str]) -> Client:
 
 
 def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: float = 0.0) -> int:
-    """Returns how many members the cluster can lose, if the instance in this folder serves.
+    """Returns how many members the cluster can lose, if the instance in this directory serves.
 
     Raises EmbedError, with the reason, if it does not serve or the number is less than `can_lose`, and that
     is still so after `wait` seconds. Each attempt is a read through a majority, of at most two seconds.
@@ -60,19 +60,19 @@ def _check_once(directory: str | os.PathLike[str], can_lose: int) -> int:
 
 
 def find_running(path: str | os.PathLike[str]) -> MemberDirectory:
-    """Returns a folder in which a member runs, or is being restarted. Raises EmbedError."""
+    """Returns a directory in which a member runs, or is being restarted. Raises EmbedError."""
     if system.IS_WINDOWS:
         raise EmbedError(f"an embedded member {system.NOT_ON_WINDOWS}")
     directory = MemberDirectory(path)
     try:
         if not directory.root.exists():
             raise EmbedError(
-                f"{directory.root} does not exist: name the folder that the program gives to EmbeddedEtcd"
+                f"{directory.root} does not exist: name the directory that the program gives to EmbeddedEtcd"
             )
         if not any(
             lock.exists() and not is_free(lock) for lock in (directory.member_lock, directory.users_lock)
         ):
-            raise EmbedError(f"no member runs in {directory.root}: start the program, or name its folder")
+            raise EmbedError(f"no member runs in {directory.root}: start the program, or name its directory")
         directory.link_socket()
     except PermissionError:
         raise EmbedError(f"{directory.private} belongs to another user: run this as that user") from None

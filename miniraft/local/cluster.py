@@ -20,8 +20,9 @@ _ONLY_MINIRAFT = ("--log-format=json", "--allow-partitions")
 
 
 class LocalCluster:
-    """Starts nothing by itself. `layout` and `processes` change as members are added and removed.
+    """A local cluster's layout, and a `Process` for each member. It starts nothing by itself.
 
+    `layout` and `processes` change as members are added and removed.
     `program` is the command that runs a member: miniraft, or any other that takes etcd's flags. `flags` are
     for every member, and override those of the layout.
     """

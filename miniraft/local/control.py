@@ -1,9 +1,9 @@
-"""Controls a program that runs in a folder from another terminal, over a Unix socket.
+"""Controls a program that runs in a directory from another terminal, over a Unix socket.
 
 A request is one JSON line, and so is its reply. Before that, long work sends a line {"step"} for each step.
-The socket is in the folder, which only its owner can access. If the path would be too long for a socket, or
-the file system holds none, as a Windows drive in WSL, it is in a private temporary folder instead. The file
-`control` in the folder has its path.
+The socket is in the directory, which only its owner can access. If the path would be too long for a socket,
+or the file system holds none, as a Windows drive in WSL, it is in a private temporary directory instead. The
+file `control` in the directory has its path.
 """
 
 from __future__ import annotations
@@ -111,8 +111,9 @@ def _address(directory: Path) -> str:
 def send(
     directory: Path, request: dict[str, Any], timeout_seconds: float, report: Callable[[str], object] = str
 ) -> dict[str, Any]:
-    """Sends a request to the program that runs in `directory`, and returns its reply. `report` gets each step.
+    """Sends a request to the program that runs in `directory`, and returns its reply.
 
+    `report` gets each step.
     Raises ClusterError if the request fails, TimeoutError after `timeout_seconds` without a line,
     PermissionError if the program is another user's, and another OSError if none runs there.
     """

@@ -16,7 +16,7 @@ _REMOVE_AFTERWARDS = 'read -r _; for _ in 1 2 3 4 5 6 7 8 9; do rm -rf "$0" && b
 
 
 def start_detached(command: Sequence[str], log_file: Path, directory: Path, lock: int) -> None:
-    """Starts a program in the background, in a folder. It holds the open file `lock` until it ends."""
+    """Starts a program in the background, in a directory. It holds the open file `lock` until it ends."""
     with log_file.open("a") as log:
         process = subprocess.Popen(
             command,
@@ -31,7 +31,7 @@ def start_detached(command: Sequence[str], log_file: Path, directory: Path, lock
 
 
 class ScratchDirectory:
-    """A new folder that exists until `remove` is called or this process ends, even by kill -9."""
+    """A new directory that exists until `remove` is called or this process ends, even by kill -9."""
 
     def __init__(self) -> None:
         self.path = Path(tempfile.mkdtemp(prefix="miniraft-"))
@@ -44,6 +44,6 @@ class ScratchDirectory:
         )
 
     def remove(self) -> None:
-        """Removes the folder and its contents. Further calls do nothing."""
+        """Removes the directory and its contents. Further calls do nothing."""
         if self._remover.returncode is None:
             self._remover.communicate(b"\n")

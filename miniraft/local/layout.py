@@ -1,9 +1,9 @@
-"""The layout of a local cluster: names, ports and folders. It is saved in the cluster's folder.
+"""The layout of a local cluster: names, ports and directories. It is saved in the cluster's directory.
 
 cluster-data/
   cluster.json   this layout, so that the next start runs the same cluster
   lock           locked while the cluster runs
-  certs/         two authorities, and the certificates of members and client
+  certs/         two CAs, and the certificates of members and client
   .bin/          etcdctl and etcdutl, for those who have none
   n1/ n2/ n3/    the members' data
   n1.log ...     the members' logs, with one JSON event per line
@@ -33,7 +33,7 @@ DEFAULT_CLIENT_PORTS = (2379, 22379, 32379, 42379, 52379, 62379, 12379)
 DEFAULT_DIRECTORY = "cluster-data"
 DIRECTORY_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `miniraft cluster env`
 LAYOUT_FILE = "cluster.json"
-FORMAT = 2  # of that file. 1 had no such number, and its members were n1, n2, ... as when it was founded.
+FORMAT = 2  # of that file. 1 had no such number, and its members were n1, n2, ... as at bootstrap.
 UNFINISHED_FILE = f".{LAYOUT_FILE}"
 TOOLS_DIRECTORY = ".bin"
 HOST = "127.0.0.1"
@@ -49,19 +49,19 @@ class MemberLayout(NamedTuple):
 
 
 class WebPort(NamedTuple):
-    """The port of the page, None for no page. `chosen`: whether the user set it."""
+    """The port of the web UI, or None to serve none. `chosen`: whether the user set it."""
 
     port: int | None
     chosen: bool = False
 
 
 class ClusterLayout(NamedTuple):
-    """A cluster's folder, members and scheme."""
+    """A cluster's directory, members and scheme."""
 
     directory: Path  # absolute
     members: tuple[MemberLayout, ...]
     tls: bool
-    has_changed: bool = False  # whether members were added or removed since it was founded
+    has_changed: bool = False  # whether members were added or removed since bootstrap
 
     @property
     def scheme(self) -> str:
@@ -70,7 +70,7 @@ class ClusterLayout(NamedTuple):
 
     @property
     def certificates(self) -> Path:
-        """The folder of certificates."""
+        """The directory of certificates."""
         return self.directory / "certs"
 
     @property
@@ -80,12 +80,12 @@ class ClusterLayout(NamedTuple):
 
     @property
     def page_port(self) -> int:
-        """The default port of the page: one below the client port of n1."""
+        """The default port of the web UI: one below the client port of n1."""
         return self.places()[0].client_port - 1
 
     @property
     def base_port(self) -> int | None:
-        """The --base-port that it was founded with."""
+        """The --base-port that the cluster was created with; None for the default ports."""
         if all(member.client_port == DEFAULT_CLIENT_PORTS[member.number - 1] for member in self.members):
             return None
         return self.members[0].client_port - 2 * (self.members[0].number - 1)
@@ -133,13 +133,13 @@ class ClusterLayout(NamedTuple):
         """Returns the data directory of a member."""
         return self.directory / member.name
 
-    def old_data_directorys(self, member: MemberLayout) -> Iterator[Path]:
-        """Yields the folders for a member's data from before each restore: NAME.old, NAME.old2, and so on."""
+    def old_data_directories(self, member: MemberLayout) -> Iterator[Path]:
+        """Yields the paths for a member's data from before each restore: NAME.old, NAME.old2, and so on."""
         for number in count(1):
             yield self.directory / f"{member.name}.old{number if number > 1 else ''}"
 
-    def existing_old_data_directorys(self, member: MemberLayout) -> list[Path]:
-        """Returns those of `old_data_directorys` that exist. The user may have deleted any of them."""
+    def existing_old_data_directories(self, member: MemberLayout) -> list[Path]:
+        """Returns those of `old_data_directories` that exist. The user may have deleted any of them."""
         first = f"{member.name}.old"
         return [
             path for path in self.directory.glob(f"{first}*") if re.fullmatch(r"\d*", path.name[len(first) :])
@@ -168,7 +168,7 @@ class ClusterLayout(NamedTuple):
             f"--listen-peer-urls={peer}",
             f"--initial-advertise-peer-urls={peer}",
             f"--initial-cluster={initial_cluster or self.initial_cluster}",
-            # After a change, a member without data must not found a cluster of today's members.
+            # After a change, a member without data must not bootstrap a cluster of today's members.
             f"--initial-cluster-state={'existing' if self.has_changed else 'new'}",
             "--initial-cluster-token=miniraft-local",
             "--log-outputs=stderr",
@@ -193,7 +193,7 @@ class ClusterLayout(NamedTuple):
 
 
 def as_typed(directory: Path) -> str:
-    """Returns a folder's path relative to the working directory if it is inside, otherwise unchanged."""
+    """Returns a directory's path relative to the working directory if it is inside, otherwise unchanged."""
     here = Path.cwd()
     return str(directory.relative_to(here)) if directory.is_relative_to(here) else str(directory)
 
@@ -215,7 +215,7 @@ def plan(directory: Path, nodes: int, base_port: int | None, *, tls: bool) -> Cl
 
 
 def load(directory: Path) -> ClusterLayout | None:
-    """Reads the layout in a folder; returns None if there is none. Raises ClusterError."""
+    """Reads the layout in a directory; returns None if there is none. Raises ClusterError."""
     file = directory.absolute() / LAYOUT_FILE
     try:
         document: dict[str, Any] = json.loads(file.read_text())
@@ -240,12 +240,14 @@ def load(directory: Path) -> ClusterLayout | None:
     ports = [port for member in members for port in (member.client_port, member.peer_port)]
     has_numbers = all(0 < member.number <= MAX_NODES for member in members)
     if not ports or not has_numbers or not all(0 < port <= MAX_PORT for port in ports):
-        raise ClusterError(f"{file} is damaged; delete the folder {directory}, or choose another --data-dir")
+        raise ClusterError(
+            f"{file} is damaged; delete the directory {directory}, or choose another --data-dir"
+        )
     return ClusterLayout(directory.absolute(), members, tls, has_changed)
 
 
 def save(layout: ClusterLayout) -> None:
-    """Writes a layout to its folder, atomically. Raises ClusterError."""
+    """Writes a layout to its directory, atomically. Raises ClusterError."""
     document = {
         "format": FORMAT,
         "tls": layout.tls,
@@ -298,7 +300,7 @@ def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable
     data = layout.data_directory(member)
     if not data.exists():
         return
-    old = next(directory for directory in layout.old_data_directorys(member) if not directory.exists())
+    old = next(directory for directory in layout.old_data_directories(member) if not directory.exists())
     report(shlex.join(["mv", as_typed(data), as_typed(old)]))
     try:
         data.rename(old)

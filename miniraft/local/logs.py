@@ -22,7 +22,7 @@ _DETAILS = re.compile(r": |; | \(")  # what follows the message in a remark
 
 
 class Tail:
-    """Begins at the present end of a file, or at its start, and follows it through a rotation.
+    """Follows a file from its current end, or from its start, also across a rotation.
 
     `unfinished` is what has been read of the next line.
     """
@@ -58,7 +58,10 @@ class Remark(NamedTuple):
 
 
 class MemberLog:
-    """Reads the new remarks of a member. `raft_lines` counts those of Raft, which is a sign that it runs."""
+    """Reads the new errors and warnings in a member's log.
+
+    `raft_lines` counts Raft's lines, a sign of life.
+    """
 
     def __init__(self, file: Path) -> None:
         self.raft_lines = 0
@@ -66,7 +69,7 @@ class MemberLog:
         self._quiet_until: dict[str, float] = {}  # by kind of warning
 
     def read(self) -> list[Remark]:
-        """Returns the new problems, and the warnings that have not just been returned."""
+        """Returns the new errors, and the new warnings except recent repeats."""
         remarks = [remark for remark in map(parse_line, self._tail.read()) if remark is not None]
         self.raft_lines += sum(remark.kind == "election" for remark in remarks)
         # Elections are left out, because the member tells them as typed events.

@@ -35,7 +35,7 @@ _NEED_ROOT = (errors.UserNameEmpty.message, errors.PermissionDenied.message)
 
 
 class MemberStanding(NamedTuple):
-    """A member in the cluster's list, and what is known of it."""
+    """A member in the cluster's member list, with its last known status."""
 
     id: int
     name: str
@@ -49,7 +49,7 @@ class MemberStanding(NamedTuple):
 
 
 class Standing(NamedTuple):
-    """The cluster at one moment."""
+    """The cluster's members, leader and cut links at one moment."""
 
     members: tuple[MemberStanding, ...]  # empty until one has answered
     leader: str  # or empty
@@ -64,13 +64,16 @@ class Owner(Protocol):
     etcdctl: str  # the program in the reported lines
 
     def standing(self) -> Standing:
-        """Returns what the members last told."""
+        """Returns the cluster's state, as the members last reported it."""
 
     def states(self) -> dict[str, ProcessState]:
-        """Returns the states of the members that it runs, listed or not, by name."""
+        """Returns the process state of each member that it runs, even if the cluster does not list it."""
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """Returns name and peer URL for a member to add. Without a `text`, one that is `waiting` is first."""
+        """Returns the name and peer URL for a member to add. `text` is the name that the user gave.
+
+        Without one, a member in `waiting` (listed, but not fully joined) is preferred.
+        """
 
     def prepare(self, name: str, peer_url: str) -> None:
         """Makes sure that a member could start, before the cluster is changed."""
@@ -82,7 +85,7 @@ class Owner(Protocol):
         """Returns the state of a member's process, with the reason."""
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:
-        """Ends and forgets a member, if it has one of that name. Its data is set aside or deleted."""
+        """Stops and forgets the member of that name, if there is one. Its data is set aside or deleted."""
 
     async def call(self, name: str, rpc: rpcs.Rpc[Any], request: Message) -> None:
         """Sends a request to a member. Raises RpcFailure."""
@@ -95,7 +98,7 @@ class Owner(Protocol):
 
 
 class Change:
-    """One command. `report` is called with each step, as the line that a user would type for it."""
+    """Carries out one add, remove or replace. `report` gets each step, as the line that a user would type."""
 
     def __init__(self, owner: Owner, report: Callable[[str], None]) -> None:
         self._owner = owner
@@ -256,14 +259,17 @@ class Change:
         await self._remove_from_list(listed)
 
     def _check_is_removed(self, name: str) -> None:
-        """Only a leader's member list shows that; another member may just not know of it yet."""
+        """Raises ClusterError if there is no leader: only a leader's member list proves a removal."""
         if not self._owner.standing().leader:
             raise ClusterError(
                 f"without a leader it is not certain that {name} was removed; restart the others"
             )
 
     async def _hand_over(self, leader: str, others: list[MemberStanding]) -> None:
-        """Spares the cluster an election timeout without a leader. If that fails, it elects one as usual."""
+        """Transfers leadership to the most up-to-date of `others`, to avoid an election timeout.
+
+        Ignores failure.
+        """
         if answering := [member for member in others if member.is_alive]:
             heir = max(answering, key=lambda member: member.applied_index).id
             self._report(f"{self._owner.etcdctl} move-leader {heir:x}")
@@ -306,7 +312,7 @@ class Change:
         return next((member for member in self._members() if peer_url in member.peer_urls), None)
 
     def _runs(self, member: MemberStanding) -> bool:
-        """A process that runs counts before it answers, as it may be waiting for a leader."""
+        """Whether a member is up. A running process counts before it answers: it may await a leader."""
         state = self._owner.states().get(member.name)
         return state is ProcessState.RUNNING if state else member.is_alive
 

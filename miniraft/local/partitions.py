@@ -1,4 +1,4 @@
-"""Partitions a cluster: tells the members at both ends of a link to lose its messages. Does no I/O."""
+"""Partitions a cluster: tells the members at both ends of a link to drop its messages. Does no I/O."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def link(one: str, other: str) -> Link:
 
 
 def peers_of(name: str, links: Links) -> set[str]:
-    """Returns the members that one is cut off from."""
+    """Returns the members that `name` is cut off from."""
     return {one if other == name else other for one, other in links if name in (one, other)}
 
 
@@ -44,9 +44,10 @@ def between(groups: Sequence[Collection[str]], members: Collection[str]) -> Link
 
 
 class Cutter:
-    """A member forgets its cuts when it stops, and a paused one cannot be told. Both are told when back.
+    """Tells members which of their links are cut, and tells stopped or paused ones when they are back.
 
-    Until then, the other ends cut their links. `behind` has the members that are still to be told.
+    A member forgets its cuts when it stops, and a paused one cannot be told. Until it is back, the other ends
+    cut its links. `behind` has the members that are still to be told.
     """
 
     def __init__(self, tell: Tell) -> None:
@@ -56,7 +57,7 @@ class Cutter:
     async def cut(
         self, links: Links, before: Links, able: Collection[str], away: Collection[str], *, stays: bool = True
     ) -> set[str]:
-        """Cuts these links and mends all others; returns the members that were told. Raises ClusterError.
+        """Cuts these links and heals all others; returns the members that were told. Raises ClusterError.
 
         `able` are the members that can be told now, `away` those that do not answer. `stays`: whether the
         caller will still run when they are back.

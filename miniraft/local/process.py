@@ -179,7 +179,7 @@ class Process:
         self._change(ProcessState.RUNNING, now)
 
     def _end(self, state: ProcessState, number: signal.Signals) -> bool:
-        """Returns whether there was a process to end, and not only a start to call off."""
+        """Signals the process to end, or cancels a scheduled start. Returns whether a signal was sent."""
         self._delay_seconds = 0.0
         if self.state.is_scheduled:
             self._change(state)

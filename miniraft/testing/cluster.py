@@ -66,7 +66,7 @@ _CUT = Rpc("/miniraft.peer.Peer/Cut", _cut_response, repeatable=True, needs_lead
 
 
 class _Opinion(NamedTuple):
-    """Whom a member takes for the leader."""
+    """A member's id, and the leader and term that it reports."""
 
     member_id: int
     leader_id: int
@@ -170,7 +170,7 @@ class EtcdCluster:
 
     @property
     def cacert(self) -> Path:
-        """The authority that signed the members' certificates, with `tls`."""
+        """The certificate of the CA that signed the members' certificates, with `tls`."""
         return client_certificate(self._layout.certificates).cacert
 
     @property
@@ -350,7 +350,7 @@ class EtcdCluster:
         return {}
 
     def _opinion(self, name: str) -> _Opinion | None:
-        """Returns None if the member does not respond or is still starting."""
+        """Asks a member for its leader and term. Returns None if it does not respond or is still starting."""
         from miniraft.pb.rpc_pb2 import StatusRequest
 
         opinion = None
@@ -418,7 +418,7 @@ class EtcdCluster:
 
 
 def _command_of(program: str | Path | Sequence[str]) -> tuple[str, ...]:
-    """Raises ServerError if there is no such program."""
+    """Returns the command for `program`, with an absolute path. Raises ServerError if there is none."""
     first, *rest = map(str, [program] if isinstance(program, str | os.PathLike) else program or [""])
     if (found := shutil.which(first)) is None:
         raise ServerError(f"program={first!r}: there is no such program; give the path of an etcd, or none")
@@ -426,7 +426,10 @@ def _command_of(program: str | Path | Sequence[str]) -> tuple[str, ...]:
 
 
 def _delete_everything(client: Client, names: list[str]) -> None:
-    """Raises EtcdError if authentication is enabled, ServerError if the members differ from `names`."""
+    """Deletes all keys, leases, users, roles and alarms, and compacts the history.
+
+    Raises EtcdError if authentication is enabled, ServerError if the members differ from `names`.
+    """
     if sorted(member.name for member in client.cluster.members()) != names:
         raise ServerError("members were added or removed")
     for lease in client.leases.list():

@@ -40,7 +40,7 @@ def read_flags(*flags: str) -> ServerConfig:
 class Etcd:
     """A single-member cluster on 127.0.0.1, on free ports that stay the same until it is closed.
 
-    `flags` are etcd flags (`--max-txn-ops=5`). The data is in `folder`, or in a temporary folder that
+    `flags` are etcd flags (`--max-txn-ops=5`). The data is in `folder`, or in a temporary directory that
     `close` removes. Writes are synced only with `durable`, because test data need not survive a power loss.
     As a context manager, the server is started on entry and closed on exit.
     """
@@ -79,7 +79,7 @@ class Etcd:
 
     @property
     def url(self) -> str:
-        """Such as `http://127.0.0.1:40333`. Raises ServerError before the first start."""
+        """The client URL, such as `http://127.0.0.1:40333`. Raises ServerError before the first start."""
         if self._client_url == _ANY_PORT:
             raise ServerError("the server has no port before its first start; call start()")
         return self._client_url
@@ -150,7 +150,7 @@ class Etcd:
         self.start()
 
     def close(self) -> None:
-        """Stops the server permanently and removes the temporary folder."""
+        """Stops the server permanently and removes the temporary directory."""
         self._close_client()
         self.stop()
         self._is_closed = True

@@ -1,4 +1,4 @@
-"""The flags that give a member its name, folder and addresses, for miniraft and etcd alike."""
+"""The flags that give a member its name, directory and addresses, for miniraft and etcd alike."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ def member_flags(
     listen_peer_url: str = "",
     cluster: Mapping[str, str] | None = None,
 ) -> list[str]:
-    """`cluster` has the first members' peer URLs by name. `listen_peer_url` is for one behind a relay."""
+    """Returns the flags for a member's name, data directory and URLs.
+
+    `cluster` has the initial members' peer URLs by name. `listen_peer_url` is for a member behind a relay.
+    """
     flags = [
         f"--name={name}",
         f"--data-dir={data}",

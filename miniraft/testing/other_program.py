@@ -1,4 +1,4 @@
-"""What the fixtures are made of with `pytest --etcd-program`."""
+"""The classes behind the pytest fixtures when `--etcd-program` names another etcd."""
 
 from __future__ import annotations
 

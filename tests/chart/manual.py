@@ -36,7 +36,7 @@ def follow(release, command):
 
 
 def follow_manual(release, words, page=HELM, **placeholders):
-    """Runs the block of the page that has these words, and returns the output."""
+    """Runs the block of the manual that has these words, and returns the output."""
     text = block(page, words)
     for name, value in placeholders.items():
         text = text.replace(name, shlex.quote(str(value)))

@@ -61,7 +61,7 @@ class Node:
         return done.stdout
 
     def volume(self, claim, namespace=None):
-        """Returns the folder of a claim, once it has one."""
+        """Returns the directory of a claim, once it has one."""
         namespace = namespace or self._namespace
         name = namespace.until(lambda: namespace.get("pvc", claim)["spec"].get("volumeName"), "a volume")
         return f"{self._directory}/{name}"

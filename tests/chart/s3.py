@@ -1,4 +1,4 @@
-"""This machine's SeaweedFS in a pod, with a certificate from a private authority."""
+"""This machine's SeaweedFS in a pod, with a certificate from a private CA."""
 
 import shutil
 from pathlib import Path

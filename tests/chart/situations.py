@@ -73,7 +73,7 @@ def like(release, name, **values):
 
 
 def break_member(release, node, pod):
-    """Keeps a member from starting, whatever the values. Returns the function that mends it."""
+    """Keeps a member from starting, whatever the values. Returns the function that fixes it."""
     data = f"{node.volume(f'data-{pod}')}/data"
     node.run("chmod", "0", data)
     release.signal(pod, "KILL")

@@ -1,4 +1,4 @@
-"""The program of the chart's restore job, on folders."""
+"""The program of the chart's restore job, on directories."""
 
 import os
 import subprocess

@@ -107,13 +107,13 @@ def test_the_last_error_names_every_member_and_its_failure():
 @pytest.mark.parametrize(("full", "tried"), [("abc", "abc"), ("ac", "abca"), ("b", "abcab")])
 def test_a_write_goes_past_members_whose_disk_is_full(full, tried):
     """The others are down."""
-    no_room = RpcFailure(Code.RESOURCE_EXHAUSTED, f"{errors.OUT_OF_SPACE}wal: No space left on device")
+    no_space = RpcFailure(Code.RESOURCE_EXHAUSTED, f"{errors.OUT_OF_SPACE}wal: No space left on device")
     endpoints, attempts = retry(repeatable=False)
     for name in tried[:-1]:
         assert endpoints.current == name
-        assert attempts.failed(no_room if name in full else unavailable(sent=False), name, 0.0)[0] is REPEAT
+        assert attempts.failed(no_space if name in full else unavailable(sent=False), name, 0.0)[0] is REPEAT
     with pytest.raises(NoSpaceError, match="No space left on device"):
-        attempts.failed(no_room, endpoints.current, 0.0)
+        attempts.failed(no_space, endpoints.current, 0.0)
 
 
 def test_concurrent_failures_switch_the_endpoint_only_once():

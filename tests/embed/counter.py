@@ -1,6 +1,6 @@
-"""A worker that counts under a lock: python -m tests.embed.counter FOLDER NAME MEMBERS, and $SECRET.
+"""A worker that counts under a lock: python -m tests.embed.counter DIR NAME MEMBERS, and $SECRET.
 
-It notes each outcome in FOLDER/notes. Files in FOLDER tell it to hold the GIL, or to stop counting.
+It notes each outcome in DIR/notes. Files in DIR tell it to hold the GIL, or to stop counting.
 """
 
 import contextlib

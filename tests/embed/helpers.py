@@ -22,7 +22,7 @@ def addresses(names):
 
 
 def processes_in(directory):
-    """Returns the ids of the processes that work in a folder or below it, as a member does."""
+    """Returns the ids of the processes that work in a directory or below it, as a member does."""
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # it has ended
@@ -66,7 +66,7 @@ def copy_as_release(directory, release):
 
 
 def started_releases(directory):
-    """Returns the release of each member that has started in a folder, in order."""
+    """Returns the release of each member that has started in a directory, in order."""
     return re.findall(r'"miniraft-version": ?"(.*?)"', MemberDirectory(directory).log_file.read_text())
 
 

@@ -118,7 +118,7 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     shutil.rmtree(tmp_path / "a")
     instances.start("a", "abd")
     assert instances.client("a").get("k").text == "v"
-    instances.expect_refusal("d", "abd", "another cluster than that of a .* move the folder away")
+    instances.expect_refusal("d", "abd", "another cluster than that of a .* move the directory away")
 
 
 def check_that_only_the_secret_gives_access(instances, directory):
@@ -140,12 +140,12 @@ def check_that_only_the_secret_gives_access(instances, directory):
 
 
 def check_that_mistakes_are_refused(instances, directory):
-    with EmbeddedEtcd(directory / "other") as other:  # a folder without data would give way to any cluster
+    with EmbeddedEtcd(directory / "other") as other:  # a directory without data would give way to any cluster
         other.client.within(PATIENCE_SECONDS).put("k", "v")
     newcomer = functools.partial(instances.expect_refusal, "d", "abcd")
     newcomer("secret differs from that of a .*: give all instances the same", secret=new_secret())
-    newcomer("another cluster than that of a .*: correct the folder", folder=directory / "other")
-    for words, mistake in {  # which the folder alone reveals
+    newcomer("another cluster than that of a .*: correct the directory", folder=directory / "other")
+    for words, mistake in {  # which the directory alone reveals
         "which has another secret: correct the secret": instances.make("a", "abc", secret=new_secret()),
         "has the data of a, .*: correct the name 'b'": instances.make("b", "abc", folder=directory / "a"),
         "give name=, members= and secret= as before": EmbeddedEtcd(directory / "a"),

@@ -162,7 +162,7 @@ def answers(b, c):
         (EMPTY, "stranger", "empty", ""),
         (WITH_DATA, "stranger", "stranger", ""),
         (WITH_DATA, "other led", "silent", "another cluster than that of b (b:1)"),
-        (WITH_DATA, "forced", "silent", "move the folder away"),
+        (WITH_DATA, "forced", "silent", "move the directory away"),
         (WITH_DATA, "other led", "ours", ""),
         (WITH_DATA, "other", "silent", ""),
     ],

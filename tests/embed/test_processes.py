@@ -171,11 +171,11 @@ def test_a_port_in_use_is_an_error_with_the_remedy(tmp_path):
 
 def test_a_directory_that_cannot_be_made_is_an_error_with_the_remedy(tmp_path):
     (tmp_path / "file").touch()
-    with pytest.raises(EmbedError, match="choose a folder on a local disk"):
+    with pytest.raises(EmbedError, match="choose a directory on a local disk"):
         EmbeddedEtcd(tmp_path / "file").start()
 
 
 def test_a_private_directory_that_leads_elsewhere_is_refused(tmp_path):
     (tmp_path / "embed").symlink_to(tmp_path)
-    with pytest.raises(EmbedError, match="is not a folder of this user"):
+    with pytest.raises(EmbedError, match="is not a directory of this user"):
         EmbeddedEtcd(tmp_path).start()

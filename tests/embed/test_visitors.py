@@ -1,4 +1,4 @@
-"""The ways to a running member that need only its folder."""
+"""The ways to a running member that need only its directory."""
 
 import shutil
 import subprocess
@@ -19,7 +19,7 @@ pytestmark = needs_linux("finds processes in /proc")
 
 @pytest.mark.parametrize("visit", [connect, check_ready])
 def test_a_visitor_starts_and_writes_nothing(tmp_path, visit):
-    with pytest.raises(EmbedError, match="does not exist: name the folder"):
+    with pytest.raises(EmbedError, match="does not exist: name the directory"):
         visit(tmp_path / "data")
     with pytest.raises(EmbedError, match=r"no member runs in .*: start the program"):
         visit(tmp_path)

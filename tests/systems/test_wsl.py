@@ -48,7 +48,7 @@ socket.socket.bind = bind
 def test_an_embedded_member_says_that_its_directory_holds_no_socket(tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text(WITHOUT_SOCKETS)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    with pytest.raises(EmbedError, match="choose a folder on another"), EmbeddedEtcd(tmp_path / "data"):
+    with pytest.raises(EmbedError, match="choose a directory on another"), EmbeddedEtcd(tmp_path / "data"):
         pass
 
 

@@ -211,7 +211,7 @@ def test_the_real_etcd_is_killed_paused_restarted_and_reset(version, tls):
     with EtcdCluster(program=real_binary("etcd", old=version == "3.4"), tls=tls) as cluster:
         client = cluster.client.within(PATIENCE_SECONDS)
         assert client.maintenance.status().version.startswith(version)
-        assert "miniraft" not in cluster.log("n1").replace("miniraft-", "")  # but for folder and token
+        assert "miniraft" not in cluster.log("n1").replace("miniraft-", "")  # but for directory and token
         client.put("k", "v")
         first = cluster.wait_for_leader()
         cluster.kill(first)

@@ -1,4 +1,4 @@
-"""`miniraft backup`, to a folder and to S3."""
+"""`miniraft backup`, to a directory and to S3."""
 
 import hashlib
 import json

@@ -273,7 +273,7 @@ def test_on_a_terminal_it_asks(operator, tmp_path):
 @pytest.mark.programs
 @pytest.mark.parametrize(("program", "shell"), [("miniraft", "zsh"), ("etcd", "bash"), ("etcd-3.4", "zsh")])
 def test_with_tls_and_a_user_who_may_use_only_a_prefix(tmp_path, ca, program, shell):
-    """The printed revert is typed in another folder, where the relative path of a variable is wrong."""
+    """The printed revert is typed in another directory, where the relative path of a variable is wrong."""
     require(shutil.which(shell) is not None, shell, f"install {shell}")
     name = b"=it's $x\xff*/"
     issued = ca.issue("undo")

@@ -23,7 +23,10 @@ class Roots(NamedTuple):
 
 
 def find_roots(client: Client) -> Roots:
-    """Looks at the folders below `/`, and at a `registry/` in them. Raises what the client raises."""
+    """Returns the prefixes that hold Kubernetes objects. Raises the client's errors.
+
+    It searches the top-level folders (key prefixes), and a `registry/` in each.
+    """
     roots = Roots([], [])
 
     def first_value(start: bytes) -> bytes | None:

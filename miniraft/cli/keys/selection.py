@@ -45,7 +45,7 @@ class Selection(NamedTuple):
 
     @property
     def keys(self) -> Keys:
-        """The range that has them all."""
+        """The key range that covers all chosen keys."""
         if self.further_roots:
             roots = (self.name, *self.further_roots)
             return Keys(min(roots), max(prefix(root).end for root in roots))
@@ -53,7 +53,7 @@ class Selection(NamedTuple):
 
     @property
     def where(self) -> Callable[[bytes], bool] | None:
-        """Which keys of that range are chosen, if not all."""
+        """A filter for the chosen keys within `keys`; None if all are chosen."""
         if not self.namespace:
             return None
         roots = (self.name, *self.further_roots)
@@ -65,7 +65,7 @@ class Selection(NamedTuple):
         return kubernetes.namespace_key(self.namespace, self.name) if self.namespace else None
 
     def words(self, command: str, *flags: str) -> list[str]:
-        """Returns a command for the same keys."""
+        """Returns the words of a command line that runs `command` on the same keys."""
         name = [] if self.namespace and not self.is_root_given else [to_text(self.name)]
         choice = []
         if self.namespace:
@@ -85,7 +85,7 @@ class Selection(NamedTuple):
 
 
 def select(call: Invocation) -> Selection:
-    """Returns what the arguments choose. Raises CommandError (exit 128)."""
+    """Returns the keys that the command line's arguments and flags choose. Raises CommandError (exit 128)."""
     command = call.context.command.name
     if "namespace" in call.given:
         namespace = call.flags["namespace"]
@@ -109,7 +109,10 @@ def select(call: Invocation) -> Selection:
 
 
 def with_roots(call: Invocation, selection: Selection, client: Client) -> Selection:
-    """Completes the choice of a namespace by the roots that the keys show. Raises CommandError."""
+    """Returns a namespace's selection with the Kubernetes key prefixes that the cluster really uses.
+
+    Any other selection is returned unchanged. Raises CommandError.
+    """
     if not selection.namespace:
         return selection
     main, further = find_roots(client)
@@ -170,12 +173,12 @@ def write_json_list(call: Invocation, head: dict[str, Any], name: str, items: It
 
 
 def key_fields(name: bytes) -> dict[str, Any]:
-    """Returns a key exactly, and for reading."""
+    """Returns the JSON fields for a key: its exact bytes, and a readable text."""
     return {"key": name, "key_text": _text(name)}
 
 
 def value_fields(name: bytes, value: bytes, *, show_secrets: bool) -> dict[str, Any]:
-    """Returns a value, unless it is hidden, and what is known about it."""
+    """Returns the JSON fields for a value: the value unless it is hidden, and its Kubernetes metadata."""
     is_hidden = not show_secrets and values.is_secret(name, value)
     fields: dict[str, Any] = {"hidden": True} if is_hidden else {"value": value}
     if encrypted := kubernetes.read_encrypted(value):

@@ -131,7 +131,10 @@ def _flatten(item: Any, path: str, *, hides: bool, depth: int = 0) -> Iterator[_
 
 
 def _steps(item: dict[str, Any] | list[Any]) -> Iterator[tuple[str, Any]]:
-    """Names the items of a list by their names if they have any, so that an insertion is one difference."""
+    """Yields the path segment and value of each item in a dict or list.
+
+    List items are labelled by their `name` if all have one, so that an insertion is one difference.
+    """
     if isinstance(item, dict):
         for name, inner in item.items():
             shown = word(kubernetes.encode(name))
@@ -144,7 +147,10 @@ def _steps(item: dict[str, Any] | list[Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _compare(before: Sequence[_Line], after: Sequence[_Line]) -> Iterator[str]:
-    """Text gets lines of context. A field needs none, as it has its path."""
+    """Yields the diff of two lists of lines.
+
+    Text gets context lines; a field needs none, as it has its path.
+    """
     same = next((n for n, (a, b) in enumerate(zip(before, after, strict=False)) if a != b), None)
     skipped = max((min(len(before), len(after)) if same is None else same) - _CONTEXT_LINES, 0)
     before, after = before[skipped:], after[skipped:]

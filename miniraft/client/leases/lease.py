@@ -77,7 +77,7 @@ class Lease(Handle[Mode]):
 
     @property
     def remaining(self) -> float:
-        """The seconds for which it will not expire, even without another renewal; 0 if it is lost."""
+        """The seconds for which the lease is certain to last, even without a renewal; 0 if it is lost."""
         return 0.0 if self.lost else max(self._term.ends_at - self._connection.runtime.now(), 0.0)
 
     @property
@@ -138,7 +138,7 @@ class Lease(Handle[Mode]):
             raise
 
     def _enter(self) -> None:
-        """Tells the program that it holds the lease. Raises an EtcdError if it is too late for that."""
+        """Marks the lease as held by the program. Raises EtcdError if it has already ended."""
         self._check_alive()
         self._states.report(Occurrence.ENTER)
 
@@ -205,7 +205,10 @@ class Lease(Handle[Mode]):
         return f"lease {self.id:x}"
 
     async def _confirm(self, connection: Connection) -> None:
-        """Checks what else must be true for a renewal to count, and ends the lease if it is not."""
+        """A hook for subclasses, called after each renewal.
+
+        It may end the lease, so that it is not extended.
+        """
 
     def _release(self) -> bool:
         """Ends the renewals, without waiting for anything. Returns whether the lease has to be revoked."""
@@ -228,7 +231,7 @@ class Lease(Handle[Mode]):
             self._connection.finish_later(self._revoke)
 
     async def _revoke(self, connection: Connection) -> bool:
-        """Returns whether the lease is gone. It is not worth waiting for longer than its TTL."""
+        """Revokes the lease, trying for at most its TTL. Returns whether it is known to be gone."""
         try:
             await connection.limited(self.ttl).call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.id))
         except LeaseExpiredError:

@@ -59,7 +59,7 @@ class _Ticket(Lease[Any]):
         return key(self.key).create_revision == self.created
 
     async def enqueue(self, connection: Connection, value: bytes) -> None:
-        """Puts the key, unless an earlier attempt has, whose response was lost."""
+        """Gets the lease and puts its key into the queue. A retry after a lost response puts it only once."""
         await self._grant(connection)
         self.key = self._name + b"/%x" % (self.id % 2**64)
         put_once = transaction(
@@ -69,9 +69,10 @@ class _Ticket(Lease[Any]):
         self.created = answer.revision if answer else answer.results[0].create_revision
 
     async def wait_until_first(self, connection: Connection, deadline: float) -> bool:
-        """Returns whether it is held by the deadline. Raises LeaseExpiredError if it is lost before.
+        """Waits until this key is the oldest in the queue; returns False if the deadline comes first.
 
-        It waits for the key just before its own to be deleted, so that each deletion wakes only one client.
+        It watches only the key just before its own, so that each deletion wakes only one client. Raises
+        LeaseExpiredError if the ticket is lost meanwhile.
         """
         queue = prefix(self._name + b"/")
         before = get_range(
@@ -118,7 +119,10 @@ class _Ticket(Lease[Any]):
         return found.revision
 
     async def _guard(self, revision: int) -> None:
-        """Watches the key, which existed at `revision`. If that fails, the renewals still check it."""
+        """Ends the ticket as soon as its key is deleted after `revision`.
+
+        If that fails, renewals still check.
+        """
         is_current = True
         with suppress(EtcdError):
             while not await self._over.wait(_GUARD_DELAY_SECONDS) and self._state in RENEWED:
@@ -130,7 +134,7 @@ class _Ticket(Lease[Any]):
                         self._end(Occurrence.KEY_DELETION)
 
     async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float | None) -> bool:
-        """Returns whether a key was seen to be deleted after `revision`.
+        """Waits for the key `name` to be deleted after `revision`; returns whether that was seen.
 
         Returns early if the ticket ends, and after an interruption: a restore removes keys without an event.
         """
@@ -145,7 +149,10 @@ class _Ticket(Lease[Any]):
 
 
 class Place(Handle[Mode]):
-    """A place in the queue. Entering it queues and waits until it is the first; leaving gives it up."""
+    """The base of `Lock` and `Leadership`: a place in the queue of keys.
+
+    Entering it joins the queue and waits until it is first; leaving gives the place up.
+    """
 
     def __init__(
         self, connection: Connection, name: Text, ttl: int, timeout: float | None, value: Text = b""
@@ -218,7 +225,10 @@ class Place(Handle[Mode]):
             raise
 
     async def _queue_up(self, connection: Connection, deadline: float) -> None:
-        """Waits until the place is held. If its ticket is lost before, takes another. Raises TimeoutError."""
+        """Joins the queue and waits until it is first, rejoining if its lease is lost.
+
+        Raises TimeoutError.
+        """
         while True:
             ticket = self._ticket = _Ticket(self._connection, self.name, self._ttl)
             try:

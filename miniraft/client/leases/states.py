@@ -107,12 +107,12 @@ class LeaseStates:
 
     @property
     def reason(self) -> str:
-        """Why it is not held; empty if it is."""
+        """Why the lease is not held; empty if it is."""
         return self._replay()[1]
 
     @property
     def was_lost(self) -> bool:
-        """Whether it is lost, or was before it was released."""
+        """Whether the lease is lost, or was lost before it was released."""
         return any(state is State.LOST for state in accumulate(self._events, _after, initial=State.NEW))
 
     def report(self, event: Occurrence, detail: str = "") -> State:

@@ -1,4 +1,4 @@
-"""Requests that a call must make before it can wait, although its own timeout may be as short as 0."""
+"""Helpers for waits with a very short timeout, even 0, that first have to send requests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ GRACE_SECONDS: Final = 0.8  # how long the requests of a call may go on after it
 async def within(
     connection: Connection, timeout: float | None, work: Callable[[Connection], Coroutine[Any, Any, Result]]
 ) -> Result:
-    """Makes requests that end soon after `timeout` seconds. Raises TimeoutError if that is too soon."""
+    """Runs `work`, whose requests get `timeout` seconds and a short grace. Raises TimeoutError after that."""
     if timeout is None:
         return await work(connection)
     deadline = connection.runtime.now() + timeout
@@ -33,7 +33,7 @@ async def within(
 
 
 class BackgroundRequest(Generic[Result]):
-    """Requests in the background, so that a series of short waits gets their result in the end."""
+    """Runs requests in the background, so that they can complete over a series of short waits."""
 
     def __init__(self, connection: Connection, work: Coroutine[Any, Any, Result], name: str) -> None:
         self.done = connection.flag()  # setting it ends the waits, not the work

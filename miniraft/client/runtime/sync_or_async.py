@@ -118,7 +118,7 @@ class Feed(Handle[Mode], Generic[Mode, Item]):
 
     @sync_or_async
     async def close(self) -> None:
-        """Closes it, also for a thread or task that is waiting for the next item."""
+        """Closes the feed, which also ends the wait of any thread or task for the next item."""
         await self._close()
 
     def __iter__(self: SyncFeed) -> SyncFeed:

@@ -64,7 +64,7 @@ class ThreadEvent:
         _open(self._gates)
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Returns whether the event is set in time. In a child that is forked meanwhile, returns at once."""
+        """Waits for the event; returns whether it is set. In a child forked meanwhile, returns at once."""
         gate = threading.Lock()
         gate.acquire()
         try:

@@ -56,7 +56,7 @@ class AsyncSocketGrpc(ResumableTransport):
     """Transport over the event loop's sockets."""
 
     def __init__(self, tls: TlsFiles[ssl.SSLContext], *, is_viewer: bool = False) -> None:
-        """`is_viewer`: members that are not ready answer too, but serve only the Observer service."""
+        """With `is_viewer`, members that are not ready answer too, but serve only the Observer service."""
         self._tls = tls
         self._is_viewer = is_viewer
         self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
@@ -87,9 +87,10 @@ class AsyncSocketGrpc(ResumableTransport):
             await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
 
     def close_idle(self, silent_since: float) -> None:
-        """Called when a connection has gone silent: what has dropped it has probably dropped these too.
+        """Closes the idle connections that have received nothing since `silent_since`.
 
-        A connection with a watch or another call is kept, because its pings show whether it works.
+        Called when one connection has gone silent: whatever dropped it has probably dropped these too. A
+        connection with a watch or another call is kept, because its pings show whether it works.
         """
         if (loop := running_loop()) and (pool := self._pools.get(loop)):
             for link in [link for links in pool.links.values() for link in links]:
@@ -129,7 +130,10 @@ class AsyncSocketGrpc(ResumableTransport):
         return None
 
     def connect(self, endpoint: str) -> asyncio.Task[ConnectionFailure | None]:
-        """Returns a running attempt. It outlives its calls, so that calls with short timeouts connect too."""
+        """Returns the task that connects to an endpoint, and starts one if none is running.
+
+        The task outlives the calls that wait for it, so that calls with short timeouts connect too.
+        """
         attempts = self._pool().attempts
         if endpoint not in attempts or attempts[endpoint].done():
             attempts[endpoint] = asyncio.create_task(self._attempt(endpoint, self._tls.to(endpoint)))
@@ -242,7 +246,10 @@ class _Link(asyncio.Protocol):
         self.http.max_message_bytes = MAX_WINDOW_BYTES  # `_Call` lets messages exceed the window
 
     async def start(self, connection: socket.socket) -> None:
-        """Waits for the server's first data, so that requests go only to a working server. Raises OSError."""
+        """Starts TLS and HTTP/2 on a socket, and waits for the server's first data. Raises OSError.
+
+        Requests therefore go only to a working server.
+        """
         host = None if self.context is None else getattr(self.context, "server_name", "") or self._host
         keep_from_children(connection)
         try:
@@ -331,7 +338,7 @@ class _Call(GrpcClientCall):
         return None
 
     def _ask_for_more(self) -> None:
-        """The server may go on only while no complete message is waiting."""
+        """Reopens the flow control window, unless a complete message is still waiting to be read."""
         if not self._messages:
             self.consumed(self.unconsumed_bytes)
 

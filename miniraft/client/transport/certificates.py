@@ -35,7 +35,7 @@ class Pem:
 
 
 def to_file(name: str, given: str | bytes | os.PathLike[str] | None) -> File | None:
-    """Tells a path from the content of a file, for the argument `name`. Raises ValueError."""
+    """Returns the argument `name` as a `Pem` if it is PEM content, or else as a path. Raises ValueError."""
     if not given:
         return None
     data = given.encode(errors="replace") if isinstance(given, str) else given
@@ -50,7 +50,7 @@ def to_file(name: str, given: str | bytes | os.PathLike[str] | None) -> File | N
 
 @contextmanager
 def _path(file: File) -> Iterator[str | os.PathLike[str]]:
-    """Python loads certificates with their keys from files only."""
+    """Yields a path for a file or for PEM content: Python loads certificates with keys only from files."""
     from miniraft.certs.contexts import as_file, seekable
 
     with as_file(file.data) if isinstance(file, Pem) else seekable(file) as path:
@@ -104,7 +104,7 @@ class TlsFiles(Generic[Credentials]):
 def make_context(
     cacert: File | None, cert: File | None, key: File | None, *, verify: bool = True, server_name: str = ""
 ) -> ssl.SSLContext:
-    """Makes an SSL context for gRPC. Without `cacert` it trusts the system's authorities.
+    """Makes an SSL context for gRPC. Without `cacert` it trusts the system's CAs.
 
     `server_name` is the name that certificates must have, if not that of the endpoint.
     Raises OSError for files that cannot be read, ValueError for files that are not certificates.
@@ -133,7 +133,7 @@ def make_context(
         if cacert:
             with _path(cacert) as path:
                 context.trust(path)
-        elif verify:  # loading the system's authorities takes 30 ms
+        elif verify:  # loading the system's CAs takes 30 ms
             context.trust(None)
     except ssl.SSLError:
         raise ValueError(f"{cacert} has no certificate in PEM form") from None

@@ -304,7 +304,7 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
     return Cause(f"the TLS handshake failed ({reason})", "Check the member's log for the reason.")
 
 
-# The TLS alerts for a rejected or missing client certificate. "decrypt error": it was signed by an authority
+# The TLS alerts for a rejected or missing client certificate. "decrypt error": it was signed by a CA
 # of the same name with another key; "certificate unknown", "unsupported certificate": it is not for client
 # use.
 _CLIENT_CERTIFICATE_ALERTS = (
@@ -437,7 +437,7 @@ def _health_cause(answer: bytes) -> Cause:
     if answer.split(b" ", 2)[1:2] == [b"404"]:
         return Cause(
             "it speaks HTTP, but does not serve etcd's client API",
-            "Is it the peer port (2380), or that of the web page (2378)? Give a client URL of the member.",
+            "Is it the peer port (2380), or that of the web UI (2378)? Give a client URL of the member.",
         )
     return Cause(
         "it did not answer as etcd does",

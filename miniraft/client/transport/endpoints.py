@@ -134,9 +134,9 @@ def _tunnel(proxy: Proxy, host: str, port: int, timeout: float) -> socket.socket
 
 
 def _connect_directly(host: str, port: int, timeout: float) -> socket.socket:
-    """If a name has several addresses, a refused connection is reported before other errors.
+    """Connects to a host without a proxy. Of the errors at several addresses, it raises a refusal first.
 
-    In a container without IPv6, localhost still has the address ::1, which is unreachable.
+    That is the telling one: in a container without IPv6, localhost still has the unreachable address ::1.
     """
     # A str would be encoded as an internationalized name, with a codec that is slow to import.
     name: Any = host.encode() if host.isascii() else host
@@ -168,7 +168,7 @@ class Endpoints:
         return self.addresses[self._index]
 
     def cause(self) -> str:
-        """Returns what else is known of why requests fail, to be appended to an error. Here: nothing."""
+        """Returns further detail on why requests fail, to append to an error. Empty, except in subclasses."""
         return ""
 
     def failed(self, endpoint: str) -> None:

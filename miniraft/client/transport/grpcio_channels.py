@@ -71,7 +71,10 @@ def check_process() -> None:
 
 
 def _credentials(cacert: File | None, cert: File | None, key: File | None) -> grpc.ChannelCredentials:
-    """Raises OSError or ValueError for bad files, with which gRPC would only fail at every handshake."""
+    """Returns grpcio's credentials for these files.
+
+    Raises OSError or ValueError for bad files, with which gRPC would only fail at every handshake.
+    """
     if cacert or cert or key:
         make_context(cacert, cert, key)
     return grpc.ssl_channel_credentials(*(_read(file) for file in (cacert, key, cert)))
@@ -192,7 +195,10 @@ class Grpcio:
         return channel
 
     def _diagnosis(self, endpoint: str, channel: grpc.aio.Channel) -> asyncio.Task[Diagnosis]:
-        """Returns the search for why a channel does not connect, which calls that fail together share."""
+        """Returns the task that finds out why a channel does not connect.
+
+        Calls that fail together share it.
+        """
         started_at, task = self._diagnoses.get(endpoint, (-math.inf, None))
         if task is None or (task.done() and clock() >= started_at + DIAGNOSIS_INTERVAL_SECONDS):
             task = self.start(self._diagnose, endpoint, channel)
@@ -240,7 +246,10 @@ class _Stream:
             call.cancel()
 
     async def _send_all(self, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
-        """Fails if the stream has ended; `receive` raises the reason."""
+        """Writes the queued messages to the call.
+
+        Fails if the stream has ended; `receive` raises the reason.
+        """
         while (message := await self._unsent.get()) is not None:
             await call.write(message)
         await call.done_writing()
@@ -272,7 +281,10 @@ class _Stream:
 async def _renew(
     channel: grpc.aio.Channel, request: bytes, timeout: float | None, metadata: Metadata
 ) -> bytes:
-    """Ends its requests only after the answer. Raises grpc.RpcError, RpcFailure."""
+    """Sends one lease renewal and returns the response. Raises grpc.RpcError, RpcFailure.
+
+    The request stream stays open until the response has come: see `RENEWAL_PATH`.
+    """
     is_over = asyncio.Event()
 
     async def requests() -> AsyncIterator[bytes]:

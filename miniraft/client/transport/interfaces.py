@@ -78,7 +78,7 @@ class Stream(Protocol):
 
 
 class LimitedStream:
-    """A stream that can refuse a large message before it is in memory. Not every transport has such."""
+    """A stream that can refuse a large message before it is in memory. Not every transport has them."""
 
     max_message_bytes: int | None = None  # to be set before anything is awaited
 
@@ -120,7 +120,7 @@ class PendingCall(Protocol):
 
 
 class ResumableTransport:
-    """A transport with such calls. Not every transport has them."""
+    """A transport whose calls can be waited for in several steps (`PendingCall`). Not all transports can."""
 
     def begin(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float

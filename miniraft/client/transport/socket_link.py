@@ -32,9 +32,9 @@ class SocketLink:
     def __init__(
         self, connection: socket.socket, pool: Pool, deadline: float, settings: Http2Settings
     ) -> None:
-        """Waits for the server's first data, so that requests are sent only to a working server.
+        """Starts TLS and HTTP/2 on a socket, and waits for the server's first data.
 
-        Raises OSError, which includes TimeoutError.
+        Requests therefore go only to a working server. Raises OSError, which includes TimeoutError.
         """
         self.pool = pool
         self.used_at = 0.0  # when it was opened, or its last call ended
@@ -168,7 +168,7 @@ class SocketLink:
 
 
 def _shut_down(connection: Any) -> None:
-    """Goes past TLS, whose own `shutdown` discards state that another thread is using."""
+    """Shuts down the underlying socket, bypassing TLS, whose `shutdown` discards state still in use."""
     if isinstance(connection, _socket.socket):
         _socket.socket.shutdown(connection, socket.SHUT_RDWR)
     elif hasattr(socket.socket, "shutdown"):  # gevent's
@@ -181,7 +181,10 @@ _owners: set[ref[object]] = set()
 
 
 def _close_when_dropped(owner: object, connection: socket.socket) -> None:
-    """Not by `weakref.finalize`: at exit it walks a registry, which our threads would change meanwhile."""
+    """Closes `connection` when `owner` is garbage collected.
+
+    `weakref.finalize` would not do: at exit it walks a registry, which our threads would change meanwhile.
+    """
     owners = _owners  # the module's names may be gone by then
 
     def close(reference: ref[object]) -> None:
@@ -205,7 +208,10 @@ def keep_from_children(connection: socket.socket) -> None:
 
 
 def _disconnect_all() -> None:
-    """Replaces the descriptors. Closing them would let new files take numbers that a wait is still using."""
+    """Points the descriptors of all connections at a dead socket. Runs in a forked child.
+
+    Closing them instead would let new files take numbers that a wait is still using.
+    """
     connections = [connection for connection in _sockets.values() if connection.fileno() >= 0]
     _sockets.clear()
     if connections:

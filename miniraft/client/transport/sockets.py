@@ -106,7 +106,10 @@ class SocketGrpc(ResumableTransport):
                 link.close()
 
     def close_idle(self, unused_since: float) -> None:
-        """Called when a connection has gone silent: what has dropped it has probably dropped these too."""
+        """Closes the idle connections that were not used since `unused_since`.
+
+        Called when one connection has gone silent: whatever dropped it has probably dropped these too.
+        """
         for pool in self._pools.copy().values():
             for link in pool.idle.copy():
                 if link.used_at <= unused_since:
@@ -192,7 +195,10 @@ class Pool:
 
 
 def _open_socket(endpoint: str, quick_timeout: float, timeout: float) -> socket.socket:
-    """Tries all routes quickly first, so that a silent one hardly delays the next address or the proxy."""
+    """Connects to an endpoint: with `quick_timeout` first, and with `timeout` if that was too short.
+
+    An address that is silent then hardly delays the next address or the proxy.
+    """
     if quick_timeout < timeout:
         try:
             return connect(endpoint, quick_timeout)

@@ -162,10 +162,11 @@ class Changes(Feed[Mode, Event]):
             self._drop_replay()
 
     async def _open_replay(self, connection: Connection) -> _Replay:
-        """A response has up to 1000 revisions, whatever their size, so large ones are refused.
+        """Opens a watch stream from the current position, with a limit on the size of a response.
 
-        Only then are fragments asked for, which etcd is slow to make of many small events. They do not
-        replace the limit: etcd sends events whole if they are ready before it has confirmed their watch.
+        A response has up to 1000 revisions, whatever their size. Fragments are requested only once one was
+        too large, because etcd is slow to make them of many small events. They do not replace the limit: etcd
+        sends events whole if they are ready before it has confirmed their watch.
         """
         stream, endpoint, token = await connection.open(WATCH)
         if isinstance(stream, LimitedStream):
@@ -215,7 +216,7 @@ class Changes(Feed[Mode, Event]):
 
 
 class _Replay:
-    """One stream, which asks its member whether it has sent everything.
+    """One watch stream over past events, which finds out when the member has sent them all.
 
     A progress request is answered once the watch has caught up, and dropped before, so it is repeated. Before
     3.4.31 and 3.5.13 the answer can overtake events. But every etcd serves the watches that are behind in

@@ -30,7 +30,7 @@ async def current_revision(connection: Connection, keys: Keys) -> int:
 
 
 async def oldest_revision(connection: Connection, keys: Keys, first: int, last: int) -> int:
-    """Returns the first revision from `first` to `last` that is not compacted. No request asks for that."""
+    """Returns the first revision from `first` to `last` that is not compacted, by a binary search."""
     tried = first
     while first < last:
         try:
@@ -44,9 +44,9 @@ async def oldest_revision(connection: Connection, keys: Keys, first: int, last: 
 
 
 async def is_partial(connection: Connection) -> bool:
-    """Whether this is `miniraft open` on a piece of a log.
+    """Whether the server is `miniraft open` with a partial history, built from a part of a log.
 
-    It knows only the writes in that piece, and numbers them itself: see `may_have_failed`.
+    It knows only the writes in that part, and numbers them itself: see `may_have_failed`.
     """
     try:
         listed = await connection.call(MEMBER_LIST, pb.MemberListRequest())
@@ -58,12 +58,12 @@ async def is_partial(connection: Connection) -> bool:
 
 
 def may_have_failed(revision: int) -> bool:
-    """Whether the log leaves the outcome of a write open, by its revision in a partial history."""
+    """Whether a write in a partial history may have failed. `miniraft open` gives those an odd revision."""
     return revision % 2 == 1
 
 
 def has_partial_history(client: Part[Sync]) -> bool:
-    """Like `is_partial`. Blocks."""
+    """Whether the server is `miniraft open` with a partial history. The blocking form of `is_partial`."""
     return bool(client._connection.runtime.run(is_partial(client._connection)))
 
 
@@ -95,6 +95,6 @@ class Reader:
         while self._names and self._names[0] in read:
             self._names.popleft()
         fitting = len(page) * _PAGE_BYTES // (1 + sum(len(pair.value) for pair in page))
-        # Pages stay short while most of their keys are not wanted.
+        # Pages stay short while most of their keys were not asked for.
         self._limit = max(1, min(2 * len(read), fitting or self._limit, _MAX_PAGE_KEYS))
         return [pair for pair in page if pair.key in read]

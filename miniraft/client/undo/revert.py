@@ -249,7 +249,10 @@ class Planner:
         return tuple(steps), tuple(expired)
 
     async def _compare_histories(self, now: dict[bytes, KeyValue], then: dict[bytes, KeyValue]) -> None:
-        """Looks for a contradiction. Cluster ids do not tell: a snapshot has none, a restore changes it."""
+        """Raises OtherHistoryError if the source's keys contradict the cluster's, unless that is allowed.
+
+        Cluster ids cannot show this: a snapshot has none, and a restore changes it.
+        """
         if self._to_revision > self._revision:
             self._contradict(f"it has revision {self._to_revision}, but the cluster is at {self._revision}")
         for pair in now.values():
@@ -360,7 +363,10 @@ class _Writer:
         return bool(await self._connection.perform(operation, repeatable=True))
 
     async def _unchanged(self, steps: list[Step], values: dict[bytes, bytes]) -> list[Step]:
-        """Returns the steps whose keys are as in the plan. A key that is right counts as written."""
+        """Returns the steps whose keys have not changed since the plan.
+
+        Of the others, a key that already has the planned value counts as written, and the rest as conflicts.
+        """
         by_key = {step.key: step for step in steps}
         found: dict[bytes, tuple[int, bool]] = {}
         reader = Reader(by_key, 0)

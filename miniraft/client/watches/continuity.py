@@ -30,7 +30,7 @@ _MAX_SEARCHED_KEYS: Final = 10_000  # a member reads every key of a range to fin
 
 
 class Continuity:
-    """The evidence that one watch has of the history that it follows."""
+    """What one watch has seen of the cluster's history, from which a restore can be detected."""
 
     def __init__(self, keys: Keys, *, has_puts: bool) -> None:
         self.cluster_id: int | None = None
@@ -41,7 +41,7 @@ class Continuity:
         self._has_puts = has_puts  # whether the watch receives them
 
     def begin(self, header: pb.ResponseHeader) -> None:
-        """Begins at the revision of a read."""
+        """Starts tracking at the cluster id and revision in the header of a read."""
         self.cluster_id, self.revision = header.cluster_id, header.revision
         self.quiet_from = header.revision + 1
 
@@ -71,7 +71,10 @@ class Continuity:
         raise explain(error, f"the cluster was restored from a backup or replaced: {problem}; {remedy}")
 
     async def _has_same_changes(self, connection: Connection) -> bool:
-        """Compares the last change, and the quiet time after it, as far as they are not compacted."""
+        """Whether the cluster has the last change that the watch saw, and no later put that it missed.
+
+        Compacted revisions are not compared.
+        """
         with suppress(CompactedError):
             if self.last is not None:
                 pair, is_deleted = self.last

@@ -54,7 +54,7 @@ def _revision(number: int, era: _Era) -> Revision:
 
 
 class _WholeContinuity(Continuity):
-    """The evidence of a copy, which can compare every pair."""
+    """Detects a restore for a mirror, which has every pair and so can compare them all."""
 
     def __init__(self, keys: Keys, pairs: dict[bytes, KeyValue]) -> None:
         super().__init__(keys, has_puts=True)
@@ -92,7 +92,7 @@ class Copy:
 
     @property
     def trouble(self) -> str:
-        """Why it is not up to date; empty if it is."""
+        """Why the copy is not up to date; empty if it is."""
         return self._gap or self.watch.trouble
 
     async def load(self, connection: Connection) -> None:

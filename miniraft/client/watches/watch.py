@@ -310,7 +310,10 @@ class Watch(ResumingFeed[Mode, Event]):
         return events
 
     def _continue(self, continuity: Continuity, on_resumed: Callable[[], None]) -> None:
-        """Takes up a history that was just read. Its first stream then counts as one that resumes."""
+        """Makes the watch follow on from a read that was just made.
+
+        Its first stream then counts as resumed.
+        """
         self._continuity, self._on_resumed, self._opened = continuity, on_resumed, True
 
     async def _start(self, connection: Connection) -> None:
@@ -330,7 +333,10 @@ class Watch(ResumingFeed[Mode, Event]):
             self._resumed()
 
     async def _check_history(self, timeout: float) -> None:
-        """Raises RestoredError, RpcFailure, TimeoutError."""
+        """Waits for a background check that the cluster still has the history that the watch has seen.
+
+        Raises RestoredError if it does not; also RpcFailure, TimeoutError.
+        """
         check = self._check
         if check is None or check.is_inherited:
             check = self._check = BackgroundRequest(

@@ -85,7 +85,7 @@ def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
             for member in layout.members:
                 data, made = layout.data_directory(member), _new_data_directory(layout, member)
                 old = next(
-                    directory for directory in layout.old_data_directorys(member) if not directory.exists()
+                    directory for directory in layout.old_data_directories(member) if not directory.exists()
                 )
                 for source, target in ((data, old), (made, data)):
                     if source.exists():  # a member may never have been started

@@ -154,7 +154,7 @@ def _wipe(directory: Path, extensions: Sequence[Extension]) -> None:
         extension.wipe(layout)
     for member in layout.places() if layout.has_changed else layout.members:
         shutil.rmtree(layout.data_directory(member), ignore_errors=True)
-        for old in layout.existing_old_data_directorys(member):
+        for old in layout.existing_old_data_directories(member):
             shutil.rmtree(old, ignore_errors=True)
         layout.log_file(member).unlink(missing_ok=True)
         layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)

@@ -281,7 +281,7 @@ def test_members_that_are_far_apart_get_the_advised_timeouts(start):
     assert patient.status(patient.members[0]).term == term
 
 
-# Room ---------------------------------------------------------------------------------------
+# Quota --------------------------------------------------------------------------------------
 def test_nothing_compacts_shakenfist_127(start):
     patient = start(3, *SMALL)
     with pytest.raises(NoSpaceError):  # noqa: PT012

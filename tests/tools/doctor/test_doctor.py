@@ -252,7 +252,7 @@ def test_a_member_that_lags_although_it_has_a_leader(program, tmp_path):
 
 @contextmanager
 def held_back(patient, behind):
-    """A follower misses a write. Afterwards the network is mended, and the report must become clean."""
+    """A follower misses a write. Afterwards the network is healed, and the report must become clean."""
     other = next(member for member in patient.members if member is not behind)
     caller = b"X-Server-From: %x" % patient.status(behind).member_id  # etcd fetches its messages
     for peer in patient.members:
@@ -456,7 +456,7 @@ def test_hashes_that_differ_and_their_alarm(three):
 # TLS and users ------------------------------------------------------------------------------
 @pytest.fixture(scope="module")
 def secured(program, tmp_path_factory):
-    """Three members with TLS and users, and the folder of their certificates."""
+    """Three members with TLS and users, and the directory of their certificates."""
     directory = tmp_path_factory.mktemp("secured")
     certificates = directory / "my certificates"
     make_certificates(f"--out={certificates}", "--member=n1", "--member=n2", "--member=n3")

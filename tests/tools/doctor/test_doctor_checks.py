@@ -75,7 +75,7 @@ def syncs(quick, slow=0, stalled=0, *, tardy=0):
         (syncs(10**6), syncs(10**6 + 14, 7), {"slow-disk": True}),  # every third
         (syncs(10**6), syncs(10**6, 0, 2), {}),  # a hiccup
         (syncs(100, 5000), syncs(100, 5000), {"slow-disk": True}),  # idle, and slow whenever it was used
-        (syncs(100, 5000), syncs(105, 5000), {"slow-disk": False}),  # mended
+        (syncs(100, 5000), syncs(105, 5000), {"slow-disk": False}),  # fixed
         (syncs(8000, 0, 2000), syncs(8005, 0, 2000), {"slow-disk": True}),  # five quick ones prove nothing
         (syncs(8000, 0, 2000), syncs(8500, 0, 2000), {"disk-stalls": True}),  # nor does a quiet moment
         (syncs(1000, 0, 20), syncs(1010, 0, 20), {"disk-stalls": True}),

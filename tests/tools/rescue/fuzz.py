@@ -2,7 +2,7 @@
 
     python -m tests.tools.rescue.fuzz --seconds 600
 
-The readers are those of `rescue`, `open` and a takeover. In a third of the runs the checksums of etcd's log
+The readers are those of `rescue`, `open` and migration. In a third of the runs the checksums of etcd's log
 are made right again, so that the damage reaches what decodes its entries.
 """
 
@@ -132,7 +132,7 @@ def main():
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
     print(
         f"{len(runs)} runs passed, with damage found in {found}; "
-        f"{time.process_time():.0f} s of processor time, and {peak} MiB of memory"
+        f"{time.process_time():.0f} s of CPU time, and {peak} MiB of memory"
     )
 
 

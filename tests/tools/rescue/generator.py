@@ -5,7 +5,7 @@
 Twenty seeds in a row share one aged cluster. With --compare, etcd is also started on the damaged files, and
 on what `etcdutl snapshot restore --skip-hash-check` makes of them.
 
-With --incidents, each seed draws a cluster's past and its failure instead, and an operator pastes the printed
+With --incidents, each seed picks a cluster's past and its failure instead, and an operator pastes the printed
 commands: see `incidents.py`.
 """
 

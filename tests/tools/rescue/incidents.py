@@ -1,4 +1,4 @@
-"""Draws a cluster's past, its failure and its operator, who then pastes what `miniraft rescue` prints.
+"""Generates a cluster's past, its failure and its operator, who then pastes what `miniraft rescue` prints.
 
 A careful operator keeps a majority that lives. A hasty one always stops every member and restores. A run
 fails unless the cluster serves in the end, with all that an undamaged voter held, and with every acknowledged
@@ -235,7 +235,7 @@ class Incident:
         return report
 
     def _choose_a_history(self, members, copies):
-        """The first member, without its log, founds a cluster again. The operator gives that one up."""
+        """The first member, without its log, bootstraps a cluster again. The operator gives that one up."""
         for member, copied in zip(members, copies, strict=True):
             if re.search(f"{_NO_KEY}|The log ends with entry", str(rescued(copied)[1])):
                 assert member in self.victims

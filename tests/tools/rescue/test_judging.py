@@ -1,4 +1,4 @@
-"""Damage that the generator draws about once in 500 seeds, written down as evidence."""
+"""Damage that the generator produces about once in 500 seeds, written down as evidence."""
 
 import json
 from contextlib import closing
@@ -94,15 +94,15 @@ def member_with(state):
 @pytest.mark.parametrize("damaged_count", [1, 4])
 @pytest.mark.parametrize("is_last_commit", [True, False])
 def test_an_intact_member_wins_over_those_whose_gap_it_fills(tmp_path, damaged_count, is_last_commit):
-    """The hole has the deletion of `gone`, which the sound member has compacted away."""
+    """The gap has the deletion of `gone`, which the intact member has compacted away."""
     kept = [put(4, b"kept"), put(5, b"last")]
     damaged = state_of("", [put(2, b"gone"), *kept], gaps=[(first_place(3), first_place(4))])
     states = [
         replace(damaged, file=f"damaged {n}", is_last_commit=is_last_commit) for n in range(damaged_count)
     ]
-    states.append(state_of("sound", kept, compacted=4))
+    states.append(state_of("intact", kept, compacted=4))
     saved = rescue(Evidence([*map(member_with, states)], [], Log(lambda _: iter(()))), tmp_path).saved
-    assert (saved.listed, saved.doubts, saved.counts["keys"], saved.plan.base.file) == ({}, [], 2, "sound")
+    assert (saved.listed, saved.doubts, saved.counts["keys"], saved.plan.base.file) == ({}, [], 2, "intact")
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_the_log_shows_a_lost_put_from_before_a_gap(is_put_again, is_damaged):
 
 
 def test_failed_writes_do_not_make_older_records_part_of_the_log():
-    """Or a sound record would be doubted for differing from a failed put of its key."""
+    """Or an intact record would be doubted for differing from a failed put of its key."""
     records = [put(5, b"before"), put(6, b"first"), put(7, b"last")]
     log = Log(lambda _: iter(()), runs=[(15, LAST_INDEX + 1)], puts={records[1].mark: 15})
     log.writes.extend(range(15, LAST_INDEX + 1))
@@ -271,7 +271,7 @@ def test_of_two_members_that_lost_their_end_the_one_with_more_is_taken(tmp_path,
     members = [member_with(little), member_with(state_of("much", records[1:], gaps=gaps))]
     saved = rescue(Evidence(members, [], Log(lambda _: iter(()), runs)), tmp_path).saved
     assert saved.plan.base.file == "much"
-    assert saved.counts["keys"] == 8  # the other member fills its first hole
+    assert saved.counts["keys"] == 8  # the other member fills its first gap
 
 
 def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tmp_path):

@@ -66,7 +66,7 @@ def links(facts: Facts) -> Results:
 
 
 def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
-    """Returns the finding for failing links that cannot be blamed on one member.
+    """Returns the `peer-link` finding, which names the members at the ends of the failing links.
 
     etcd's metric follows the last event of either direction, so it does not say which end has the problem.
     """

@@ -50,7 +50,7 @@ def real(program, *words, version="3.5"):
 
 
 def files_in(directory):
-    """Returns the hash of each file below a folder."""
+    """Returns the hash of each file below a directory."""
     return {
         str(path.relative_to(directory)): hashlib.sha1(path.read_bytes()).hexdigest()
         for path in directory.rglob("*")

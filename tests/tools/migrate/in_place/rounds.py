@@ -168,7 +168,7 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="of the first round")
     arguments = parser.parse_args()
     for seed in range(arguments.seed, arguments.seed + arguments.rounds):
-        directory = Path(tempfile.mkdtemp(prefix="takeover-"))
+        directory = Path(tempfile.mkdtemp(prefix="migration-"))
         try:
             print(f"seed {seed}: {run_round(directory, seed)}", flush=True)
         except BaseException:

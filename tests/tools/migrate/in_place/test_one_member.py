@@ -134,7 +134,7 @@ def test_every_kind_of_request_is_kept(member, version, source, tmp_path):
     assert served_by_etcd_from_a_copy(member, version, "root", "first") == before
     original = files_in(member.data / "member")
 
-    for _ in ("takeover", "restart"):
+    for _ in ("migration", "restart"):
         miniraft(member, *CHEAP_PASSWORDS)
         assert Session(member, "root", "first").served() == before
         assert Session(member, "ada", "second")("KV/Range", pb.RangeRequest(key=b"own")).count == 1
@@ -333,7 +333,7 @@ def test_a_part_on_a_disk_of_its_own_is_refused(member, kind, tmp_path):
             part.unlink() if part.is_symlink() else part.rmdir()
             disk.rename(part)
     assert (f"--wal-dir={disk}" if kind == "symbolic link" else "as --wal-dir") in line
-    for _ in ("takeover", "restart"):
+    for _ in ("migration", "restart"):
         assert miniraft(member, f"--wal-dir={disk}").served() == before
         member.kill()
 

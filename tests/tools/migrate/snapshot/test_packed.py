@@ -1,4 +1,4 @@
-"""Backups in archives and folders."""
+"""Backups in archives and directories."""
 
 import bz2
 import gzip
