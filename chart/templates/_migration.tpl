@@ -72,9 +72,9 @@ A container's settings in JSON, by the names of their variables. Takes (list $ C
 {{- end }}
 {{- with $service.spec }}
   {{- $ours := merge (deepCopy ($values.service | default dict)) (dict "type" "ClusterIP" "port" 2379) }}
-  {{- $wanted := dict "type" .type "port" (first .ports).port "loadBalancerSourceRanges" .loadBalancerSourceRanges }}
-  {{- if eq .type "NodePort" }}{{ $_ := set $wanted "nodePort" (first .ports).nodePort }}{{ end }}
-  {{- range $key, $value := $wanted }}
+  {{- $desired := dict "type" .type "port" (first .ports).port "loadBalancerSourceRanges" .loadBalancerSourceRanges }}
+  {{- if eq .type "NodePort" }}{{ $_ := set $desired "nodePort" (first .ports).nodePort }}{{ end }}
+  {{- range $key, $value := $desired }}
     {{- if and $value (ne (toJson $value) (toJson (get $ours $key))) }}
       {{- $steps = append $steps (printf "Set service.%s to %s, as in its Service" $key (toJson $value)) }}
     {{- end }}

@@ -54,16 +54,16 @@ Helm renders the files from z to a, so this refusal also says that the values ha
   {{- $container := first .template.spec.containers }}
   {{- $variables := include "miniraft.settingsOf" (list $ $container) | fromJson }}
   {{- $compared := list $ . $variables (lookup "v1" "Service" $namespace $name) }}
-  {{- $folder := get $variables "ETCD_DATA_DIR" }}
+  {{- $dataDir := get $variables "ETCD_DATA_DIR" }}
   {{- $isInPlace := false }}
   {{- range $container.volumeMounts }}
-    {{- $isInPlace = or $isInPlace (and (eq .name "data") (not .subPath) (eq (clean $folder) (clean (print .mountPath "/data")))) }}
+    {{- $isInPlace = or $isInPlace (and (eq .name "data") (not .subPath) (eq (clean $dataDir) (clean (print .mountPath "/data")))) }}
   {{- end }}
   {{- $hasClaims := false }}
   {{- range .volumeClaimTemplates }}{{ $hasClaims = or $hasClaims (eq .metadata.name "data") }}{{ end }}
   {{- $blockers := include "miniraft.migrationBlockers" $compared | fromJsonArray }}
   {{- if not (and $isInPlace $hasClaims) }}
-    {{- $blockers = append $blockers (printf "its data is not in the folder `data` of claims data-%s-N" $name) }}
+    {{- $blockers = append $blockers (printf "its data is not in the directory `data` of claims data-%s-N" $name) }}
   {{- end }}
   {{- if $blockers }}
     {{- fail (printf "the StatefulSet %s is from another chart, and %s. Nothing was changed. Leave it running, and see \"With a snapshot\" in %s" $name (join ", and " $blockers) $manual) }}

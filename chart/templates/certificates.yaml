@@ -13,10 +13,10 @@ reverse lookup, which may yield the pod's name in any Service that selects it. N
 {{- $hosts = concat $hosts (list (include "miniraft.host" .) (print $name "." $namespace ".svc") (print $name "." $namespace) $name "localhost") }}
 {{- /* With authentication, a common name is the name of a user. */}}
 {{- $member := dict "commonName" "miniraft member" "hosts" (concat $hosts ($tls.extraHosts | default list)) }}
-{{- $wanted := dict "member" $member "client" (dict "commonName" "root" "hosts" list) }}
+{{- $desired := dict "member" $member "client" (dict "commonName" "root" "hosts" list) }}
 
 {{- if $tls.issuerRef }}
-{{- range $kind, $one := $wanted }}
+{{- range $kind, $one := $desired }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -57,7 +57,7 @@ data:
   tls.crt: {{ b64enc $ca.Cert }}
   tls.key: {{ b64enc $ca.Key }}
 
-{{- range $kind, $one := $wanted }}
+{{- range $kind, $one := $desired }}
 {{- /* A certificate is kept for as long as its CA and its hosts are the same. */}}
 {{- $inputs := list $ca.Cert $one | toJson | sha256sum }}
 {{- $old := lookup "v1" "Secret" $namespace (print $name "-" $kind) }}

@@ -11,8 +11,8 @@
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
 {{- $size := $claim.resources.requests.storage }}
 {{- $class := $claim.storageClassName | default "" }}
-{{- $wanted := $.Values.persistence }}
-{{- if or (ne (include "miniraft.bytes" $size) (include "miniraft.bytes" $wanted.size)) (ne $class (include "miniraft.storageClass" $ | trimPrefix "-")) }}
+{{- $desired := $.Values.persistence }}
+{{- if or (ne (include "miniraft.bytes" $size) (include "miniraft.bytes" $desired.size)) (ne $class (include "miniraft.storageClass" $ | trimPrefix "-")) }}
   {{- fail (printf "Kubernetes lets no upgrade change persistence, which is size=%s and storageClass=%q. To use the new values for new volumes, run `%s delete statefulset %s --cascade=orphan`, which stops no pod, and upgrade again. A claim that is Pending stays so until you delete it and its pod" $size $class $kubectl $name) }}
 {{- end }}
 {{- if ne .spec.serviceName (include "miniraft.headlessName" $) }}
