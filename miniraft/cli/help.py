@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.command import Command, Group, command, find, unknown_command
 from miniraft.cli.flags import HELP, SWITCH, Flag
+from miniraft.common.terminal import align_columns
 from miniraft.common.version import RELEASE
 
 if TYPE_CHECKING:
@@ -98,10 +99,7 @@ def _flags(flags: Iterable[Flag]) -> Iterator[tuple[str, str]]:
 
 
 def _aligned(rows: Iterable[tuple[str, str]]) -> Iterator[str]:
-    table = list(rows)
-    width = max((len(left) for left, _ in table), default=0)
-    for left, right in table:
-        yield f"  {left:<{width}}  {right}".rstrip()
+    return (f"  {line}" for line in align_columns([*rows], gap=2))
 
 
 # Shell completion --------------------------------------------------------------------------

@@ -76,7 +76,7 @@ def _parse_timeout(text: str) -> float:
 
 
 def _parse_endpoints(text: str, tls: bool) -> list[str]:
-    """As in etcdctl, the scheme of the first endpoint applies to those without one."""
+    """Parses a list of endpoints. As in etcdctl, the scheme of the first applies to those without one."""
     names = [name.strip() for name in text.split(",") if name.strip()]
     if names and names[0].lower().startswith(("http://", "https://", "unixs:")):
         tls = uses_tls(names[0].lower())

@@ -27,7 +27,7 @@ class HeldPorts:
     """
 
     def __init__(self, count: int) -> None:
-        """Raises OSError if no such range is free."""
+        """Finds and reserves `count` consecutive ports. Raises OSError if no such range is free."""
         random = SystemRandom()  # parallel tests get different ports even if they set the same seed
         for _ in range(_MAX_ATTEMPTS):
             first = random.randrange(_FIRST_PORT, _LAST_PORT - count)

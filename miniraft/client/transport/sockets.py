@@ -67,7 +67,7 @@ class SocketGrpc(ResumableTransport):
         with_diagnosis: bool = False,
         settings: Http2Settings = SETTINGS,
     ) -> None:
-        """A call first waits only a share of the connect timeout, to leave time for other endpoints.
+        """A call first waits only `first_attempt_share` of the connect timeout, to try other endpoints too.
 
         `with_diagnosis`: whether to look for the cause when a member accepts a connection and then closes it.
         """

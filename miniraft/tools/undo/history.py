@@ -309,7 +309,10 @@ class _Findings:
             yield f"  {command_line(call.console, call.options, words)}"
 
     def _earlier_deletions(self, call: Invocation, compact_revision: int) -> Iterator[str]:
-        """A script deletes keys one by one while others write, so the last deletion may be only its end."""
+        """Yields advice on undoing the deletions before the last one, which may belong to the same accident.
+
+        A script deletes keys one by one while others write, so the last deletion may be only its end.
+        """
         missing = [loss for loss in self._missing.values() if loss.began > compact_revision]
         series = _series(missing)
         first = min((loss.began for loss in series), default=self._accident.first)
