@@ -81,7 +81,10 @@ def error_from(code: int, message: str) -> EtcdError:
 
 
 def original_code(code: Code, message: str) -> Code:
-    """Returns the code that belongs to one of etcd's messages. Its gRPC proxy passes them on as UNKNOWN."""
+    """Returns the real code of an etcd error that etcd's gRPC proxy has passed on as UNKNOWN.
+
+    The error is recognised by its message. For any other error, returns `code`.
+    """
     if code is not Code.UNKNOWN or (code, message) in _KNOWN or not message.startswith("etcdserver: "):
         return code
     return next((Code(known) for known, text in _KNOWN if text == message), code)

@@ -344,7 +344,7 @@ def full_path(path: str) -> str:
 
 
 def forward(path: str) -> Callable[[str], object]:
-    """Returns the `__getattr__` for a module that is in the table and still exists, with other contents."""
+    """Returns a module `__getattr__` that finds the names which have moved out of the module `path`."""
 
     def find(name: str) -> object:
         from importlib.util import find_spec

@@ -75,7 +75,10 @@ class ClientApi:
         memory: ResponseMemory | None = None,
         scheduler: Scheduler | None = None,
     ) -> None:
-        """`memory` and `scheduler`: shared with the member's other listeners."""
+        """Sets up the gRPC endpoints, the JSON gateway and the HTTP pages that `options` enable.
+
+        `memory` and `scheduler` are shared with the member's other listeners.
+        """
         options = options or ApiOptions()
         self.context = Context(
             service, operations, options.watch_progress_interval_ms, options.slow_call_ms, memory, scheduler
@@ -132,13 +135,13 @@ class MonitoringApi:
     max_message_bytes = _MAX_PAGE_BODY_BYTES
 
     def __init__(self, service: Service | None, metrics: Metrics) -> None:
-        """`service`: None until `attach`, while the process is still finding its cluster."""
+        """Sets up the monitoring pages. `service` is None while the process is still finding its cluster."""
         self.scheduler: Scheduler | None = None  # set once the member serves clients
         self._metrics = metrics
         self._monitoring = None if service is None else Monitoring(service, metrics)
 
     def attach(self, service: Service) -> None:
-        """Answers for this member from now on."""
+        """Serves the metrics and health checks of `service` from now on, once the member has been created."""
         self._monitoring = Monitoring(service, self._metrics)
 
     def stop(self) -> None:
@@ -208,7 +211,7 @@ class _PageCall(Receiver):
         answer: Callable[[RequestHead, bytes], Coroutine[Any, None, Response]],
         scheduler: Scheduler | None,
     ) -> None:
-        """`headers`: the CORS headers, added to the response."""
+        """Registers as the receiver of the request's body. `headers` are the CORS headers of the response."""
         self._exchange = exchange
         self._headers = headers
         self._answer = answer

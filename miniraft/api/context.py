@@ -164,7 +164,7 @@ class Deadlines:
 
 
 class Context:
-    """See the module's docstring."""
+    """What all calls of one client API share: the member, endpoints, deadlines and waiting calls."""
 
     def __init__(
         self,
@@ -175,8 +175,11 @@ class Context:
         memory: ResponseMemory | None = None,
         scheduler: Scheduler | None = None,
     ) -> None:
-        """`progress_interval_ms`: --watch-progress-notify-interval; `slow_call_ms`:
-        --warning-unary-request-duration; `memory` and `scheduler`: shared with the member's other APIs."""
+        """Creates an endpoint for each operation, and the helpers that their calls share.
+
+        `progress_interval_ms` is --watch-progress-notify-interval, and `slow_call_ms` is
+        --warning-unary-request-duration. `memory` and `scheduler` are shared with the member's other APIs.
+        """
         self.service = service
         self.memory = memory or ResponseMemory(service.host)
         self.scheduler = scheduler or Scheduler(service)
@@ -226,7 +229,7 @@ class Context:
         self._mark_observed()
 
     def count_in(self, tallies: Iterable[Tally]) -> None:
-        """Sets the tallies that count every call from now on."""
+        """Sets the traffic samples (for `miniraft top`) in which every call is counted from now on."""
         self.tallies = tuple(tallies)
         self._mark_observed()
 

@@ -60,7 +60,10 @@ class NewWatches:
         return bool(self._ranges) and self._admitted_by != self._authorization.version
 
     def add(self, key: bytes, range_end: bytes) -> None:
-        """Reports a watch that the member's rules have just admitted. Raises NoLeader after too many."""
+        """Records a watch that this member's own rules have admitted, and starts to confirm it.
+
+        Raises NoLeader if the stream has too many unconfirmed watches.
+        """
         self._held_bytes += _size_bytes(key, range_end)
         if self._held_bytes > _MAX_UNCONFIRMED_BYTES:
             raise NoLeader
@@ -71,7 +74,7 @@ class NewWatches:
             self._task = Task(self._confirm(), self._ended)
 
     def close(self) -> None:
-        """Stops confirming."""
+        """Cancels the task that confirms the new watches."""
         if self._task is not None:
             self._task.cancel()
 

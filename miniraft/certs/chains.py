@@ -77,7 +77,10 @@ def find_chain(
 def _candidates(
     chain: Chain, intermediates: Sequence[x509.Certificate], trusted: Sequence[x509.Certificate]
 ) -> Iterator[Chain]:
-    """Yields the chains whose names fit, also the incomplete ones, so that they count as work."""
+    """Yields `chain` and every extension of it by issuers whose subjects match, without verifying them.
+
+    Incomplete chains are yielded too, so that they count towards the caller's limit on work.
+    """
     yield chain
     if chain[-1] not in trusted:
         for issuer in (*trusted, *intermediates):

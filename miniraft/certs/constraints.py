@@ -81,7 +81,10 @@ def _is_allowed(
 
 
 def _is_in_domain(host: str, domain: str) -> bool:
-    """A domain with a leading dot contains only its subdomains; the empty one contains everything."""
+    """Whether `host` is `domain` or one of its subdomains.
+
+    A domain with a leading dot contains only its subdomains; the empty one contains everything.
+    """
     return not domain or host == domain or host.endswith("." + domain.removeprefix("."))
 
 

@@ -55,7 +55,7 @@ class _Handshake:
         self.finish_handshake()
 
     def finish_handshake(self) -> None:
-        """Makes the checks that OpenSSL has left out."""
+        """Checks name constraints and the server's host name, after OpenSSL has completed the handshake."""
         context = self.context
         if self.first_context.verify_mode != ssl.CERT_NONE:
             _check_constraints(self._sslobj.get_verified_chain() or ())  # public from Python 3.13 on
@@ -86,7 +86,10 @@ class EtcdContext(ssl.SSLContext):
         return super().__new__(cls, protocol)
 
     def __init__(self, _protocol: int, set_up: Callable[[ssl.SSLContext], None]) -> None:
-        """`set_up` gives a context this end's certificate and limits, but no CAs."""
+        """Configures the context to verify as Go does, and calls `set_up` on it.
+
+        `set_up` must give a context this end's certificate and limits, but no CAs.
+        """
         self._set_up = set_up
         self._ca_certificates: list[bytes] | None = None  # in DER; None: the system's
         self._anchored: dict[bytes, ssl.SSLContext] = {}  # by the certificate that each trusts
@@ -144,7 +147,10 @@ class EtcdContext(ssl.SSLContext):
         return connection  # type: ignore[no-any-return]
 
     def context_for(self, presented: list[bytes]) -> ssl.SSLContext:
-        """Returns the context with which OpenSSL verifies a chain. Raises OSError and ValueError."""
+        """Returns the context that is to verify the presented chain. Raises OSError and ValueError.
+
+        That is this one, unless only Go would accept the chain: then one that trusts a certificate of it.
+        """
         from miniraft.certs.anchors import find_anchor
 
         ca_certificates = (
@@ -199,7 +205,10 @@ def certificates_in(pem: bytes) -> list[bytes]:
 
 
 def _trust_for_tls(context: ssl.SSLContext, certificate: bytes) -> None:
-    """Trusts a certificate whatever its extensions say. OpenSSL reads that format from files only."""
+    """Makes a context trust a certificate for TLS, whatever its extensions say.
+
+    That needs the format "TRUSTED CERTIFICATE", which OpenSSL reads only from files.
+    """
     pem = ssl.DER_cert_to_PEM_cert(certificate + _TRUSTED_FOR_TLS).replace(" CERT", " TRUSTED CERT").encode()
     with as_file(pem) as path:
         context.load_verify_locations(path)

@@ -70,7 +70,7 @@ class Words(NamedTuple):
         return "".join(map(self.say_part, text.parts)) if isinstance(text, Advice) else text
 
     def say_part(self, part: Part) -> str:
-        """Returns one part of an `Advice` in these words."""
+        """Renders one part of an `Advice` as text, with this program's names for settings and tasks."""
         if isinstance(part, Cause):
             return ""
         if isinstance(part, Fix):

@@ -36,7 +36,7 @@ class Request(NamedTuple):
         )
 
     def send_on(self, connected: socket.socket, host: str) -> Answer:
-        """Sends the request on a socket, and closes that."""
+        """Sends the request on a connected socket, and returns the answer. Closes the socket."""
         with connected:
             connection = http.client.HTTPConnection(host)
             connection.sock = connected

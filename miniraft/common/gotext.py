@@ -177,7 +177,10 @@ def _magnitude(function: str, text: str, digits: str, base: int) -> int:
 
 
 def _base_from_prefix(digits: str) -> tuple[int, str]:
-    """Go's base 0: a prefix selects the base, a leading zero means octal, `_` may separate digits."""
+    """Returns the base and the bare digits of a number, by the rules of Go's base 0.
+
+    A prefix selects the base, a leading zero means octal, and `_` may separate digits.
+    """
     base = _PREFIXES.get(digits[:2].lower(), 0)
     rest = digits[2:] if base else digits
     if not base:

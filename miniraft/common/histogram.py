@@ -24,7 +24,7 @@ class Histogram:
     __slots__ = ("bounds", "counts", "sum")
 
     def __init__(self, bounds: Sequence[float]) -> None:
-        """`bounds`: the ascending, inclusive upper bounds of the buckets."""
+        """Creates an empty histogram. `bounds` are the ascending, inclusive upper bounds of the buckets."""
         self.bounds = bounds
         self.counts = [0] * (len(bounds) + 1)  # the last bucket has no upper bound
         self.sum = 0.0

@@ -87,7 +87,7 @@ def declare(text: str, members: Sequence[Observed]) -> Loss:
 
 
 def without_destructive_advice(quoted: str) -> str:
-    """Cuts a quoted log line before the sentence with such advice, which may no longer apply.
+    """Cuts a quoted log line off before it recommends a destructive command, which may no longer apply.
 
     This is for what miniraft up to 0.9 wrote. Later releases log a remedy in the field `fix`.
     """

@@ -38,7 +38,7 @@ class AtIntervals:
         self._due = time.monotonic() + first_after_seconds
 
     def __call__(self, done: int, total: int) -> None:
-        """Reports, if it is time to."""
+        """Passes the progress on to `report`, unless the last report was too recent."""
         now = time.monotonic()
         if now >= self._due:
             self._due = now + self._seconds

@@ -104,7 +104,10 @@ def write_synced(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 
 def rename_durably(synced: Path, path: Path) -> None:
-    """Renames a synced file: a power loss leaves all of it, or what `path` was. Raises OSError."""
+    """Renames an already synced file to `path`, and syncs the directory. Raises OSError.
+
+    After a power loss, `path` is either the complete new file or what it was before.
+    """
     synced.replace(path)
     sync_name(path)
 
@@ -211,7 +214,7 @@ def die_of(signal_name: str) -> None:
 
 
 def max_resident_bytes() -> int:
-    """Returns the most memory that this process has had."""
+    """Returns the peak resident memory of this process."""
     import resource
 
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if IS_MACOS else 1024)

@@ -204,7 +204,10 @@ class Turns:
     __slots__ = ("_call_soon", "_waiting")
 
     def __init__(self, call_soon: Callable[[Callable[[], None]], None]) -> None:
-        """`call_soon` schedules a callback behind the events that already wait."""
+        """Starts with no operation waiting.
+
+        `call_soon` schedules a callback behind the events that already wait.
+        """
         self._call_soon = call_soon
         self._waiting: deque[Future[None]] = deque()
 

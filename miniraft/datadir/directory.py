@@ -248,9 +248,9 @@ class DataDirectory:
     def create_log(
         self, metadata: WalMetadata, snapshot: SnapshotMetadata, identity: DirectoryIdentity | None = None
     ) -> WriteAheadLog:
-        """Creates a log that begins after `snapshot`: the last step in making a directory.
+        """Completes a new directory: writes its identity, and creates a log that begins after `snapshot`.
 
-        Without an `identity`, the directory continues the data of an established member that had none.
+        Without an `identity`, a new, established one is generated: for existing data that had none.
         """
         with self._creating():
             self.remove_received()  # of a log that was deleted: it could seem to fit this one
@@ -372,7 +372,7 @@ class DataDirectory:
         self._log("info", "defragmented at start", before_bytes=before_bytes, size_bytes=store.size_bytes())
 
     def received_file(self, metadata: SnapshotMetadata) -> Path:
-        """Returns where another member's keyspace is kept until it replaces this one's."""
+        """Returns the path at which a keyspace received from another member waits to be installed."""
         return self.snapshots / f"received-{metadata.index:016x}-{metadata.term:016x}.db"
 
     def keep_received(self, incoming: Path, metadata: SnapshotMetadata) -> Path:
@@ -386,7 +386,10 @@ class DataDirectory:
         return kept
 
     def install(self, incoming: Path, metadata: SnapshotMetadata, wal: WriteAheadLog) -> None:
-        """Installs a received keyspace in all three steps, while no member is running."""
+        """Installs a received keyspace while no member is running.
+
+        Renames the file durably, appends a snapshot record to the log, then replaces the keyspace file.
+        """
         received = self.keep_received(incoming, metadata)
         wal.append(None, (), metadata)
         wal.sync()

@@ -31,7 +31,9 @@ class FormerData:
         return [self._root / f"{_PREFIX}{number}" for number in self._numbers()]
 
     def set_aside(self, *, keep: bool = True) -> Path | None:
-        """Renames `member` to a new copy and returns that, or deletes it. Atomic, also with a --wal-dir.
+        """Renames `member` to the next `member.removed-N` and returns that path, or deletes it unless `keep`.
+
+        Atomic, also with a --wal-dir. Only the newest MAX_COPIES copies are kept.
 
         The directory must not be open. Raises OSError, DataDirectoryError.
         """
@@ -58,7 +60,10 @@ class FormerData:
         return SPARE_BYTES + 2 * max((file.stat().st_size for file in files if file.exists()), default=0)
 
     def free_disk_space(self, needed_bytes: int) -> list[Path]:
-        """Deletes copies, oldest first, until that much is free; returns them. A --wal-dir needs less."""
+        """Deletes copies, oldest first, until `needed_bytes` are free; returns the deleted paths.
+
+        The disk of a --wal-dir needs at most SPARE_BYTES.
+        """
         deleted = []
         for copy in self.copies():
             is_log_short = self._wal is not None and free_disk_bytes(self._wal) < min(

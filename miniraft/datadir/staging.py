@@ -90,7 +90,10 @@ class Staging:
         self._remove()
 
     def decide(self, set_aside: str) -> None:
-        """Syncs everything that was built, and makes it the directory's data."""
+        """Syncs the new data and makes the deciding rename, after which `finish` will put it in place.
+
+        `set_aside`: the name under which the old `member` is kept; empty if there is none.
+        """
         (self.root / _SET_ASIDE_NAME).write_text(set_aside)
         if set_aside:
             (self.root / _OLD_LOG_NAME).touch()
@@ -118,7 +121,10 @@ class Staging:
         self._remove()
 
     def undo(self) -> None:
-        """Takes back the steps of this process's `decide` and `finish`, last first, unless all were made."""
+        """Reverts this process's `decide` and `finish` after a failure, and removes the staging directories.
+
+        New data that is already in place stays.
+        """
         built = self._built
         if (built / "member").exists() and not self._member.exists():
             name = self._kept_name()
@@ -172,7 +178,10 @@ class Staging:
             kept.rmdir()
 
     def _remove(self) -> None:
-        """Deletes the staging directories. restored.tmp is renamed first, so that no part passes for all."""
+        """Deletes the staging directories.
+
+        restored.tmp is renamed first, so that a crash cannot leave a half-deleted one that looks complete.
+        """
         rmtree(self.root, ignore_errors=True)
         if self._built.exists():
             _rename(self._built, self.root)

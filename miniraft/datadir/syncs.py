@@ -120,7 +120,10 @@ class KernelSync:
     """fdatasync by Linux AIO, one at a time. Invariant: `_done` is set exactly while one is running."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Raises OSError where the system does not support AIO or denies its use."""
+        """Creates an AIO context, and an eventfd on which the event loop learns of finished syncs.
+
+        Raises OSError where the system does not support AIO or denies its use.
+        """
         numbers = _NUMBERS.get(platform.machine()) if system.IS_LINUX and hasattr(os, "eventfd") else None
         if numbers is None:
             raise OSError(errno.ENOSYS, "no asynchronous syncs on this system")

@@ -47,7 +47,7 @@ class RequestHead:
         authority: bytes = b"",
         headers: Headers = (),
     ) -> None:
-        """`target` is the target of the request line, or `:path`."""
+        """Splits `target` (from the request line, or `:path`) into the decoded path and the query."""
         path, _, query = target.partition(b"?")
         self.method = method
         self.path = percent_decode(path).decode("utf-8", "replace")

@@ -103,7 +103,10 @@ class GrpcStream(Http2Stream):
 
     @property
     def incomplete_message(self) -> tuple[int, int]:
-        """The bytes received of an incomplete message, and its size, with its prefix. Zeros without one."""
+        """The received bytes and the full size of the message that is arriving; (0, 0) if there is none.
+
+        Both include the message's prefix.
+        """
         held = self._partial
         if held is None or len(held) < PREFIX_BYTES:
             return 0, 0
@@ -468,7 +471,7 @@ def parse_timeout_ms(value: bytes) -> float:
 
 
 def _write_timeout(timeout_ms: int) -> bytes:
-    """Uses the finest unit with which the number has no more digits than gRPC allows."""
+    """Encodes a `grpc-timeout` value, in the finest unit that keeps it within gRPC's limit on digits."""
     limit = 10**_TIMEOUT_DIGITS
     for unit, unit_ms in ((b"m", 1), (b"S", 1000), (b"M", 60_000)):
         if timeout_ms // unit_ms < limit:

@@ -86,7 +86,9 @@ class Http1Connection(ServerConnection):
         open_exchange: Callable[[Exchange], None],
         on_output: Callable[[Http1Connection], None],
     ) -> None:
-        """`open_exchange` is called with each request once its head is complete, and sets the receiver.
+        """Sets up a connection that waits for its first request.
+
+        `open_exchange` is called with each request once its head is complete, and sets the receiver.
 
         `on_output` is called when there is new output or another change outside of `receive`, possibly during
         `take_output`. The driver then calls `take_output` at the end of the next event loop iteration.

@@ -38,7 +38,10 @@ class Http1Exchange(Exchange):
         self._number = connection.request_count
 
     def accept_body(self) -> None:
-        """Requests the body, because the application has not responded yet."""
+        """Starts to receive the body: sends "100 Continue" if the client waits for it, or ends an empty body.
+
+        Called if the application has not responded to the head alone.
+        """
         if not self._parsed.body_bytes:
             self._connection.deliver_body(b"", ended=True)
         elif self._parsed.awaits_continue:  # RFC 9110, 10.1.1

@@ -49,7 +49,7 @@ class WebSocketExchange(Http1Exchange):
     __slots__ = ("_frames", "_has_request", "_subprotocol")
 
     def __init__(self, connection: Http1Connection, parsed: Http1Head) -> None:
-        """Raises BadRequest for an invalid handshake."""
+        """Parses the handshake, and presents it as a POST request. Raises BadRequest if it is invalid."""
         super().__init__(connection, parsed)
         self._frames = WSConnection(ConnectionType.SERVER)
         self._has_request = False  # the request is complete; further messages are ignored

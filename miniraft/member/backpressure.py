@@ -42,7 +42,7 @@ class Backpressure:
     """Holds back a follower's acknowledgements while its keyspace is too far behind its log."""
 
     def __init__(self, member: Member, committer: Committer, max_unstored_bytes: int = 0) -> None:
-        """`max_unstored_bytes`: 0 for the default."""
+        """Sets by how many bytes the keyspace may lag behind the log; 0 selects the default."""
         self._raft = member.raft
         self._stalls = member.stalls
         self._committer = committer
@@ -52,7 +52,10 @@ class Backpressure:
         self._behind_ticks = 0  # during the running commit
 
     def filter(self, messages: list[Message]) -> list[Message]:
-        """Returns the messages to send now. Call it after each tick and commit too, without messages."""
+        """Returns the messages to send now: holds acknowledgements back, or releases the one that was held.
+
+        Call it after each tick and commit too, with an empty list.
+        """
         if not self._committer.is_committing or self._unstored_bytes() <= self._limit_bytes:
             if self._held is not None:
                 messages = [self._held, *messages]
@@ -69,7 +72,7 @@ class Backpressure:
         return others
 
     def tick(self) -> None:
-        """Raises the limit while a commit lasts, and reports one that lasts too long."""
+        """Increases the allowed lag after each election timeout that a commit lasts, and reports a stall."""
         committer, before = self._committer, self._committed
         self._committed = committer.committed
         unstored_bytes = self._unstored_bytes()

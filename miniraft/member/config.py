@@ -47,7 +47,7 @@ class Limits:
 
     @property
     def effective_max_response_bytes(self) -> int:
-        """The limit in force. By default it allows every range that etcd could answer under this quota."""
+        """The limit on the size of a response. By default it allows any range that fits into the quota."""
         quota_bytes = self.effective_quota_bytes if self.quota_backend_bytes >= 0 else _MAX_MESSAGE_BYTES
         return self.max_response_bytes or min(max(quota_bytes, _MIN_RESPONSE_BYTES), _MAX_MESSAGE_BYTES)
 

@@ -83,7 +83,9 @@ class Member:
         metrics: MemberMetrics | None = None,
         store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
-        """`first_request_id` must be far from every id that was used before: see `ids.first_request_id`.
+        """Assembles a member around its restored Raft state, keyspace and member list.
+
+        `first_request_id` must be far from every id that was used before: see `ids.first_request_id`.
 
         Raises ValueError if the store and Raft have different applied indexes.
         """
@@ -155,7 +157,10 @@ class Member:
                 self.raft.campaign()
 
     def tick(self, now_ms: int) -> None:
-        """Called once per heartbeat interval. Also fails the requests that have timed out."""
+        """Advances time by one heartbeat interval for Raft, requests, leases, tokens and watches.
+
+        Also makes the member's own proposals that are due, and continues a compaction.
+        """
         if self._stopped:
             return
         self.authorization.tokens.advance(now_ms)
@@ -201,7 +206,10 @@ class Member:
         return self.own_proposals.tick(self.raft, self.cluster, self.keyspace.revision, now_ms)
 
     def campaign_if_new(self, connected: Container[int]) -> None:
-        """Starts the first election at once, if neither this member nor these peers know of one."""
+        """Starts a new cluster's first election at once, if this member has the lowest id of a majority.
+
+        `connected`: the peers that count for that majority. Does nothing if there has been an election.
+        """
         if not self._stopped and self.raft.term == FIRST_TERM and not self.recognition.has_met_leader:
             self.raft.campaign_first(connected)
 

@@ -61,7 +61,7 @@ class ReadRequests(Generic[Waiter]):
         retry_ms: int,
         metrics: MemberMetrics | None = None,
     ) -> None:
-        """`metrics`: counts failed and slow rounds."""
+        """Starts without reads. A read fails after `timeout_ms`, and a round is retried after `retry_ms`."""
         self._next_context = next_context
         self._metrics = metrics
         self._slow_until_ms = 0

@@ -49,7 +49,7 @@ class Requests:
     def __init__(
         self, config: MemberConfig, raft: Raft, machine: StateMachine, first_id: int, metrics: MemberMetrics
     ) -> None:
-        """`first_id`: of the first request."""
+        """Creates the parts in which each kind of request waits. Request ids count up from `first_id`."""
         self.replies = Replies()
         self.stalls = Stalls()
         self.timeout_ms = config.request_timeout_ms
@@ -104,7 +104,10 @@ class Requests:
             self.writes.add_change(future, change, now_ms)
 
     def read_index(self, future: Future[None], now_ms: int) -> None:
-        """Answered once the local keyspace is recent enough for a linearizable read. Errors: TimedOut."""
+        """Queues a linearizable read; `future` resolves once the local keyspace is recent enough for it.
+
+        Errors: TimedOut.
+        """
         if self._admit(future, now_ms):
             self._reads.add(future, now_ms)
 
@@ -139,7 +142,10 @@ class Requests:
             self.replies.fail(future, NotPrimaryLessor())
 
     def transfer_leadership(self, future: Future[None], target: int, now_ms: int) -> None:
-        """Answered once `target` is the leader. Errors: NotLeader, BadLeaderTransferee, TransferTimedOut."""
+        """Starts a leadership transfer; `future` resolves once `target` is the leader.
+
+        Errors: NotLeader, BadLeaderTransferee, TransferTimedOut.
+        """
         if self._admit(future, now_ms):
             self.transfers.start(future, target, self._raft, now_ms)
 

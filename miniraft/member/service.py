@@ -68,10 +68,13 @@ class ServiceSettings(NamedTuple):
 
 
 class Service:
-    """See the module's docstring. Every future resolves to the request's result or fails with EtcdError."""
+    """Makes a member's requests awaitable. Each future resolves to a result or fails with EtcdError."""
 
     def __init__(self, member: Member, host: Host, settings: ServiceSettings | None = None) -> None:
-        """Raises ValueError for JWT keys that cannot be used."""
+        """Wraps a member, and sets up authentication and membership changes.
+
+        Raises ValueError for JWT keys that cannot be used.
+        """
         settings = settings or ServiceSettings()
         self.member = member
         self.host = host

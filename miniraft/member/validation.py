@@ -38,7 +38,7 @@ _MAX_FULL_LISTS = 128
 
 # Single requests ------------------------------------------------------------------------------
 def check_range(request: RangeRequest) -> None:
-    """Raises EmptyKey, InvalidSortOption."""
+    """Checks that a Range has a key and valid sort options. Raises EmptyKey, InvalidSortOption."""
     if not request.key:
         raise EmptyKey
     if not has_valid_order(request):
@@ -46,7 +46,10 @@ def check_range(request: RangeRequest) -> None:
 
 
 def check_put(request: PutRequest) -> None:
-    """Raises EmptyKey, ValueProvided, LeaseProvided."""
+    """Checks that a Put has a key, and no value or lease that it also asks to ignore.
+
+    Raises EmptyKey, ValueProvided, LeaseProvided.
+    """
     if not request.key:
         raise EmptyKey
     if request.ignore_value and request.value:
@@ -56,14 +59,14 @@ def check_put(request: PutRequest) -> None:
 
 
 def check_delete_range(request: DeleteRangeRequest) -> None:
-    """Raises EmptyKey."""
+    """Checks that a DeleteRange has a key. Raises EmptyKey."""
     if not request.key:
         raise EmptyKey
 
 
 # Transactions ---------------------------------------------------------------------------------
 def check_txn(request: TxnRequest, max_operations: int, returning: list[Returning] | None = None) -> bool:
-    """Returns whether the transaction may write and therefore has to be replicated.
+    """Validates a transaction; returns whether it may write and therefore has to be replicated.
 
     `max_operations` limits each of the three lists. A nested transaction is limited to what the longest
     list around it leaves. As in etcd, a nested transaction always counts as a write, and all operations are

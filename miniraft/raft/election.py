@@ -140,10 +140,10 @@ def may_campaign(raft: Raft) -> bool:
 
 
 def campaign_first(raft: Raft, connected: Container[int]) -> None:
-    """Starts a new cluster's first election without a timeout, if this member is the one to do so.
+    """Starts a new cluster's first election now, if this member is the lowest id of a connected majority.
 
-    Our addition. That is the lowest id among a connected majority, so that members that start together do not
-    split the votes. If it fails, the normal timeouts apply.
+    Our addition. Only that member skips the timeout, so that members that start together do not split the
+    votes. If it fails, the normal timeouts apply.
     """
     voters = raft.config.voters
     present = [voter for voter in voters if voter == raft.member_id or voter in connected]
@@ -168,13 +168,15 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
 
 
 def handle_timeout_now(raft: Raft, message: TimeoutNow) -> None:
-    """The leader transfers leadership to this member, whose log is complete (thesis 3.10)."""
+    """Campaigns at once, because the leader is transferring leadership to this member (thesis 3.10)."""
     if raft.leader in (NO_MEMBER, message.sender) and raft.recovery is None and may_campaign(raft):
         campaign(raft, transfer=True)
 
 
 def _become_candidate(raft: Raft) -> None:
-    """Figure 2: "On conversion to candidate, start election: increment currentTerm, vote for self,
+    """Starts an election for the next term.
+
+    Figure 2: "On conversion to candidate, start election: increment currentTerm, vote for self,
     reset election timer, send RequestVote RPCs to all other servers".
     """
     raft.term += 1

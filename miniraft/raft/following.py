@@ -150,9 +150,10 @@ def _store(raft: Raft, previous: int, entries: Sequence[Entry]) -> None:
 
 # Heartbeats --------------------------------------------------------------------------------
 def handle_heartbeat(raft: Raft, message: Heartbeat) -> None:
-    """Replies immediately, so that a member with a slow disk is not considered dead.
+    """Follows the heartbeat's sender, advances the commit index, and replies without waiting for the disk.
 
-    If this member lacks an entry that it has acknowledged to this leader, it recovers.
+    So a member with a slow disk is not considered dead. If this member lacks an entry that it has
+    acknowledged to this leader, it starts a recovery instead.
     """
     follow(raft, message.sender)
     log = raft.log
@@ -178,7 +179,9 @@ def _has_forgotten(log: RaftLog, message: Heartbeat) -> bool:
 
 
 def reply_to_stale_leader(raft: Raft, message: Message) -> None:
-    """Figure 2, AppendEntries 1: "Reply false if term < currentTerm".
+    """Answers a leader of an earlier term with the current term.
+
+    Figure 2, AppendEntries 1: "Reply false if term < currentTerm".
 
     This also lets a member rejoin whose term advanced during a partition: the leader steps down when it sees
     the higher term, and the member follows the winner of the next election.

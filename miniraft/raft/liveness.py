@@ -68,7 +68,7 @@ def data_arrives(raft: Raft, sender: int) -> None:
 
 
 def handle_query(raft: Raft, message: ProgressQuery) -> None:
-    """Tells the leader whether it is this member's disk that the leader waits for."""
+    """Answers a ProgressQuery: STORING if entries or a snapshot wait for the disk, otherwise STARVED."""
     if message.sender == raft.leader:
         is_storing = raft.following.installing is not None or raft.durability.written > raft.durability.index
         _report(raft, Reception.STORING if is_storing else Reception.STARVED)

@@ -125,7 +125,10 @@ def handle_append_reply(raft: Raft, message: AppendEntriesReply) -> None:
 
 
 def handle_append_rejection(raft: Raft, message: AppendEntriesRejection) -> None:
-    """Figure 2: "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry"."""
+    """Moves a follower's next index back to where the logs may match, using the hint in its rejection.
+
+    Figure 2: "If AppendEntries fails because of log inconsistency: decrement nextIndex and retry".
+    """
     follower, log = raft.replication.followers[message.sender], raft.log
     if message.previous_index > log.last_index:
         return
@@ -233,7 +236,9 @@ def _send_heartbeats(raft: Raft, receivers: Iterable[Progress]) -> None:
 
 
 def _send_append(raft: Raft, follower: Progress) -> None:
-    """Figure 2: "If last log index >= nextIndex for a follower: send AppendEntries RPC with log
+    """Sends a follower its next entries, or a snapshot if the log no longer has them.
+
+    Figure 2: "If last log index >= nextIndex for a follower: send AppendEntries RPC with log
     entries starting at nextIndex".
     """
     log = raft.log

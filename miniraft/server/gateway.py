@@ -45,7 +45,7 @@ class Gateway:
     """Forwards the connections of one listening address to endpoints."""
 
     def __init__(self, balancer: Balancer, retry_seconds: float) -> None:
-        """`retry_seconds`: the pause before an unavailable endpoint is tried again."""
+        """Uses the endpoints of `balancer`. An unavailable one is tried again after `retry_seconds`."""
         self._balancer = balancer
         self._retry_seconds = retry_seconds
 

@@ -291,7 +291,7 @@ class Node(Host, PeerEvents):
         self.wake()
 
     def _hasten_election(self) -> None:
-        """Skips most of the first timeout after a start, as etcd does, and all of it in a new cluster."""
+        """Skips most of the first election timeout, as etcd does, and all of it in a new cluster."""
         member, now = self.member, time.monotonic()
         if now < self._shorten_until:
             self._shorten_until = now

@@ -103,7 +103,10 @@ class RunningServer:
     def __init__(
         self, flags: ServerConfig, damage: StoreDamaged | None = None, placement: Placement | None = None
     ) -> None:
-        """`damage`: found in the keyspace by an earlier run; the keyspace is replaced first."""
+        """Chooses the placement for these flags, unless one is given. Nothing is started before `prepare`.
+
+        `damage` is what an earlier run found in the keyspace, which is then replaced first.
+        """
         self.placement = placement or _placement_for(flags)
         self._flags = flags
         self._damage = damage
@@ -127,7 +130,11 @@ class RunningServer:
 
     # Start ---------------------------------------------------------------------------------
     async def prepare(self) -> None:
-        """Starts everything, but serves only viewers. Raises StartError after stopping what was started."""
+        """Opens the data directory and the ports, and starts the member. Clients wait until `serve`.
+
+        Only viewers, such as `miniraft view`, are answered. Raises StartError after stopping what was
+        started.
+        """
         try:
             await self.placement.prepare_directory()
             try:

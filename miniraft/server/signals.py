@@ -16,7 +16,10 @@ class StopSignals:
     """Handles both signals on the running event loop."""
 
     def __init__(self, before_stop: Callable[[], Awaitable[None]] | None = None) -> None:
-        """After a signal, `requested` is set once `before_stop` has returned, or at a second signal."""
+        """Installs the handlers for SIGTERM and SIGINT.
+
+        After a signal, `requested` is set once `before_stop` has returned, or at a second signal.
+        """
         self.requested = asyncio.Event()
         self._before_stop = before_stop
         self._delay: asyncio.Future[None] | None = None

@@ -28,7 +28,10 @@ class Client:
         self.flows: defaultdict[FairQueue, Flow] = defaultdict(Flow)
 
     def work_arrived(self, now_ms: int) -> None:
-        """Gives the client early turns if it has paused, which a client that floods the member never does."""
+        """Gives the client its early turns (`fair_queue.py`) again if it was idle before this new work.
+
+        A client that floods the member is never idle, and so gets none.
+        """
         flows, paused_since_ms = self.flows.values(), now_ms - _PAUSE_MS
         if self.waiting_bytes or self.upload_bytes or self.answered_ms > paused_since_ms:
             return

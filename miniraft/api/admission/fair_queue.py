@@ -12,6 +12,8 @@ clock by at most one quantum.
 Beside thousands of busy flows, a fair share is too small even for an occasional request. So a flow that is
 new, or whose client has paused, also gets a few early turns, as in fq_codel. These are free of charge, but
 take at most half of the resource while others wait, so they starve nobody.
+
+A ticket is one piece of waiting work. A flow has the tickets of one client, in one or more FIFO lines.
 """
 
 from __future__ import annotations
@@ -72,13 +74,16 @@ class Ticket(Future[None]):
 
 
 class FairQueue:
-    """See the module's docstring.
+    """A queue of tickets that serves the flow with the lowest tag next, so that flows get equal shares.
 
     Invariants: `length` is the number of tickets in all flows; a flow with tickets is listed.
     """
 
     def __init__(self, quantum: float) -> None:
-        """`quantum`: the cost for which a flow is served at a time, so that its responses share a write."""
+        """Creates an empty queue.
+
+        A flow is served until it has cost `quantum`, so that its responses share one write to the socket.
+        """
         self.length = 0
         self._quantum = quantum
         self._early: deque[Flow] = deque()  # those with early turns
@@ -103,7 +108,10 @@ class FairQueue:
         return ticket
 
     def serve_next(self, serve: Callable[[Ticket], float], has_capacity: Callable[[], bool]) -> None:
-        """Serves the next flow for one quantum. `serve` resolves a ticket and returns what that has cost."""
+        """Serves tickets of the next flow until they have cost one quantum, or `has_capacity` is false.
+
+        `serve` resolves a ticket and returns the cost of its work.
+        """
         flow, is_early = self._take_next()
         cost, lines = 0.0, flow.lines
         line = next(iter(lines))

@@ -70,7 +70,7 @@ class Upload:
 
 
 class RequestMemory:
-    """See the module's docstring.
+    """Counts the memory of a member's requests, and throttles or refuses uploads to keep it bounded.
 
     Invariants: each of `waiting_bytes` and `upload_bytes` is the sum over all clients; in a throttled
     connection, each upload that waits for a message has a grant or is in line.
@@ -79,7 +79,10 @@ class RequestMemory:
     def __init__(
         self, host: Host, limits: AdmissionLimits, monitor: Monitor, schedule_check: Callable[[], None]
     ) -> None:
-        """`schedule_check` has `check` called within a second, and then as long as it `needs_checks`."""
+        """Starts with no memory in use.
+
+        `schedule_check` must arrange for `check` to run within a second, and again while `needs_checks`.
+        """
         self.limit_bytes = limits.request_bytes
         self.waiting_bytes = 0  # of unanswered calls; changed by `Call`
         self.upload_bytes = 0
@@ -101,7 +104,10 @@ class RequestMemory:
 
     @property
     def is_full(self) -> bool:
-        """Whether new calls are refused to the clients that have `share_bytes` waiting."""
+        """Whether unanswered calls have reached their memory limit.
+
+        New calls are then refused to each client that already has `share_bytes` waiting.
+        """
         return self.waiting_bytes >= self._limits.max_waiting_bytes
 
     @property
@@ -239,7 +245,10 @@ class RequestMemory:
 
     # Once a second ----------------------------------------------------------------------------
     def check(self, clients: Sequence[Client], now_ms: int) -> None:
-        """Ends the uploads that have stalled or waited too long, and the throttling once memory is free."""
+        """Refuses uploads that have stalled or waited too long, and ends throttling once memory is free.
+
+        Also recomputes `share_bytes` from the number of busy clients.
+        """
         busy_clients = sum(client.waiting_bytes > 0 for client in clients)
         self.share_bytes = self._limits.max_waiting_bytes // max(2, busy_clients)
         self._refuse_excess()

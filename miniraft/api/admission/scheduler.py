@@ -50,7 +50,7 @@ class Stage(Enum):
 
 
 class Scheduler:
-    """See the module's docstring. One object serves all listeners of a member.
+    """Queues the work of clients in an overload, and serves it fairly. All listeners of a member share one.
 
     Invariants: `open_until` is in the past while work waits for CPU time; `_run` is scheduled while a queue
     can be served; `_check` is scheduled while anything waits.
@@ -120,9 +120,9 @@ class Scheduler:
         return self._cpu.add(client.flows[self._cpu], self._work_arrived(client), stage)
 
     async def wait_to_start(self, client: Client, size_bytes: int = 0) -> None:
-        """Queues a new call. Raises TooManyRequests if its client has too many unanswered ones.
+        """Waits for a new call's turn to start. Raises TooManyRequests if its client has too many waiting.
 
-        `size_bytes`: its memory, which counts while it is queued, unless it counts until it is answered.
+        `size_bytes` counts as request memory during the wait. It is 0 for a call that is counted already.
         """
         memory = self.memory
         if memory.is_full and client.waiting_bytes >= memory.share_bytes:
@@ -180,7 +180,7 @@ class Scheduler:
             self._host.call_later(0, self._run)
 
     def _run(self) -> None:
-        """Serves one step, and the other queues in turn for one slice."""
+        """Runs one step of a long operation, then serves the other queues in turn for one time slice."""
         self._has_had_burst = False
         try:
             if self._steps.length:

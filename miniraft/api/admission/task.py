@@ -30,7 +30,7 @@ class ScheduledTask(Task):
         done: Callable[[Any, BaseException | None], None],
         awaited: Future[Any] | None = None,
     ) -> None:
-        """See Task. Its constructor is inlined here, because nearly every request has a task."""
+        """Starts the coroutine like `Task.__init__`, inlined because nearly every request has a task."""
         self._call = call
         self._coroutine = coroutine
         self._done = done

@@ -3,6 +3,8 @@
 The log is first in, first out, so a write waits for all those before it, on every member. Writes are
 therefore kept out of the log, where they can be ordered fairly or dropped, until there is little ahead of
 them.
+
+A window is a limit on the total cost of such work in progress. Costs are in units of one small put.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class Window:
     __slots__ = ("burst_size", "last_cost", "queue", "size", "timed", "used")
 
     def __init__(self, size: int, burst: int = 0) -> None:
-        """`burst`: how much more may begin while no call waits."""
+        """Creates an empty window for work of total cost `size`, plus `burst` while no call waits."""
         self.burst_size = size + burst
         self.queue = FairQueue(min(_QUANTUM, max(1, size // _QUANTUM)))
         self.size = size
@@ -49,11 +51,11 @@ class Window:
         return self.used < self.size or self.used + self.queue.length * self.last_cost < self.burst_size
 
     def start_timing(self, call: object) -> None:
-        """Times the work that this call is about to add."""
+        """Starts to measure how long this call's work stays in the window."""
         self.timed = call
 
     def stop_timing(self, *, is_complete: bool) -> None:  # noqa: ARG002 (its size is fixed)
-        """Called when the timed call leaves the window."""
+        """Ends the measurement when the timed call leaves the window. A `WriteWindow` then resizes."""
         self.timed = None
 
 
@@ -77,7 +79,10 @@ class WriteWindow(Window):
         clock_ms: Callable[[], int],
         apply_seconds: Callable[[], float],
     ) -> None:
-        """`apply_seconds` returns the total time for which the member has applied entries."""
+        """Creates an empty window of the usual `size`, which may grow to `max_size`.
+
+        `apply_seconds` returns the total time for which the member has applied entries.
+        """
         super().__init__(size, burst)
         self._usual_size = size
         self._max_size = max(size, max_size)

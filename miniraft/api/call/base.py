@@ -129,9 +129,10 @@ class Call(Holder):
             raise
 
     async def require_space(self, cost: Callable[[Request], int], request: Request) -> None:
-        """Raises NoSpace if the request would exceed the quota, after raising the alarm of the same name.
+        """Checks that the request fits the quota; if not, sets the NOSPACE alarm and raises NoSpace.
 
-        `cost` returns the number of bytes that the request counts; it is called only near the quota.
+        If only this member's disk is full, raises RESOURCE_EXHAUSTED without an alarm. `cost` returns the
+        request's size for the quota, and is called only near the quota.
         """
         service = self.route.context.service
         if service.has_space_for(service.member.limits.max_cost_bytes):
@@ -216,7 +217,7 @@ class Call(Holder):
 
     # Implemented by transports with flow control: see `RequestMemory`
     def throttle_connection(self) -> Callable[[], None]:
-        """Lets the client send only the start of each message. Returns the function that ends this."""
+        """Lets the client send only the start of each message. Returns a function to undo that."""
         return lambda: None
 
     def upload_granted(self) -> None:

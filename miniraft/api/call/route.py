@@ -34,7 +34,10 @@ class Route:
         metadata: Mapping[bytes, bytes],
         caller: Caller | None = None,
     ) -> None:
-        """The names in `metadata` are in lower case. Without a `caller`, it counts as a new connection."""
+        """Reads the metadata, whose names are in lower case, and looks up the connection's scheduler client.
+
+        Without a `caller`, the request counts as coming from a new connection.
+        """
         self.context = context
         self.endpoint = endpoint
         self.metadata = metadata

@@ -55,7 +55,7 @@ class Metrics:
         peers: Callable[[], Mapping[int, PeerStatistics]] = dict,
         process: Callable[[], Iterable[Metric]] = tuple,
     ) -> None:
-        """`extensive` (`--metrics=extensive`) adds a latency histogram for each RPC."""
+        """Starts all counters at zero. `extensive` (--metrics=extensive) adds a latency histogram per RPC."""
         self.is_extensive = extensive
         self.storage = StorageMetrics()
         self.peers = peers  # by member id

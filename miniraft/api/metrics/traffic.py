@@ -1,4 +1,7 @@
-"""Counts requests by client and by prefix, for `miniraft top`. Nothing is counted unless a sample runs."""
+"""Counts requests by client and by prefix, for `miniraft top`. Nothing is counted unless a sample runs.
+
+A sample is one call of Observer.Sample, which lasts for a while. Its counts are kept in a `Tally`.
+"""
 
 from __future__ import annotations
 

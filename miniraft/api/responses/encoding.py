@@ -186,7 +186,7 @@ def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[byt
 
 
 def _operation(result: PutResult | RangeResult | DeleteRangeResult) -> bytes:
-    """Returns a result as one of a TxnResponse's `responses`."""
+    """Encodes the result of one operation as an element of `TxnResponse.responses`."""
     header = _nested_header(result.revision)
     if isinstance(result, PutResult):
         tag, response = _RESPONSE_PUT, put_response(header, result)
@@ -207,7 +207,7 @@ def _openings(tag: bytes, size_bytes: int) -> bytes:
 
 
 def _long_operation(result: RangeResult | DeleteRangeResult | TxnResult, pace: Pace) -> Steps[list[bytes]]:
-    """Returns a ResponseOp that may need steps."""
+    """Like `_operation`, in steps and in pieces, for a result that may be large."""
     header = _nested_header(result.revision)
     if isinstance(result, RangeResult):
         return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
@@ -243,7 +243,10 @@ class WatchResponses:
     """
 
     def __init__(self, headers: HeaderWriter, fragment_bytes: int) -> None:
-        """`fragment_bytes`: responses of this size or more are split if the client allows it."""
+        """Starts with an empty cache.
+
+        Responses of `fragment_bytes` or more are split if the client allows it.
+        """
         self._headers = headers
         self._fragment_bytes = fragment_bytes
         self._last: EventsMessage | None = None

@@ -13,6 +13,9 @@ The call that has the turn may grow up to --max-response-bytes (see `reservation
 than the bound is answered too. The bound is exceeded by at most that response and one medium one.
 
 Connections do not report what they have sent: they are polled, so that no path can forget to release memory.
+
+The bound has two parts: the main part, and a small lane that keeps medium responses from waiting behind large
+ones. A claim is the memory that is counted for one call.
 """
 
 from __future__ import annotations
@@ -78,7 +81,7 @@ class Holder:
 
     @property
     def unsent_bytes(self) -> int:
-        """What was written to the connection, and is still queued there."""
+        """The bytes of this call's responses that are still queued in the connection."""
         return 0
 
     @property
@@ -88,7 +91,7 @@ class Holder:
 
     @property
     def waits_for_client(self) -> bool:
-        """Whether that memory is freed only if the client reads."""
+        """Whether `held_bytes` can shrink only if the client reads."""
         return self.unsent_bytes > 0
 
     def meter(self) -> None:
@@ -148,12 +151,12 @@ class Claim:
         return part.used_bytes - (self.size_bytes if self.part is part else 0)
 
     def written(self, now_ms: int) -> None:
-        """Starts the time that the client has for reading."""
+        """Restarts the timer for a client that does not read, and sets how much it must read to reset it."""
         self.read_ms, self.unsent_bytes = now_ms, self.call.unsent_bytes
         self.step_bytes = max(1, self.unsent_bytes // _PARTS)
 
     def poll(self, now_ms: int) -> None:
-        """Updates the size, and notes whether the client has read."""
+        """Updates the claim to the memory that the call holds now, and notes whether its client has read."""
         call = self.call
         self.resize(max(self.reserved_bytes, call.held_bytes))
         if not call.waits_for_client or call.unsent_bytes > self.unsent_bytes:
@@ -163,7 +166,7 @@ class Claim:
 
 
 class ResponseMemory:
-    """See the module's docstring. One object serves all listeners of a member.
+    """Counts the memory of a member's responses, and makes calls wait for it. All listeners share one.
 
     Invariants: a part's `used_bytes` is the sum of its claims; a poll is scheduled while there are claims.
     """
@@ -287,7 +290,7 @@ class ResponseMemory:
             self._host.call_later(0, self._admit)
 
     def _admit(self) -> None:
-        """Resumes the next waiting call of each part that has capacity; only one, as it reads at once."""
+        """Resumes one waiting call of each part that has capacity; only one, as it uses memory at once."""
         self._is_admission_due = False
         main, lane = self._main, self._lane
         if main.line and main.has_capacity and self._turn is None:

@@ -32,7 +32,7 @@ class Opening(bytes):
 
 
 def joined_if_small(pieces: list[bytes]) -> list[bytes]:
-    """Returns complete fields as a single piece if one step can handle it, otherwise unchanged."""
+    """Joins the pieces into one if a single step can handle their size; otherwise returns them unchanged."""
     return [b"".join(pieces)] if sum(map(len, pieces)) <= STEP_KEYS * KEY_BYTES else pieces
 
 
@@ -42,7 +42,7 @@ def is_short(values: Sequence[bytes]) -> bool:
 
 
 def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
-    """Returns a message as a field of another one."""
+    """Wraps the pieces of a message as an embedded field with this tag; returns the field's pieces."""
     if len(message) == 1:
         return [embedded(tag, message[0])]
     opening = Opening(tag + varint(sum(map(len, message))))

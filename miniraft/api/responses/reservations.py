@@ -125,7 +125,7 @@ async def reserve_for_write(
 
 
 def _range_of(request: Returning) -> RangeRequest:
-    """Returns a request for the pairs that are in memory at some time while `request` is served."""
+    """Returns a range request that covers all pairs which serving `request` may hold in memory."""
     if not isinstance(request, RangeRequest):
         return RangeRequest(key=request.key, range_end=getattr(request, "range_end", b""))
     if request.sort_target != _BY_VALUE:

@@ -51,7 +51,10 @@ async def authenticate(call: Call, request: rpc.AuthenticateRequest) -> rpc.Auth
 
 
 async def _check_password(call: Call, name: str, password: str) -> Caller:
-    """Returns the user with the auth revision at which the password was checked."""
+    """Checks a user's password; returns the user with the auth revision at the start of the check.
+
+    Raises AuthNotEnabled, AuthFailed, NoPasswordUser.
+    """
     authorization = call.service.authorization
     if not authorization.enabled:
         raise AuthNotEnabled

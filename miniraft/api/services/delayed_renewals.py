@@ -99,7 +99,7 @@ class DelayedRenewals:
             raise error
 
     def _permitted_ids(self, stream: RenewalStream) -> Iterator[int]:
-        """Yields the leases of a stream's unanswered renewals, up to the one at which it will fail."""
+        """Yields the lease ids of a stream's unanswered renewals, until one is malformed or forbidden."""
         yield from stream.taken
         authorization = self._service.authorization
         caller = _known_caller(stream.call)

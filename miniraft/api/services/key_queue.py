@@ -2,6 +2,8 @@
 
 Locks and elections are based on it: the oldest key holds the lock or is the leader. Each waiter watches only
 the key before its own, so that a deletion wakes up one waiter and not all of them.
+
+A place is the key of one lock holder, waiter or candidate, identified by its name and create revision.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ class KeyQueue:
         self._proposal_header = b""  # identifies the caller; as of the last proposal
 
     async def lease_or_new(self, lease_id: int) -> int:
-        """Returns the client's lease id, or that of a new lease, which will not be renewed, if it is 0."""
+        """Returns `lease_id`; if that is 0, grants a lease that nobody will renew, and returns its id."""
         if lease_id:
             return lease_id
         await self._call.require_user()
@@ -105,7 +107,10 @@ class KeyQueue:
         return Place(key, own.create_revision, result.revision, own.value, first.key == key)
 
     async def set_value(self, key: bytes, create_revision: int, lease_id: int, value: bytes) -> int:
-        """Sets the value of a place; returns the revision. Raises ElectionNotLeader if it is lost."""
+        """Sets the value of a key in the queue; returns the revision of that write.
+
+        Raises ElectionNotLeader if the key has been deleted since `create_revision`.
+        """
         put = RequestOp(request_put=PutRequest(key=key, value=value, lease=lease_id))
         result = await self._txn(TxnRequest(compare=[_is_same(key, create_revision)], success=[put]))
         if not result.succeeded:
@@ -149,7 +154,10 @@ class KeyQueue:
         return await self._read(self._first_request())
 
     async def first_after_event(self) -> tuple[int, KeyValue | None]:
-        """Like `first`, for a caller that follows `events`: as current as these, without a read index."""
+        """Like `first`, but reads the local keyspace without a read index.
+
+        For a caller that follows `events`: the result is at least as recent as the last event.
+        """
         await self._service.host.sleep(0)  # an event arrives while its write is being applied
         await self._call.require_read(self._prefix, self._end)
         # All observers of an election ask at the same time, so the first one reads for the others.
@@ -194,7 +202,10 @@ class KeyQueue:
             await self._service.read_index()
 
     async def wait_for_entry(self, revision: int) -> KeyValue | None:
-        """Returns the first key put into the queue at or after `revision`; None: call `first` again."""
+        """Waits for the first key that is put into the queue at or after `revision`, and returns it.
+
+        Returns None if events were lost to a compaction; the caller then starts again with `first`.
+        """
         async with aclosing(self.events(revision, (self._prefix, self._end))) as events:
             async for event in events:
                 if not event.is_delete:

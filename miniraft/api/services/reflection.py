@@ -30,7 +30,7 @@ class Reflection:
     """Answers reflection requests about a set of services."""
 
     def __init__(self, files: Iterable[FileDescriptor]) -> None:
-        """`files`: the files that define the services, all from the same descriptor pool."""
+        """Indexes the services in `files`, and the files that they import. All must be from the same pool."""
         roots = list(files)
         self._pool = roots[0].pool
         self._services = sorted(

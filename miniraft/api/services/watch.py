@@ -166,7 +166,10 @@ class _Sender:
             self.has_sent.set()
 
     def send_at_once(self, message: EventsMessage) -> bool:
-        """See WatchStream. Called only if no other message is pending there."""
+        """Sends an event message without queueing it, if the stream is ready for it; returns whether it did.
+
+        `WatchStream` calls this only while its own queue is empty.
+        """
         call = self._call
         if self._unsent or self._long is not None or not call.has_capacity or self.new_watches.are_in_doubt:
             return False

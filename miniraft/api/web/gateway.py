@@ -142,7 +142,7 @@ class Gateway:
         return _JsonRoute(Route(self._context, endpoint, metadata, exchange.caller), codecs, access_headers)
 
     def _ignores_certificate(self, certificate: bytes) -> bool:
-        """Whether this certificate would identify a user in a gRPC call."""
+        """Whether a client certificate names a user, which gRPC would honour but the gateway must not."""
         service = self._context.service
         return (
             service.authorization.enabled
@@ -169,7 +169,7 @@ class _JsonCall(Call, Receiver):
         self.end(ClientGone())
 
     def _receive_more(self, size_bytes: int) -> None:
-        """Lets the client continue a request of which this much has arrived, once there is memory for it."""
+        """Counts the `size_bytes` received of a request; lets the client send more if there is memory."""
         max_bytes = self.known.codecs.max_text_bytes
         declared = self.exchange.head.header(b"content-length") or b""
         message_bytes = min(int(declared), max_bytes) if declared.isdigit() else max_bytes

@@ -127,7 +127,7 @@ class _Plan:
         self.writers: dict[FieldDescriptor, tuple[str, _ToJson]] = {}  # (JSON name, conversion)
 
     def from_json(self, value: Any, message: Any, depth: int) -> None:
-        """Fills `message`. Raises JsonError."""
+        """Sets the fields of `message` from the JSON object `value`. Raises JsonError."""
         if type(value) is not dict:
             raise JsonError(f"{self.name} must be a JSON object, not {_kind(value)}")
         if not depth:
@@ -260,7 +260,7 @@ def _integer_reader(name: str, lowest: int, highest: int) -> _FromJson:
 
 
 def _parse_integer(name: str, value: Any) -> int:
-    """Accepts "12", 12.0 and 1e3, as protobuf's mapping does."""
+    """Converts a string or float such as "12", 12.0 or 1e3 to an integer. Raises JsonError."""
     if type(value) is str and value.isascii():
         digits = value.removeprefix("-")
         if digits.isdigit() and len(digits) <= 20:
@@ -301,7 +301,7 @@ _URL_ALPHABET = str.maketrans("-_", "+/", "\r\n")
 
 
 def _lenient_base64(name: str, value: str) -> bytes:
-    """Also accepts the URL-safe alphabet, missing padding and line breaks."""
+    """Decodes base64 that may be URL-safe, unpadded or broken into lines. Raises JsonError."""
     text = value.translate(_URL_ALPHABET)
     try:
         return a2b_base64(text + "=" * (-len(text) % 4), strict_mode=True)
@@ -414,7 +414,7 @@ class JsonSplitter:
                 return self._take()
 
     def end(self) -> None:
-        """Must be called at the end of the stream. Raises JsonError if an object is incomplete."""
+        """Checks, at the end of the stream, that no object is incomplete. Raises JsonError."""
         if self._depth or self._begin():
             raise JsonError("invalid JSON: the request ends inside an object")
 

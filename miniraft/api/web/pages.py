@@ -201,7 +201,10 @@ class Information:
         set_log_level: Callable[[str], None] | None,
         process_variables: Callable[[], Mapping[str, Any]],
     ) -> None:
-        """`set_log_level` is called with debug, info, warn, error, dpanic, panic or fatal; None: 404."""
+        """Sets up the pages. Without `set_log_level`, PUT /config/local/log answers 404.
+
+        `set_log_level` is called with debug, info, warn, error, dpanic, panic or fatal.
+        """
         self._service = service
         self._set_log_level = set_log_level
         self._process_variables = process_variables

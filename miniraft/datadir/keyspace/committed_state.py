@@ -68,7 +68,7 @@ class CommittedState:
         return self._transaction is None
 
     def copy_to(self, path: Path, *, check: bool = False, sync: bool = True) -> None:
-        """Writes a new file, without unused pages. Blocks.
+        """Copies this state of the store to a new file at `path`, without unused pages. Blocks.
 
         `check`: verify all checksums first, so that damage is not passed on. `sync`: unnecessary for a copy
         that is sent and then removed.
@@ -95,7 +95,7 @@ class CommittedState:
         self._use(lambda: consume(all_runs(self._transaction, self._tables, self._name)))
 
     def abandon(self) -> None:
-        """Ends the use of the state. Waits for a thread that is using it."""
+        """Releases the state, so that LMDB may reuse its pages. Waits for a thread that is using it."""
         with self._running:
             self._end()
 

@@ -70,10 +70,10 @@ def with_checksum(key: bytes, value: bytes) -> bytes:
 
 
 def check_library() -> None:
-    """Raises OSError unless py-lmdb is one that is known to do what the store relies on.
+    """Raises OSError unless the installed py-lmdb has the tested major version and its own, patched LMDB.
 
-    That is more than its documentation promises: see lmdb_commit.py. And only the LMDB that comes
-    with it can copy the state of a given transaction.
+    The store relies on more than py-lmdb documents: see lmdb_commit.py. And only the patched LMDB can copy
+    the state of a given transaction.
     """
     if int(lmdb.__version__.partition(".")[0]) != _LIBRARY_MAJOR_VERSION:
         found = f"version {lmdb.__version__}"

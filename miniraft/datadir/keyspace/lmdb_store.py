@@ -299,10 +299,10 @@ class LmdbStore(CheckedStore):
         return commit
 
     def can_reclaim(self) -> bool:
-        """Whether a commit would free space, or prepare for that, even without pending changes.
+        """Whether to commit even without pending changes, in order to free the space of compacted revisions.
 
-        While a thread reads, no page that is copied becomes free. So each reader lets one such commit pass,
-        unless a client waits for the compaction: then the file grows instead.
+        Pages that such a commit copies stay in use while a thread reads. So the next one waits for those
+        readers, unless a client waits for the compaction: then the file grows instead.
         """
         if not self._reclaimer.has_work:
             return False
@@ -451,7 +451,10 @@ class LmdbStore(CheckedStore):
         return self._size_in_use_bytes
 
     def count_gaps(self) -> None:
-        """Makes `size_in_use_bytes` exact in a store that was just opened, without commits. Blocks."""
+        """Counts the unused space within pages now, so that `size_in_use_bytes` is exact. Blocks.
+
+        For a store that was just opened. Otherwise its first commits do the counting.
+        """
         try:
             self._reclaimer.count_now(self._reader, self._used_bytes)
         except lmdb.Error as error:
@@ -468,11 +471,11 @@ class LmdbStore(CheckedStore):
         return self._packed.count > 0
 
     def unpacked_bytes(self) -> int:
-        """Returns at least the size of all committed data, as callers see it: about that of a snapshot."""
+        """Returns an upper bound on the unpacked size of the committed data: about that of a snapshot."""
         return self._used_bytes + self._packed.added_bytes
 
     def copied_bytes(self) -> int:
-        """Returns the size of LMDB's own copy, which keeps the gaps in each page."""
+        """Returns the size that a copy made by LMDB would have: all pages in use, including their gaps."""
         return self._used_bytes
 
     def committed_state(self) -> CommittedState:

@@ -198,7 +198,10 @@ def plain_runs(transaction: Any, tables: Tables, bucket: Bucket, name: str) -> I
 
 
 def storing(packer: Packer | None, values: Sequence[bytes]) -> Callable[[bytes, bytes], bytes]:
-    """Returns the function that gives the stored form of these values, from key and value."""
+    """Returns the function that turns a key and one of these values into the bytes to store.
+
+    That is `packer.pack` if any of the values may need packing, and otherwise the faster `with_checksum`.
+    """
     if packer is None or (
         max(map(len, values), default=0) < SMALLEST_BYTES and max(values, default=b"") < _MARKED
     ):

@@ -54,13 +54,16 @@ _SPARSEST: Final = 3  # a leaf may take this many times the size of its records
 
 
 def copy_allowance_bytes(file_bytes: int, free_bytes: int, changed_bytes: int) -> int:
-    """Returns how much a commit may copy to free space. It grows with the other changes, to keep up."""
+    """Returns how many bytes of pages one commit may copy in order to free space.
+
+    That grows with the commit's other changes, so that reclaiming keeps up with the writes.
+    """
     reused_bytes = min(free_bytes // 4, _MAX_REUSED_BYTES)
     return max(_MIN_COPIED_BYTES, int(file_bytes * _COPIED_SHARE), reused_bytes, 2 * changed_bytes)
 
 
 def parts_owed(operations: int, changed_bytes: int) -> int:
-    """Returns how many small parts of the work must go with so many writes, however long that takes."""
+    """Returns the minimum number of reclaiming steps for a commit with this many writes and bytes."""
     return int(_PARTS_PER_WRITTEN * (operations / _PART_RECORDS + changed_bytes / _PART_BYTES))
 
 
@@ -109,7 +112,7 @@ class Reclaimer:
         self.has_work = False  # a commit would make progress; stored, because every write asks
 
     def use(self, tables: Tables, transaction: Any) -> None:
-        """Begins with a file that was opened, or has replaced the previous one."""
+        """Switches to a newly opened file, and schedules a count of the leaves of its large tables."""
         self._file_tables = tables
         halves, _pages, _totals = tables.packing  # `key.pages` has few leaves
         self._tables = [_Table(tables.buckets[Bucket.KEY]), _Table(halves)]
@@ -148,7 +151,7 @@ class Reclaimer:
         return gaps * self._page_bytes
 
     def work(self, allowance_bytes: int, owed_parts: int, used_bytes: int, first_new: bytes | None) -> Work:
-        """Returns the work for a commit that begins now, with the changes that are pending now.
+        """Chooses the stage for the commit that begins now; returns the function that does its work.
 
         `used_bytes`: the size of all pages that are not free. `first_new`: the first place that is not in
         the file yet; it can be dropped only by a later commit.

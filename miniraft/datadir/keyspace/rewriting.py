@@ -45,7 +45,10 @@ _PAIR_BYTES: Final = 32  # about what a pair takes without its value
 
 
 def load_some(file: OpenFile, runs: Runs, *, packs: bool = True) -> bool:
-    """Appends about LOAD_BYTES in one transaction; returns whether that was all. Raises lmdb.Error."""
+    """Appends about LOAD_BYTES of `runs` to the file in one transaction. Raises lmdb.Error.
+
+    Returns whether `runs` is exhausted.
+    """
     written_bytes = 0
     with file.environment.begin(write=True) as transaction:
         packer = Packer(transaction, file.tables)

@@ -72,7 +72,9 @@ class StoreCommitter:
         policy: CommitPolicy,
         metrics: StorageMetrics | None = None,
     ) -> None:
-        """`applied` returns the log position of the store's contents, including uncommitted changes.
+        """Prepares the thread for commits of a store that was just opened.
+
+        `applied` returns the log position of the store's contents, including uncommitted changes.
 
         `on_failure` is called once, when the store can no longer be used. `metrics` are updated from
         threads.

@@ -30,7 +30,7 @@ class Http2Client(Http2Connection):
         max_message_bytes: int,
         authority: str,
     ) -> None:
-        """`server` is the remote end of the socket, `authority` its name in requests."""
+        """Queues the client's preface. `server` is the remote end, and `authority` its name in requests."""
         super().__init__(on_output, server, settings, max_message_bytes, preface=b"")
         self.output.insert(0, PREFACE)
         self.scheme = b"https" if server.is_secure else b"http"
@@ -100,7 +100,7 @@ class Http2Client(Http2Connection):
             self._end_stream(stream)
 
     def _response_ended(self, stream: Http2Stream, fields: list[Field]) -> None:
-        """A response ended with its headers or trailers."""
+        """Passes the headers or trailers that end a response to its stream, and closes the stream."""
         if stream.inbound == OPEN_WITH_LENGTH and stream.missing_bytes:  # 8.1.1
             raise Malformed("the body does not match its content-length")
         stream.inbound = ENDED
@@ -108,7 +108,7 @@ class Http2Client(Http2Connection):
         self._end_stream(stream)
 
     def _end_stream(self, stream: Http2Stream) -> None:
-        """The response is complete, so the rest of the request is no longer needed (8.1)."""
+        """Closes a stream whose response is complete; resets it if the request is still being sent (8.1)."""
         if self.streams.get(stream.stream_id) is stream:
             if stream.end_frame is None or stream.waiting_bytes:
                 self.reset(stream, ErrorCode.CANCEL)
@@ -126,7 +126,7 @@ class Http2Client(Http2Connection):
         super()._apply_settings(values)
 
     def _goaway_received(self, last_stream_id: int, text: str) -> None:
-        """GOAWAY: the server accepts no more streams, and ignored those above `last_stream_id` (6.8)."""
+        """Stops opening streams, and fails those above `last_stream_id`, which the server ignored (6.8)."""
         self.is_closing = True
         for stream in [stream for stream in self.streams.values() if stream.stream_id > last_stream_id]:
             self.forget(stream)

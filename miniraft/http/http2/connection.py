@@ -94,7 +94,7 @@ class Http2Connection(BodyReceiver):
         max_message_bytes: int,
         preface: bytes,
     ) -> None:
-        """`preface` is what the other end must send before its first frame."""
+        """Sets up a connection that expects `preface`, and then SETTINGS, from the other end."""
         super().__init__(on_output, max_message_bytes, settings.window_range)
         self.caller = caller
         self.session: Any = None  # for the application, such as the identity of the client
@@ -160,7 +160,7 @@ class Http2Connection(BodyReceiver):
             self._update_connection_window(is_busy=True)
 
     def lost(self) -> None:
-        """The socket was closed."""
+        """Closes all streams, because the socket was closed."""
         self.end(CONNECTION_LOST)
 
     def advance(self, now_ms: int) -> None:
@@ -324,7 +324,7 @@ class Http2Connection(BodyReceiver):
     def _handle_unusual_data(
         self, stream: Http2Stream | None, flags: int, stream_id: int, data: bytes
     ) -> None:
-        """DATA that the fast path does not cover: padding, a closed stream, or a content-length."""
+        """Handles DATA that the fast path does not cover: padding, a closed stream, or a content-length."""
         if not stream_id:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "DATA came on stream 0")
         body = _without_padding(flags & PADDED, data)
@@ -461,10 +461,10 @@ class Http2Connection(BodyReceiver):
             self._ping_received()
 
     def _ping_received(self) -> None:
-        """Called for each ping of the other end."""
+        """Lets a subclass react to a ping from the other end. Does nothing by default."""
 
     def _ping_acknowledged(self, payload: bytes) -> None:
-        """Called when the other end has acknowledged a ping."""
+        """Lets a subclass react to the acknowledgement of this end's ping. Does nothing by default."""
 
     def _handle_goaway(self, _flags: int, _stream_id: int, payload: bytes) -> None:
         """Handles a GOAWAY frame (6.8)."""
@@ -473,13 +473,13 @@ class Http2Connection(BodyReceiver):
         self._goaway_received(read_number(payload), payload[8:].decode("utf-8", "replace"))
 
     def _goaway_received(self, last_stream_id: int, text: str) -> None:
-        """The other end accepts no more streams."""
+        """Lets a subclass react to GOAWAY: the other end accepts no more streams. Does nothing by default."""
 
     def _handle_priority(self, _flags: int, _stream_id: int, _payload: bytes) -> None:
         """Handles a PRIORITY frame (6.3), which is obsolete and ignored (5.3.2)."""
 
     def _handle_misplaced(self, _flags: int, _stream_id: int, _payload: bytes) -> None:
-        """CONTINUATION without HEADERS (6.10), and PUSH_PROMISE, which this end never allows (8.4)."""
+        """Raises ConnectionFault for CONTINUATION without HEADERS (6.10), and for any PUSH_PROMISE (8.4)."""
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "unexpected CONTINUATION or PUSH_PROMISE")
 
     def count_abuse(self, text: str, weight: int = 1) -> None:

@@ -45,7 +45,10 @@ class BodyReceiver(Sender):
     def __init__(
         self, on_output: Callable[[Any], None], max_message_bytes: int, window_range: tuple[int, int]
     ) -> None:
-        """`window_range`: the connection's window begins at the first size, and grows while it is used."""
+        """Sets the initial windows. A stream's is a little larger than the largest message.
+
+        The connection's window begins at the first size in `window_range`, and grows to the second with use.
+        """
         super().__init__(on_output)
         self.max_message_bytes = max(max_message_bytes, DEFAULT_FRAME_BYTES)
         self._stream_window_bytes = self.max_message_bytes + _WINDOW_MARGIN_BYTES

@@ -102,7 +102,7 @@ class RequestReader:
     __slots__ = ("_heads", "_limit_bytes", "_oldest_entry", "_repeated", "_table", "cached")
 
     def __init__(self, limit_bytes: int) -> None:
-        """`limit_bytes` is SETTINGS_MAX_HEADER_LIST_SIZE."""
+        """Starts with an empty HPACK table and cache. `limit_bytes` is SETTINGS_MAX_HEADER_LIST_SIZE."""
         self.cached: dict[bytes, ParsedHeaders] = {}
         self._table = FieldTable()
         self._heads: dict[tuple[Field, ...], tuple[RequestHead, int | None]] = {}

@@ -107,7 +107,7 @@ class Sender:
         self.schedule_flush()
 
     def stream_sent(self, stream: Http2Stream) -> None:
-        """The last frame of a stream was sent."""
+        """Lets the subclass close or keep a stream whose last frame has been sent."""
         raise NotImplementedError
 
     def end(self, text: str) -> None:
@@ -196,7 +196,7 @@ class Sender:
 
     # Flow control by the other end ------------------------------------------------------------
     def grow_connection_window(self, size_bytes: int) -> None:
-        """WINDOW_UPDATE for the connection."""
+        """Enlarges the connection's send window. Raises ConnectionFault on overflow."""
         if self.window_bytes + self._deferred_window_bytes + size_bytes > MAX_WINDOW_BYTES:  # 6.9.1
             raise ConnectionFault(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window is too large")
         if self._is_paused or self.window_bytes + size_bytes > _MAX_ITERATION_BYTES:
@@ -205,7 +205,7 @@ class Sender:
             self.window_bytes += size_bytes
 
     def grow_stream_window(self, stream: Http2Stream, size_bytes: int) -> None:
-        """WINDOW_UPDATE for a stream."""
+        """Enlarges a stream's send window, and schedules its queued data. Raises StreamFault on overflow."""
         stream.credit_bytes += size_bytes
         if self.initial_window_bytes + stream.credit_bytes > MAX_WINDOW_BYTES:  # 6.9.1
             raise StreamFault(ErrorCode.FLOW_CONTROL_ERROR, "the stream's window is too large")

@@ -55,7 +55,10 @@ class Http2Server(Http2Connection):
         settings: Http2Settings,
         max_message_bytes: int,
     ) -> None:
-        """`on_output(connection)` is called when there is new output outside of `receive`."""
+        """Sets up a connection that waits for the client's preface.
+
+        `on_output(connection)` is called when there is new output outside of `receive`.
+        """
         super().__init__(on_output, caller, settings, max_message_bytes, PREFACE)
         self._open_stream = open_stream
         self._requests = RequestReader(settings.max_header_bytes)
@@ -104,7 +107,7 @@ class Http2Server(Http2Connection):
             stream.data_received(b"", True)
 
     def _handle_trailers(self, flags: int, stream_id: int, block: bytes) -> None:
-        """HEADERS on an existing stream end the request; their fields are ignored (8.1)."""
+        """Handles HEADERS on an existing stream: ends the request, and ignores the trailers' fields (8.1)."""
         fields = self._requests.read_trailers(block)
         stream = self.streams.get(stream_id)
         if stream is None:

@@ -32,7 +32,7 @@ class Authorization:
     """
 
     def __init__(self, store: Store, token_ttl_ms: int) -> None:
-        """Raises ValueError if a user or role in the store is malformed."""
+        """Loads the users and roles from the store, without tokens. Raises ValueError if one is malformed."""
         self.users = AuthStore(store)
         self.enabled = self.users.enabled
         self.tokens = SimpleTokens(token_ttl_ms)

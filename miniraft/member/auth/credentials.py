@@ -58,7 +58,7 @@ class Credentials:
         applied_index: Callable[[], int],
         host: Host,
     ) -> None:
-        """Raises ValueError for invalid JWT keys."""
+        """Loads the JWT keys, if signed tokens are configured. Raises ValueError if they are invalid."""
         self.accepts_certificates = settings.accepts_certificates
         self._settings = settings
         self._authorization = authorization

@@ -55,7 +55,7 @@ class JwtTokens:
     """Signs and verifies tokens. Times are Unix times in seconds."""
 
     def __init__(self, options: JwtOptions) -> None:
-        """Raises ValueError for invalid keys."""
+        """Parses the keys for signing and verifying. Raises ValueError if they are invalid."""
         self._method = options.method
         self._ttl_seconds = options.ttl_seconds
         self._verify_key, self._sign_key = _keys(options)

@@ -27,7 +27,10 @@ class UserPermissions:
     __slots__ = ("_granted", "_read", "_write", "is_root")
 
     def __init__(self, role_names: Iterable[str], roles: Mapping[str, Role]) -> None:
-        """Roles that do not exist are ignored, except `root`: as in etcd, its name is sufficient."""
+        """Merges the permissions of the named roles into one set of readable and one of writable ranges.
+
+        Roles that do not exist are ignored, except `root`: as in etcd, its name is sufficient.
+        """
         names = list(role_names)
         granted = [
             (permission.permType, (permission.key, upper_bound(permission.key, permission.range_end)))
@@ -49,9 +52,10 @@ class UserPermissions:
         return self.is_root or self._write.covers(key, upper_bound(key, range_end))
 
     def refuses_inverted(self, key: bytes, range_end: bytes, *, is_write: bool) -> bool:
-        """Whether an inverted range is refused although its key is permitted: a permission lies within it.
+        """Whether to refuse an inverted range (one that ends below its key) although its key is permitted.
 
-        etcd's search for the key ends at such a permission, if its tree has that on the way to the key.
+        That is so if one of the user's permissions lies between the range's end and its key. etcd's search of
+        its interval tree may stop at such a permission before it finds the key.
         """
         kinds = _WRITES if is_write else _READS
         return not self.is_root and any(

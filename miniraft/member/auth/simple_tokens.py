@@ -20,7 +20,7 @@ class SimpleTokens:
     """
 
     def __init__(self, ttl_ms: int) -> None:
-        """`ttl_ms`: idle time after which a token expires, at least 1."""
+        """Starts without tokens. A token expires after `ttl_ms` without use, which must be at least 1."""
         if ttl_ms < 1:
             raise ValueError(f"ttl_ms {ttl_ms} must be positive")
         self._ttl_ms = ttl_ms

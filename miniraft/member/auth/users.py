@@ -68,7 +68,7 @@ class AuthStore:
     """
 
     def __init__(self, store: Store) -> None:
-        """Raises what `load` does."""
+        """Loads the users and roles from the store. Raises ValueError if one is malformed."""
         self.load(store)
 
     def load(self, store: Store) -> None:

@@ -67,7 +67,7 @@ class DesiredMembers(NamedTuple):
         return next(there, member.name if member.name in self.members else "")
 
     def is_listed_elsewhere(self, member: MemberInfo) -> bool:
-        """Whether this is a desired pod, and the member list has none of that pod's URLs."""
+        """Whether `member` is a desired pod whose URLs in the member list are none of that pod's own."""
         urls = self.members.get(member.name) if self.statefulset else None
         return urls is not None and set(urls).isdisjoint(member.peer_urls)
 
@@ -159,7 +159,10 @@ class Holding(NamedTuple):
 
     @property
     def is_unused_restore(self) -> bool:
-        """Whether it was restored as a cluster of one and has not run, so that starting it is a bootstrap."""
+        """Whether the directory was restored as a cluster of one and has not run yet.
+
+        Starting a member on it then counts as a bootstrap.
+        """
         is_new = self.directory.lineage != 0 and not self.directory.is_established
         return is_new and self.is_alone and self.last_index == RESTORED_INDEX
 

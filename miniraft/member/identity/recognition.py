@@ -49,7 +49,7 @@ _STOP_MESSAGES = {
 
 
 def facts_in(own: Introduction, peer: Introduction) -> Fact:
-    """Returns the facts that follow from two introductions."""
+    """Returns the conditions of `rules.py` that hold according to this member's and a peer's introduction."""
     place, known = peer.record_for(own), own.record_of(peer.member_id)
     record = peer.record_of(own.member_id)
     return _true_facts(
@@ -105,9 +105,10 @@ class Recognition:
         revision: Callable[[], int] = lambda: 1,
         store_identity: StoreIdentity = keep_in_memory,
     ) -> None:
-        """`ids`: of cluster and member. `state` returns the end of the log and whether there is a leader.
+        """Starts without having met any peer.
 
-        `raft`: None while the member only fetches a keyspace.
+        `ids` are the cluster id and the member id. `state` returns the last log index and whether there is a
+        leader. `raft` is None while the member only fetches a keyspace.
         """
         self.directory = directory
         self.store_identity = store_identity
@@ -129,7 +130,10 @@ class Recognition:
 
     @property
     def may_be_expected(self) -> bool:
-        """Whether this member has just bootstrapped a cluster alone, and so may be another's wiped member."""
+        """Whether this member has just bootstrapped a cluster alone.
+
+        It may then be a wiped member of another cluster, which still expects it at this address.
+        """
         directory = self.directory
         return not directory.is_established and not directory.lineage and len(self._cluster.members()) == 1
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def is_stale(subject: Introduction, witness: Introduction) -> bool:
-    """Returns whether the witness knows that the subject has had entries that it lacks."""
+    """Returns whether the witness's records show that the subject has lost entries which it once had."""
     record = witness.record_of(subject.member_id)
     if record is None:
         return False

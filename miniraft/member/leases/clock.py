@@ -48,7 +48,7 @@ class LeaseClock:
         return self._now_ms
 
     def tick(self, raft: Raft, now_ms: int) -> int:
-        """Like `read`, and keeps the clock running if a quorum has answered."""
+        """Advances the clock by a tick and returns its time. Keeps it running if a quorum has answered."""
         self.read(now_ms)
         self._ticks += 1
         if raft.leader == raft.member_id and liveness.can_renew_leases(raft, self._ticks):

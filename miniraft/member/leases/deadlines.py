@@ -117,7 +117,10 @@ class LeaseDeadlines:
     def __init__(
         self, leases: Iterable[Lease], now_ms: int, extension_ms: int, *, checkpoints: bool = True
     ) -> None:
-        """`extension_ms` is added to each lease's remaining TTL; `checkpoints`: whether to make any."""
+        """Gives each lease a deadline: its remaining TTL plus `extension_ms`, later if many would coincide.
+
+        Without `checkpoints`, no checkpoint ever becomes due.
+        """
         ordered = sorted(leases, key=lambda lease: lease.seconds_left)
         deadlines = [now_ms + extension_ms + lease.seconds_left * _SECOND_MS for lease in ordered]
         _spread(deadlines)

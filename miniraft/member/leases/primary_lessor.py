@@ -25,6 +25,8 @@ can arrive, the clock stops (`clock.py`).
 If ten thousand leases expire at once, other requests are not delayed: every half second, at most
 `_MAX_EXPIRIES_PER_PASS` leases are handled, and at most `_MAX_REVOKES_IN_FLIGHT` revocations are pending.
 Each grant raises both limits for a moment, so that leases end at least as fast as clients create them.
+
+A question is a request to renew leases or to read their remaining TTL (`LeaseQuestion`).
 """
 
 from __future__ import annotations
@@ -114,7 +116,7 @@ class _Renewal(NamedTuple):
 
 
 class PrimaryLessor:
-    """See the module's docstring. Exists on every member, but is active only on the leader.
+    """Renews leases and revokes the expired ones. Exists on every member, but is active only on the leader.
 
     Invariants: `_term` is 0, or the current term if this member is its leader and has applied an entry
     of it; every question gets exactly one reply.
@@ -207,7 +209,10 @@ class PrimaryLessor:
         self._reply_if_complete(question)
 
     def draft(self, lease_ids: Sequence[int], now_ms: int) -> Draft:
-        """Renews leases like an `at_once` question. No client may learn the answers before `settle`."""
+        """Renews leases before a majority has confirmed this leader; returns the provisional answers.
+
+        No client may learn them before `settle`. A renewal that needs a log entry gets AWAITS_ENTRY.
+        """
         return Draft(lease_ids, *self._renew(lease_ids, self._clock.read(now_ms), None), self._epoch)
 
     def settle(self, draft: Draft, now_ms: int) -> LeaseAnswers:

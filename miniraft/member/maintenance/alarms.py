@@ -37,7 +37,7 @@ class Alarms:
     """The active alarms. Reads are served from memory; changes are also written to the store."""
 
     def __init__(self, store: Store) -> None:
-        """Raises ValueError if an alarm in the store is malformed."""
+        """Loads the active alarms from the store. Raises ValueError if one is malformed."""
         self._keep(_decode(key) for key, _ in store.scan(Bucket.ALARM))
 
     def all(self, alarm: int = 0) -> Sequence[Alarm]:

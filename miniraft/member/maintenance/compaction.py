@@ -49,7 +49,7 @@ class PeriodicCompaction(AutoCompaction):
     """
 
     def __init__(self, period_ms: int) -> None:
-        """Raises ValueError if the period is not positive."""
+        """Derives how often to compact and to sample. Raises ValueError if the period is not positive."""
         if period_ms <= 0:
             raise ValueError(f"period_ms {period_ms} must be positive")
         self._period_ms = period_ms
@@ -90,7 +90,7 @@ class RevisionCompaction(AutoCompaction):
     """Keeps a fixed number of revisions; checked every five minutes, as in etcd."""
 
     def __init__(self, kept_revisions: int) -> None:
-        """Raises ValueError if `kept_revisions` is not positive."""
+        """Sets how many revisions to keep. Raises ValueError if that number is not positive."""
         if kept_revisions <= 0:
             raise ValueError(f"kept_revisions {kept_revisions} must be positive")
         self._kept_revisions = kept_revisions
@@ -134,7 +134,7 @@ class LogCompactor:
     __slots__ = ("_changes", "_compacted_at", "_config")
 
     def __init__(self, config: MemberConfig, log_start: int, applied: SnapshotMetadata) -> None:
-        """`log_start`: the index before the log's first entry; `applied`: the store's position."""
+        """Starts at the store's position `applied`, with a log whose first entry follows `log_start`."""
         self._config = config
         self._compacted_at = log_start  # the applied index at the last compaction
         self._changes = deque([applied])

@@ -52,7 +52,10 @@ def is_far_below_quota(size_bytes: int, quota_bytes: int, request_bytes: int) ->
 def is_worth_it(
     size_bytes: int, in_use_bytes: int, quota_bytes: int, request_bytes: int, *, is_rested: bool
 ) -> bool:
-    """Whether to defragment a file. Unless the member `is_rested`, only the quota is a reason."""
+    """Whether defragmenting a file would free enough space to be worth it.
+
+    A member that has defragmented lately (not `is_rested`) does so again only near the quota.
+    """
     free_bytes = size_bytes - in_use_bytes
     if quota_bytes < 0:
         return is_rested and free_bytes >= max(in_use_bytes, _WORTH_FREEING_BYTES)
@@ -66,7 +69,10 @@ def is_worth_it(
 
 
 def has_turn(member_id: int, leader: int, answers: Answers) -> bool:
-    """Whether no other member is busy, and this is the first that is due: by id, but the leader last."""
+    """Whether this member may defragment now: no other is busy, and it is the first of those that are due.
+
+    The order is by member id, with the leader last.
+    """
     known = {key: answer for key, answer in answers.items() if answer is not None}
     if any(answer.is_busy for key, answer in known.items() if key != member_id):
         return False

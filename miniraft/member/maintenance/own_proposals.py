@@ -33,7 +33,7 @@ class OwnProposals:
     """Makes a member's own proposals when they are due, and repeats them until they are applied."""
 
     def __init__(self, config: MemberConfig, writes: WriteRequests, start_index: int) -> None:
-        """`start_index`: the commit index with which the member starts."""
+        """Sets up auto-compaction as configured. `start_index` is the commit index at the member's start."""
         self._config = config
         self._start_index = start_index
         self.stored_index = 0  # what the store has made durable since then; set by the member

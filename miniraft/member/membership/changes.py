@@ -57,7 +57,7 @@ class MembershipChanges:
     """
 
     def __init__(self, service: Service, *, is_strict: bool) -> None:
-        """`is_strict`: --strict-reconfig-check."""
+        """Registers `check` to run just before a change is proposed. `is_strict`: --strict-reconfig-check."""
         self._service = service
         self._member = service.member
         self._host = service.host

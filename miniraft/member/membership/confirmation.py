@@ -30,9 +30,10 @@ _PEER_TIMEOUT_MS = 1000
 
 
 def needs_confirmation(before: Iterable[MemberInfo], after: Sequence[MemberInfo], own_id: int) -> bool:
-    """Returns whether this member has to wait, after it has applied a change.
+    """Returns whether this member must wait for `confirm_change` after applying a membership change.
 
-    Of one or two voters, every majority includes this member. One that was removed gets no answers.
+    It must if the voters have changed, with two exceptions. Of one or two voters, every majority includes
+    this member. And a member that was removed would get no answers.
     """
     voters = {voter.id for voter in voters_of(after)}
     has_changed = voters != {voter.id for voter in voters_of(before)}

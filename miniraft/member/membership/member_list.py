@@ -66,7 +66,7 @@ class Cluster:
     """
 
     def __init__(self, store: Store) -> None:
-        """Raises ValueError if a member in the store is malformed."""
+        """Loads the membership from the store. Raises ValueError if a member is malformed."""
         self.reload(store)
 
     def reload(self, store: Store) -> None:
@@ -200,7 +200,7 @@ class Cluster:
 
 
 def decode_change(data: bytes, max_learners: int) -> ConfigChange:
-    """Decodes a membership change, and gives it this limit if it needs one and has none. Raises DecodeError.
+    """Decodes a membership change; sets `max_learners` if it adds a learner without one. Raises DecodeError.
 
     A new change gets the limit before it is proposed. One that is in the log without a limit was written by
     etcd or by a release up to 0.8.0, where each member used its own flag, so it is replayed in that way.
@@ -272,7 +272,7 @@ class RemovalGracePeriod:
     __slots__ = ("_led", "_max_ticks", "_ticks")
 
     def __init__(self, led: bool, election_ticks: int) -> None:
-        """`led`: this member may have been the leader."""
+        """Starts the period. `led`: this member may have been the leader."""
         self._led = led
         self._max_ticks = max(_MIN_GRACE_TICKS, _MAX_GRACE_ELECTION_TIMEOUTS * election_ticks)
         self._ticks = 0

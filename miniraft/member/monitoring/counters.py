@@ -29,7 +29,7 @@ def _no_clock() -> float:
 
 
 def _ignore_slow(_operation: str, _seconds: float) -> None:
-    """The default for `ApplyMetrics.on_slow`."""
+    """Does nothing: the default for `ApplyMetrics.on_slow`."""
 
 
 class ApplyMetrics:
@@ -126,7 +126,7 @@ class MemberMetrics:
     """Counters and histograms of a member since it started."""
 
     def __init__(self, clock: Callable[[], float] = _no_clock, slow_seconds: float = 0.1) -> None:
-        """`clock` returns seconds; by default, all durations are 0."""
+        """Starts all counters at zero. `clock` returns seconds; without one, all durations are 0."""
         self.clock = clock
         self.applies = ApplyMetrics(clock, slow_seconds)
         self.compactions = CompactionMetrics(clock)

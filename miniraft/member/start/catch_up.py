@@ -22,8 +22,10 @@ class CatchUp:
     """Asks for a read index until one is applied in time. Once done, it stays done."""
 
     def __init__(self, next_context: Callable[[], int], retry_ms: int, timeout_ms: int) -> None:
-        """`retry_ms`: the wait for an answer. `timeout_ms`: an index that takes longer to apply is outdated
-        itself, and another is asked for."""
+        """Starts as not caught up. An unanswered request for a read index is repeated after `retry_ms`.
+
+        An index that is not applied within `timeout_ms` is outdated itself, and another is requested.
+        """
         self._next_context = next_context
         self._retry_ms = retry_ms
         self._timeout_ms = timeout_ms
@@ -46,12 +48,15 @@ class CatchUp:
             raft.read_index(self._next_context())
 
     def answered(self, states: Sequence[ReadState], now_ms: int) -> None:
-        """Takes the read index from Raft's responses. Any will do: all are to requests since the start."""
+        """Takes the first read index in Raft's responses as the index to catch up to.
+
+        The response to any read will do, because all were requested after the member's start.
+        """
         for _, index in states:
             if self._read_index is None and index != FAILED:
                 self._read_index, self._ask_at_ms = index, now_ms + self._timeout_ms
 
     def applied_up_to(self, index: int) -> None:
-        """Reports the last entry whose changes the keyspace holds, by apply or from a snapshot."""
+        """Marks the member as caught up if the keyspace, now at `index`, has reached the read index."""
         if self._read_index is not None and index >= self._read_index:
             self._is_done = True

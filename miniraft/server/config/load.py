@@ -267,7 +267,7 @@ def read_config_file(path: str, warnings: Warnings) -> FlagValues:
 
 
 def _is_unset(name: str, value: Any) -> bool:
-    """Whether a value in a file means the default, although it would not on the command line."""
+    """Whether a value in a configuration file counts as not set: "" or 0, for certain flags only."""
     if name == "self-signed-cert-validity":
         return type(value) is int and value == 0
     is_list = list in _KINDS[name].yaml_types

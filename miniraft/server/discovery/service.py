@@ -172,7 +172,7 @@ class ServiceClient:
     """A client of the discovery service, which runs in threads. Its calls raise EtcdError."""
 
     def __init__(self, config: ServerConfig) -> None:
-        """Raises DiscoveryError for invalid flags."""
+        """Creates an etcd client from the --discovery-* flags. Raises DiscoveryError if they are invalid."""
         files = (config.discovery_cacert, config.discovery_cert, config.discovery_key)
         load = partial(make_context, verify=not config.discovery_insecure_skip_tls_verify)
         wants_tls = any(files) or not config.discovery_insecure_transport

@@ -48,7 +48,10 @@ class SnapshotExchange:
         drain: Callable[[], None],
         fail: Callable[[str], None],
     ) -> None:
-        """`drain` carries out the member's effects; `fail` stops it for a reason."""
+        """Starts with no transfer running.
+
+        `drain` carries out the member's effects; `fail` stops the member with a reason.
+        """
         self._member = member
         self._log_writer = log_writer
         self._metrics = metrics

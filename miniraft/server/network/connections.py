@@ -50,9 +50,9 @@ class SocketConnection(asyncio.Protocol):
 
     @contextmanager
     def opening(self) -> Iterator[None]:
-        """Wraps the event loop's call that gives this connection its socket.
+        """Wraps the call that gives this connection its socket; reports the socket as lost on cancellation.
 
-        If that call is cancelled just after `connection_made`, uvloop closes the socket and does not say so.
+        After a cancellation just after `connection_made`, uvloop closes the socket without `connection_lost`.
         """
         try:
             yield
@@ -98,7 +98,7 @@ class SocketConnection(asyncio.Protocol):
             self.input_took_long(took)
 
     def input_took_long(self, seconds: float) -> None:
-        """Called when handling input has blocked the event loop for a long time."""
+        """Lets a subclass report that handling input has blocked the event loop. Does nothing by default."""
 
     def eof_received(self) -> bool:
         """See asyncio.Protocol. Writes the last output before the connection is closed."""

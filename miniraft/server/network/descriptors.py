@@ -136,7 +136,7 @@ class ClientSlots:
         return slot
 
     def shrink(self, slot: Slot, descriptors: int) -> None:
-        """Frees a slot's descriptors beyond this number; 0 frees the slot. Idempotent."""
+        """Reduces a slot to `descriptors` file descriptors; 0 frees the slot. Idempotent."""
         freed = max(0, slot.descriptors - descriptors)
         slot.descriptors -= freed
         if slot not in self._spare:

@@ -96,7 +96,10 @@ class Listener:
         tls: TlsOptions | None = None,
         options: ListenerOptions | None = None,
     ) -> None:
-        """`application` may be set later, before `start`. Raises ListenError for bad URLs or TLS files."""
+        """Parses the URLs and loads the TLS files, without binding yet. Raises ListenError if either is bad.
+
+        `application` may be set later, before `start`.
+        """
         self.application = application
         self.options = options or ListenerOptions()
         self._addresses = [self._parse(url, has_tls=tls is not None) for url in urls]
@@ -154,7 +157,7 @@ class Listener:
             self._run(self._tls.follow_files(self.options.certificate_check_seconds))
 
     def release(self) -> None:
-        """Ends `is_holding`, and serves the connections that have waited."""
+        """Stops holding back clients other than viewers, and serves the connections that have waited."""
         self.is_holding = False
         for connection in list(self._connections):
             connection.release()
@@ -204,7 +207,7 @@ class Listener:
         return address
 
     def close_sockets(self) -> None:
-        """Releases the addresses; enough for a listener that was only bound."""
+        """Closes the listening sockets and removes their Unix socket files. Use `stop` after `start`."""
         for address, listener in self._sockets:
             listener.close()
             if address.path:
@@ -217,7 +220,7 @@ class Listener:
             asyncio.get_running_loop().add_reader(listener, self._accept, address, listener)
 
     def _accept(self, address: Url, listener: socket.socket) -> None:
-        """Called when connections are waiting to be accepted. Takes as many as can be set up in a turn."""
+        """Accepts waiting connections, as many as can be set up in one turn of the event loop."""
         count = self._pace.per_turn if address.is_secure else MAX_PER_TURN
         if self.options.max_unidentified_connections:
             count = 1  # or a crowd would replace a peer's connection before it has said who it is
@@ -226,7 +229,7 @@ class Listener:
                 return
 
     def _accept_one(self, address: Url, listener: socket.socket) -> bool:
-        """Returns whether another connection may be waiting, and can be accepted now."""
+        """Accepts one connection and starts to set it up; returns False if none could be accepted."""
         slots = self.options.slots
         if slots is not None and not slots.admit_connection():
             self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)

@@ -189,7 +189,10 @@ async def find_match(urls: Collection[str], candidates: Sequence[Collection[str]
 
 
 def wait_for_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """Like `match_urls`, but waits for names that do not resolve yet: a pod's record follows its start."""
+    """Like `match_urls`, but retries for up to LATE_NAME_SECONDS while names do not resolve. Blocks.
+
+    A pod's DNS record appears only after its start.
+    """
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := match_urls(urls, candidates)).unresolved and time.monotonic() < deadline:
         _log_wait(match, deadline)

@@ -150,7 +150,7 @@ class PeerLink:
         return self._task
 
     def retry_now(self) -> None:
-        """Called when the peer has called, so it is up: connects without further delay."""
+        """Resets the backoff and tries to connect at once. For a peer that has just called, and so is up."""
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
         self._wake.set()
 

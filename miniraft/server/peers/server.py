@@ -88,7 +88,9 @@ class PeerServer(Application):
         partition_key: bytes = b"",
         on_early_call: Callable[[str, Sequence[str]], None] | None = None,
     ) -> None:
-        """`partition_key`: the token that a call of Cut must have; empty: all are refused.
+        """Sets up the handlers of the peer API's methods.
+
+        `partition_key`: the token that a call of Cut must have; empty: all are refused.
 
         `on_early_call` gets the name and peer URLs that a member claims when it calls before this one runs.
         """

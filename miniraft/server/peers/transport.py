@@ -235,7 +235,7 @@ class PeerTransport:
 
     # Callers --------------------------------------------------------------------------------
     def note_call(self, hello: peer_pb2.Hello, address: str) -> None:
-        """Takes the source `address` of an unverified Hello as a hint of where the peer that it names is."""
+        """Tries to reach the peer that a Hello names at the caller's IP `address`: it may have moved."""
         if hello.cluster_id == self.local.cluster_id and (link := self._links.get(hello.member_id)):
             link.look_at(address, hello.peer_urls)
 

@@ -16,25 +16,28 @@ _NO_WORK = (0.0, "")
 
 
 class Delays:
-    """Logs warnings, at most one of each kind per second."""
+    """Logs warnings about a blocked event loop, and at most one a second about slow syncs or slow entries."""
 
     def __init__(self, applies: ApplyMetrics) -> None:
-        """`applies` defines when applying an entry is slow, and calls this object when it is."""
+        """Registers with `applies`, to log each entry that it finds slow to apply."""
         self._applies = applies
         applies.on_slow = self._apply_took
         self._longest_work = _NO_WORK  # since the last tick: seconds and name of the longest blocking request
         self._silent_until_seconds: dict[str, float] = {}  # by message
 
     def request_blocked(self, seconds: float, request: str) -> None:
-        """Called with the time a request has blocked the event loop."""
+        """Records how long a request has blocked the event loop; the longest may explain a late tick."""
         self._longest_work = max(self._longest_work, (seconds, request))
 
     def ticked(self) -> None:
-        """Called on every tick, after `tick_was_late` if it was late."""
+        """Forgets the longest blocking request. Call it on every tick, after any `tick_was_late`."""
         self._longest_work = _NO_WORK
 
     def tick_was_late(self, late_ms: int, computed_ms: int) -> None:
-        """Called when the event loop was blocked; its thread was computing for `computed_ms` of that time."""
+        """Logs that the event loop was blocked for `late_ms`, with the likely reason.
+
+        `computed_ms` is the CPU time that its thread used meanwhile.
+        """
         request_seconds, request = self._longest_work
         request_ms = int(request_seconds * 1000)
         if computed_ms < late_ms / 2:
@@ -54,7 +57,7 @@ class Delays:
         )
 
     def sync_took(self, seconds: float) -> None:
-        """Called with the time a sync of the log has taken."""
+        """Logs a warning if a sync of the log has taken a second or longer."""
         if seconds >= _SLOW_SYNC_SECONDS:
             self._warn(
                 "slow-disk",

@@ -249,7 +249,7 @@ class _Steps:
     """
 
     def __init__(self, quota_bytes: int) -> None:
-        """`quota_bytes`: zero or negative for no quota."""
+        """Starts with no threshold reached. `quota_bytes` is zero or negative for no quota."""
         self._quota_bytes = quota_bytes
         self._reached = 0
 

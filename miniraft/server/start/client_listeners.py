@@ -35,7 +35,7 @@ class ClientListeners:
     """The listeners for clients and monitoring. A listener without URLs does nothing."""
 
     def __init__(self, config: ServerConfig) -> None:
-        """Raises ListenError for invalid URLs or certificates."""
+        """Creates the listeners without binding them. Raises ListenError for bad URLs or certificates."""
         self._config = config
         self._slots = ClientSlots()
         self._grpc = self._listener(config.listen_client_urls, "--listen-client-urls")

@@ -66,14 +66,14 @@ class Placement(ABC):
         return False
 
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:  # noqa: B027 (optional)
-        """Called when a member of some cluster has called, and this one does not run yet."""
+        """Records a peer that has called before this member runs, which shows that a cluster may exist."""
 
     async def prepare_directory(self) -> None:  # noqa: B027 (optional)
-        """Called before each run locks the data directory. Raises OSError."""
+        """Prepares the data directory before each run locks it, for instance by renames. Raises OSError."""
 
     @abstractmethod
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
-        """Called once the ports are open. Returns the configuration for this run."""
+        """Begins a run once the ports are open; returns its configuration, possibly adjusted."""
 
     @abstractmethod
     async def place_empty(self, store: Store) -> Bootstrap | Join:
@@ -100,7 +100,7 @@ class Placement(ABC):
         """Does the placement's background work, such as self-healing, until it is cancelled."""
 
     async def wait_before_serving(self, node: Node) -> None:  # noqa: B027 (optional)
-        """Called when the member is ready. Returns when it is to serve clients, or has stopped."""
+        """Delays the serving of clients by a member that is ready, for instance until it is promoted."""
 
     def goes_on_after(self, node: Node) -> bool:  # noqa: ARG002 (for other placements)
         """Whether a member that has stopped by itself starts again to rejoin, instead of exiting."""

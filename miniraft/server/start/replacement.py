@@ -127,7 +127,7 @@ class _CopyRequest(PeerEvents):
     """
 
     def __init__(self, first_index: int) -> None:
-        """`first_index`: the copy must not end before it."""
+        """Prepares to ask for a copy of the keyspace that has applied at least the entry at `first_index`."""
         self._first_index = first_index
         self._received: tuple[SnapshotMetadata, Path] | None = None
         self._refusal = ""  # why a peer does not let this member take part

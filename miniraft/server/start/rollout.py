@@ -42,7 +42,10 @@ class RolloutGuard:
         api: Kubernetes,
         look_at: Callable[[str, Sequence[str]], Awaitable[Sighting | None]],
     ) -> None:
-        """`revision` is this pod's StatefulSet revision; `look_at` probes a member by name and URLs."""
+        """Sets up the guard for the pod that `config` names.
+
+        `revision` is this pod's StatefulSet revision; `look_at` probes a member by name and URLs.
+        """
         self._name, self._statefulset = config.name, config.statefulset
         self._revision = revision
         self._api = api

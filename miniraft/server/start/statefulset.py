@@ -40,7 +40,7 @@ def read_size(api: Kubernetes, name: str) -> Size:
 
 
 def size_in(body: str | bytes) -> Size:
-    """Returns the size of a StatefulSet in JSON."""
+    """Parses a StatefulSet's JSON, and returns its desired and its current number of pods."""
     with _reading("StatefulSet"):
         found = json.loads(body)
         replicas, running = found["spec"]["replicas"], found.get("status", {}).get("replicas", 0)

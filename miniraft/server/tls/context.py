@@ -182,7 +182,7 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
 
 
 def _read(flag: str, file: str) -> bytes:
-    """Reads a file. Its errors name the file, which OpenSSL's do not."""
+    """Reads a file. Raises a TlsError that names the file and its flag, which OpenSSL's errors do not."""
     try:
         return read_named_file(file)
     except OSError as error:

@@ -21,9 +21,9 @@ class HandshakePace:
     """The handshakes of one listener that wait to begin, in the order of their arrival."""
 
     def __init__(self, turn_seconds: float, handshake_seconds: Callable[[], float]) -> None:
-        """`turn_seconds`: the CPU time for handshakes in each turn.
+        """Allows `turn_seconds` of CPU time for handshakes in each turn of the event loop.
 
-        `handshake_seconds` returns that of a recent handshake, or 0 before the first.
+        `handshake_seconds` returns the CPU time of a recent handshake, or 0 before the first.
         """
         self._turn_seconds = turn_seconds
         self._handshake_seconds = handshake_seconds

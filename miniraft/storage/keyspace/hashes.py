@@ -51,7 +51,11 @@ class HashWork:
     def __init__(
         self, pairs: Pairs, revision: int, compact_revision: int, *, is_of_compaction: bool = False
     ) -> None:
-        """`is_of_compaction`: of one at `revision`; `compact_revision` is then that of the one before."""
+        """Prepares the hash of the keyspace at `revision`; `step` computes it.
+
+        With `is_of_compaction`, it is for a compaction at `revision`, and `compact_revision` is that of the
+        previous compaction.
+        """
         self.revision = revision
         self.compact_revision = compact_revision
         self.checksum: int = crc32c(BUCKET_NAMES[Bucket.KEY])

@@ -15,6 +15,9 @@ tables by their last byte, because resizing a single large table would take as l
 The newest pair's revisions, version and size let a range be filtered, sorted and compared without the store:
 taking a lock reads one pair, however many wait. `earlier_keys.py` computes which keys existed at an earlier
 revision, so a page of a long list costs the same at any revision.
+
+A place is the key under which the store holds a revision. An entry is what the index has for a pair: its
+place, and in a complete entry, as for a key's newest pair, also its size, create revision and version.
 """
 
 from __future__ import annotations
@@ -82,7 +85,7 @@ def numbers_of(entry: Entry) -> tuple[int, int, int] | None:
 
 
 def column(entries: Sequence[Entry], number: Column) -> list[int]:
-    """Returns one of MOD, CREATE, VERSION and SIZE for each of some complete entries."""
+    """Extracts one number (MOD, CREATE, VERSION or SIZE) from each of the entries, which must be complete."""
     numbers = array(number[0], b"".join(entries))[number[1]]
     if sys.byteorder == "little":
         numbers.byteswap()
@@ -90,7 +93,7 @@ def column(entries: Sequence[Entry], number: Column) -> list[int]:
 
 
 def extreme(entries: Sequence[Entry], number: Column, *, is_highest: bool) -> Entry:
-    """Returns the first of some complete entries with the lowest or highest MOD, CREATE or VERSION."""
+    """Returns the complete entry with the lowest or highest MOD, CREATE or VERSION; the first in a tie."""
     start = number[1].start * 8
     big_endian = itemgetter(slice(start, start + 8))
     return max(entries, key=big_endian) if is_highest else min(entries, key=big_endian)
@@ -281,9 +284,9 @@ class KeyIndex:
         return list(islice(self.existing.irange(key, end, (True, False)), limit))
 
     def all_keys(self, key: bytes, end: bytes | None, revision: int, most: int) -> list[bytes] | None:
-        """Returns the keys of a range as of a revision, or None if there are over `most`, then or now.
+        """Returns the keys of a range as of a revision, or None if that needs a `KeyCursor`.
 
-        Also returns None if so much has changed since that a `KeyCursor` is needed.
+        It does if the range had or has more than `most` keys, or if too much has changed since the revision.
         """
         keys = self.keys(key, end, most + 1)
         if self.revision > revision and len(keys) <= most:

@@ -167,7 +167,10 @@ class Keyspace:
         return (yield from self._pairs.range(request, revision if revision > 0 else current, current))
 
     def preview(self, ranges: Sequence[RangeRequest], max_bytes: int) -> tuple[int, int] | None:
-        """Returns bounds on the size and number of the pairs in some ranges, if no search is needed."""
+        """Returns upper bounds on the bytes and the number of the pairs in some ranges, without a search.
+
+        Returns None if the bound exceeds `max_bytes` or needs a search: see `preview_in_steps`.
+        """
         return self._sizes.at_once(ranges, max_bytes)
 
     def preview_in_steps(self, ranges: Sequence[RangeRequest]) -> Steps[tuple[int, int]]:
@@ -415,7 +418,10 @@ class Keyspace:
         return self.is_compacting
 
     def _drop_some(self, revision: int, limit: int) -> bool:
-        """Drops revisions from the index, and after the last of them from the store. Returns whether done."""
+        """Drops up to `limit` compacted revisions; returns whether the compaction is complete.
+
+        All are dropped from the index before the first is dropped from the store.
+        """
         index, store = self._pairs.index, self._store
         if self._dropped is None:
             index.begin_compaction()

@@ -100,7 +100,10 @@ class Pairs:
         return None if entry is None else self.read(entry)
 
     def previous(self, key: bytes, revision: int, is_awaited: bool) -> bytes | None:
-        """Like `get`, for the response to a write. If nobody awaits that, the read is only counted."""
+        """Returns a key's previous pair for the response to a write; None if nobody awaits that response.
+
+        The read counts in the metrics either way.
+        """
         if is_awaited:
             return self.get(key, revision)
         self.counters.ranges += 1
@@ -175,7 +178,10 @@ class Pairs:
     def _select(
         self, request: RangeRequest, keys: list[bytes], entries: list[Entry], current: int, count: int
     ) -> RangeResult | None:
-        """Applies the options of a request to the keys that it needs, of a range of `count`."""
+        """Filters, sorts and limits the given keys as requested, and reads their pairs; returns the result.
+
+        Returns None if that takes more than one step. `count` is the number of keys in the whole range.
+        """
         reader = RangeReader(self.store, request, self._lease_of)
         if reader.needs_numbers and next(reader.complete(keys, entries), 0):  # one read is not enough
             return None
@@ -189,7 +195,7 @@ class Pairs:
         return None if pairs is None else RangeResult(current, pairs, has_more, count)
 
     def work_of(self, request: RangeRequest, count: int, size_bytes: int) -> tuple[int, int]:
-        """Returns at most how many keys and bytes `short_range` has handled to return `size_bytes`."""
+        """Returns upper bounds on the keys and bytes that `short_range` has read for one result."""
         if not request.range_end and size_bytes and not request.keys_only:
             return 1, size_bytes
         if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns

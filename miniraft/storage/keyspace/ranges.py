@@ -90,9 +90,9 @@ def keys_needed(request: RangeRequest) -> int:
 
 
 def only_entry(request: RangeRequest, entries: Sequence[Entry]) -> Entry | None:
-    """Returns the one matching entry if the request asks for the lowest or highest revision or version.
+    """Returns the entry that a request for the one lowest or highest revision or version selects.
 
-    Locks make such requests. Returns None for any other. `entries` must be complete.
+    Locks make such requests. Returns None for any other request. `entries` must be complete.
     """
     number = _COLUMNS.get(request.sort_target)
     if number is None or request.limit != 1 or request.keys_only or has_bounds(request):
@@ -146,7 +146,7 @@ class RangeReader:
     )
 
     def __init__(self, store: Store, request: RangeRequest, lease_of: Mapping[bytes, int]) -> None:
-        """`lease_of`: the current lease of each key that has one."""
+        """Reads the request's options. `lease_of` has the current lease of each key that has one."""
         self._store = store
         self._lease_of = lease_of
         self._leases: dict[bytes, int | None] = {}  # for `keys_only`: of the current batch of keys
@@ -269,7 +269,7 @@ class RangeReader:
         return sorting.result()
 
     def _order(self, targets: Sequence[Any], count: int) -> list[int]:
-        """Returns the positions of the first `count` sort targets, in their order."""
+        """Sorts `targets` in the requested direction; returns the original positions of the first `count`."""
         positions, target = range(len(targets)), targets.__getitem__
         if count == 1 and targets:
             first_of = max if self._is_descending else min
@@ -303,13 +303,13 @@ class RangeReader:
         return read_pairs(self._store, entries)
 
     def without_values(self, keys: list[bytes], entries: list[Entry]) -> list[bytes]:
-        """Returns pairs of the current batch as `keys_only` has them."""
+        """Builds serialized pairs without values (`keys_only`) from the current batch's index entries."""
         numbers = column(entries, CREATE), column(entries, MOD), column(entries, VERSION)
         pairs = encode_without_values(keys, *numbers)
         return with_leases(pairs, map(self._leases.get, keys)) if self._leases else pairs
 
 
 def without_value(pair: KeyValue) -> bytes:
-    """Returns the pair as `keys_only` has it."""
+    """Clears the pair's value and returns the pair serialized, for `keys_only`."""
     pair.value = b""
     return pair.SerializeToString()

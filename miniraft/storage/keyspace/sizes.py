@@ -50,7 +50,10 @@ class Sizes:
         self._searches: dict[bytes, _Search] = {}  # by request; the most recently used is last
 
     def at_once(self, ranges: Sequence[RangeRequest], max_bytes: int) -> Size | None:
-        """Returns an upper bound for ranges from their key counts, or None if it exceeds `max_bytes`."""
+        """Returns an upper bound on the bytes and number of the pairs in some ranges, from their key counts.
+
+        Returns None if it exceeds `max_bytes`, or if the index's current keys are not those of the read.
+        """
         pairs, size_bytes, count = self._pairs, 0, 0
         for request in ranges:
             limit = request.limit if request.range_end else 1
@@ -66,7 +69,10 @@ class Sizes:
         return (size_bytes, count) if size_bytes <= max_bytes else None
 
     def in_steps(self, ranges: Sequence[RangeRequest], oldest: int, current: int) -> Steps[Size]:
-        """Returns the total of some ranges. A revision that cannot be read counts as the current one."""
+        """Estimates the bytes and number of the pairs in some ranges, by searching the index.
+
+        A revision that cannot be read counts as the current one.
+        """
         size_bytes, count, pace = 0, 0, Pace()
         for request in ranges:
             revision = request.revision if oldest <= request.revision < current else current

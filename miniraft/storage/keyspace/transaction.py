@@ -56,10 +56,10 @@ class Transaction:
         is_awaited: bool,
         max_response_bytes: int,
     ) -> None:
-        """`revision` is the revision of the changes; they are kept in `changes` if `is_watched`.
+        """Begins a transaction whose changes get `revision`. They are kept in `changes` if `is_watched`.
 
-        Unless `is_awaited`, results have no pairs and no responses. All else is the same. It ceases to be
-        awaited once its results exceed `max_response_bytes`, which may therefore differ between members.
+        Unless `is_awaited`, results have no pairs and no responses; the changes are the same. The same
+        applies once the results exceed `max_response_bytes`, which may therefore differ between members.
         """
         self.revision = revision
         self.change_count = 0

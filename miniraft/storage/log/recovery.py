@@ -289,7 +289,10 @@ class SegmentReader:
     def __init__(
         self, read: Callable[[str], FileContents], last: Segment, expected: WalMetadata | None
     ) -> None:
-        """`read` returns the contents of a file, as `Disk.view` does."""
+        """Prepares to read a log that ends with the segment `last`, and must belong to `expected` if given.
+
+        `read` returns the contents of a file, as `Disk.view` does.
+        """
         self._read = read
         self._last = last
         self._metadata = expected  # None until the first segment is read, if unknown

@@ -248,7 +248,10 @@ class WatchHub:
     def _push(
         self, watchers: Iterable[Watcher], revision: int, events: Sequence[WatchEvent], size_bytes: int
     ) -> list[Watcher]:
-        """Sends or gathers the events of one revision. Returns the watchers that were not pausing."""
+        """Sends one revision's events to each watcher, or gathers them for a watcher that is pausing.
+
+        Returns the watchers that were not pausing.
+        """
         served = []
         for watcher in watchers:
             if revision < watcher.next_revision or watcher.state is not _SYNCED:

@@ -50,7 +50,10 @@ class Pauses:
         self._send_gathered = send_gathered
 
     def begin(self, served: Sequence[Watcher]) -> None:
-        """Starts a pause for watchers that were just sent a message, if they are many. None is paused yet."""
+        """Starts a pause for the watchers in `served`, if they are many.
+
+        They must have just been sent a message, and none of them may be pausing already.
+        """
         if len(served) < self.rule.min_messages or self.call_later is None:
             return
         counts = Counter(map(_stream, served))
