@@ -5,11 +5,11 @@ network delays and drops messages and is partitioned, disks lose unsynced data, 
 crash, pause, join and leave. Checkers that are independent of the members' code verify the guarantees.
 To replay a failed run: `python -m miniraft.sim --seed N --trace`.
 
-`simulation.py` is one run, `options.py` what its seed draws, and `world.py` what its parts share.
+`simulation.py` is one run, `options.py` generates its options from the seed, `world.py` is its shared state.
 
     cluster/   servers, disks and the network
     clients/   the load
-    faults/    what goes wrong
-    checkers/  what must hold all the same
+    faults/    fault injection
+    checkers/  the guarantees that must hold despite the faults
     programs/  users' own programs in a simulated cluster
 """

@@ -11,7 +11,7 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.sim.options import Overrides, draw_options
+from miniraft.sim.options import Overrides, generate_options
 from miniraft.sim.simulation import run_one
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Returns 0 if no run violated a guarantee, 1 otherwise."""
+    """Runs the simulations that the command line asks for. Returns 1 if any of them failed, else 0."""
     parser = argparse.ArgumentParser(prog="python -m miniraft.sim", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the random seed (default 1)")
     parser.add_argument("--runs", type=int, default=1, help="number of seeds, starting at --seed (default 1)")
@@ -52,7 +52,7 @@ def main(arguments: list[str] | None = None) -> int:
         parsed.auto_defragment or None,
     )
     try:
-        draw_options(parsed.seed, overrides)
+        generate_options(parsed.seed, overrides)
     except ValueError as error:
         parser.error(str(error))
     if parsed.processes is not None and parsed.processes < 1:
@@ -66,7 +66,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def _prepare_workers() -> None:
-    """Lets new processes import this copy of miniraft, and nothing else from the working directory first."""
+    """Makes worker processes import this copy of miniraft, and keeps the working directory off their path."""
     os.environ["PYTHONSAFEPATH"] = "1"
     packages = [index for index, entry in enumerate(sys.path) if entry.endswith("-packages")]
     sys.path.insert(min(packages, default=len(sys.path)), str(Path(__file__).parents[2]))

@@ -1,8 +1,8 @@
-"""The parameters of a run, and how they are drawn from its seed.
+"""The parameters of a run, and how they are generated from its seed.
 
 With all faults in every run, the cluster would mostly be down, and one fault would hide what another is about
 to reveal. So each seed has one of a few themes, with much of some faults, and a random few of the others
-(swarm testing). The sizes and the kinds of clients are drawn independently, unless the theme needs some.
+(swarm testing). The sizes and the kinds of clients are chosen independently, unless the theme needs some.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from typing import Any, NamedTuple
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """Times are virtual. A rate is the mean number of events per second of the safety phase."""
+    """The parameters of one run: its size, clients and faults.
+
+    Times are virtual. A rate is the mean number of events per second of the safety phase.
+    """
 
     nodes: int = 3
     safety_ms: int = 12_000  # duration of the safety phase, in which faults are injected
@@ -76,7 +79,7 @@ class Options:
     pod_restart_rate: float = 0.0
     scale_rate: float = 0.0
     api_outage_rate: float = 0.0
-    slow_look_share: float = 0.03  # a healer's questions and answers that take up to a second
+    slow_look_share: float = 0.03  # a healer's probes and their answers that take up to a second
     crash_rate: float = 0.15
     all_crash_rate: float = 0.02
     stop_rate: float = 0.05
@@ -127,7 +130,7 @@ CALM = Options(
 
 
 class Overrides(NamedTuple):
-    """Options that are given explicitly instead of being drawn."""
+    """Options that are given explicitly instead of being generated from the seed."""
 
     nodes: int | None = None
     safety_ms: int | None = None
@@ -179,7 +182,7 @@ _BUSY_OPERATORS = {
     "drop_share": (0.0, 0.01),
     "safety_ms": (10_000,),
 }
-# For each theme, the values that some options are drawn from. Consecutive seeds take the themes in turn.
+# For each theme, the values that some options are chosen from. Consecutive seeds take the themes in turn.
 _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
     "a bit of everything": {name: (0.0, usual / 2, usual) for name, usual in _USUAL.items()}
     | {"safety_ms": (8_000, 14_000)},
@@ -281,7 +284,7 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "think_us": ((20_000, 200_000),),
         "operators": (0,),
     },
-    "old copies": {
+    "stale data directories": {
         "nodes": (2, 3, 3, 3, 5),
         "delay_us": _FAST_NETWORK,
         "drop_share": (0.0, 0.01),
@@ -330,7 +333,7 @@ _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     **dict.fromkeys(("mix_up_rate", "bit_flip_rate"), (0.0,)),
     "after_rollback_share": (0.0,),
 }
-# Laid over the theme. Members take turns only while the cluster is whole, and a turn takes seconds.
+# Laid over the theme. Members take turns only while all are healthy, and a turn takes seconds.
 _AUTO_DEFRAGMENT: dict[str, Any] = {
     "nodes": 3,
     "safety_ms": 40_000,
@@ -344,8 +347,8 @@ _AUTO_DEFRAGMENT: dict[str, Any] = {
 }
 
 
-def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
-    """Returns the options for a seed."""
+def generate_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # noqa: B008 (it is immutable)
+    """Generates a run's options from its seed, then applies `overrides`. Raises ValueError."""
     random = Random(f"{seed} options")
     theme = [*_THEMES.values()][seed % len(_THEMES)]
     values: dict[str, Any] = {
@@ -353,7 +356,7 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         for name, usual in _USUAL.items()
     }
     values |= {name: random.choice(choices) for name, choices in theme.items()}
-    values = _draw_half_broken(Random(f"{seed} half broken")) | values
+    values = _generate_half_broken(Random(f"{seed} half broken")) | values
     if overrides.self_heal:
         if overrides.operators:
             raise ValueError("with --self-heal, the members change the membership: omit --operators")
@@ -367,16 +370,16 @@ def draw_options(seed: int, overrides: Overrides = Overrides()) -> Options:  # n
         values = {name: value / 20 if name.endswith("_rate") else value for name, value in values.items()}
         values |= _AUTO_DEFRAGMENT
     values |= {name: value for name, value in overrides._asdict().items() if value is not None}
-    options = replace(_draw_sizes_and_clients(random), **values)
+    options = replace(_generate_sizes_and_clients(random), **values)
     if options.self_heal:
         return replace(
             options, outdated_flags=not options.statefulset and Random(f"{seed} flags").random() < 0.7
         )
-    is_drawn = not options.operators and Random(f"{seed} flags").random() < 0.5
-    return replace(options, auto_defragment=options.auto_defragment or is_drawn)
+    is_chosen = not options.operators and Random(f"{seed} flags").random() < 0.5
+    return replace(options, auto_defragment=options.auto_defragment or is_chosen)
 
 
-def _draw_half_broken(random: Random) -> dict[str, Any]:
+def _generate_half_broken(random: Random) -> dict[str, Any]:
     values: dict[str, Any] = {
         "connection_fault_rate": random.choice((0.0, 0.0, 0.0, 0.4)),
         "keyspace_hang_rate": random.choice((0.0, 0.0, 0.0, 0.4)),
@@ -388,7 +391,7 @@ def _draw_half_broken(random: Random) -> dict[str, Any]:
     return values
 
 
-def _draw_sizes_and_clients(random: Random) -> Options:
+def _generate_sizes_and_clients(random: Random) -> Options:
     slow_network = random.random() < 0.2
     lossy = random.random() < 0.4
     return Options(

@@ -46,7 +46,7 @@ class Settling:
         self._unserved: dict[SimServer, str] = {}  # a problem to report; empty once it has served a client
 
     def run(self) -> None:
-        """Raises Violation if the cluster does not converge."""
+        """Runs until the cluster has converged and removed members have exited; else raises Violation."""
         if not self._world.options.pre_vote:
             self._world.network.rejects_removed = True
         self._run_until_settled(with_removed=False)
@@ -181,14 +181,14 @@ class Settling:
 
 
 class BareMajority:
-    """Cuts off all members that the guarantee can do without, and checks that the rest elect a leader."""
+    """Isolates all members but a minimal majority, and checks that this majority elects a leader."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._world = simulation.world
 
     def run(self) -> None:
-        """Raises Violation if no member of that majority leads and commits."""
+        """Partitions, waits for a leader to commit, and heals. Raises Violation if none does in time."""
         world, membership = self._world, self._simulation.membership
         chosen, change_count = self._choose(), membership.change_count
         ids = {server.member_id for server in chosen}
@@ -206,7 +206,10 @@ class BareMajority:
         world.network.heal()
 
     def _choose(self) -> list[SimServer]:
-        """Returns as few members as are a majority of all voters that may be needed; none if none are."""
+        """Returns a minimal set of healthy members that is a majority of every voter set still in force.
+
+        Returns an empty list if there is none.
+        """
         simulation, model = self._simulation, self._simulation.membership
         chosen = [
             server
@@ -247,7 +250,7 @@ class LeaderLoss(Observer):
         self._until_us = 0
 
     def run(self) -> None:
-        """Raises Violation if a write fails at a surviving member."""
+        """Crashes the leader while clients write. Raises Violation if a write fails at another member."""
         simulation, scheduler = self._simulation, self._scheduler
         leader = next((server for server in simulation.members if server.leads), None)
         voters = simulation.membership.newest.voters

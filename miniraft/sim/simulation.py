@@ -29,7 +29,7 @@ from miniraft.sim.faults.half_broken import HalfBroken
 from miniraft.sim.faults.operators import Operators
 from miniraft.sim.faults.random_faults import Faults
 from miniraft.sim.faults.statefulset import StatefulSet
-from miniraft.sim.options import Overrides, draw_options
+from miniraft.sim.options import Overrides, generate_options
 from miniraft.sim.settling import BareMajority, LeaderLoss, Settling
 from miniraft.sim.world import Scheduler, Trace, Violation, World
 
@@ -50,7 +50,7 @@ class Simulation:
         self, seed: int, options: Options | None = None, echo: Callable[[str], None] | None = None
     ) -> None:
         self.seed = seed
-        self.options = options or draw_options(seed)
+        self.options = options or generate_options(seed)
         self.scheduler = Scheduler()
         self.trace = Trace(self.scheduler, echo)
         self.network = Network(self.scheduler, self._random("network"), self.options)
@@ -151,10 +151,10 @@ class Simulation:
 
     @property
     def has_lost_quorum(self) -> bool:
-        """Whether a quorum is lost permanently, through a change that the operators believed had failed,
-        or one that meets an old copy.
+        """Whether the quorum is lost permanently. Only the safety guarantees apply then.
 
-        Liveness is then impossible, but the safety guarantees still apply.
+        The causes are a membership change that the operators believed had failed, one that coincides with a
+        stale data directory, and lost volumes.
         """
         if self.is_blocked_by_copies:
             return True
@@ -193,7 +193,7 @@ class Simulation:
 
 def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None = None) -> tuple[bool, str]:
     """Runs one seed. Returns whether it passed, and a summary to print."""
-    options = draw_options(seed, overrides)
+    options = generate_options(seed, overrides)
     simulation = Simulation(seed, options, echo)
     try:
         simulation.run()

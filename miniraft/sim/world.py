@@ -109,12 +109,15 @@ class Observer:
         """The server's process has ended, and its pending requests are lost."""
 
     def rolled_back(self, server: SimServer) -> None:
-        """The directory of a server that is down was replaced with an old copy."""
+        """The directory of a server that is down was replaced with a stale copy."""
 
 
 @dataclass(slots=True)
 class World:
-    """Invariant: every server in `servers` is in `all_servers`, and every server's name in `names`."""
+    """The state that all parts of a run share.
+
+    Invariant: every server in `servers` is in `all_servers`, and every server's name in `names`.
+    """
 
     scheduler: Scheduler
     network: Network

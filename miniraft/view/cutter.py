@@ -1,4 +1,4 @@
-"""Offers partitions of a cluster that is viewed, through the members' client ports."""
+"""Partitions a viewed cluster, by telling its members over their client ports which peer links to cut."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CONFIRM_SECONDS = 2.0  # until the members' streams show a change
 
 
 class ViewCutter:
-    """Gives a `Cutter` the members as a source sees them, and adds it to the source's offer."""
+    """Connects a `Cutter` to the members of a source, and installs itself as the source's `offer.cut`."""
 
     def __init__(self, source: LiveSource) -> None:
         self.cutter = Cutter(self._tell)
@@ -35,7 +35,10 @@ class ViewCutter:
         source.offer.cut, source.tracker.is_outdated = self.cut, self._catch_up
 
     async def cut(self, links: Links, *, stays: bool = True) -> None:
-        """See `Source.cut` and `Cutter.cut`."""
+        """Cuts exactly these links, and waits briefly until the members' states confirm it.
+
+        With `stays`, a member that is down gets its cuts when it is back. Raises ClusterError.
+        """
         await self._source.check_admitted()
         async with self._changing:
             begun_ms = self._source.now_ms()
@@ -53,7 +56,7 @@ class ViewCutter:
             self._source.advance()
 
     async def _catch_up(self, name: str, url: str, state: State) -> bool:
-        """Tells a member the cuts that it has missed or forgotten; returns whether it did."""
+        """Sends the current cuts to a member that missed them or restarted; returns whether it sent any."""
         _, earlier = self._reached.get(name, (url, state))
         self._reached[name] = url, state
         if earlier.start_id != state.start_id:

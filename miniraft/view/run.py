@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Page(NamedTuple):
-    """Where to serve the page. `is_chosen`: whether the user set it. `has_keys`: with the view "Keys"."""
+    """The web UI's address. `is_chosen`: the user set it. `has_keys`: the key browser is enabled."""
 
     host: str
     port: int
@@ -118,7 +118,7 @@ async def _cut(source: Remote, groups: Sequence[str]) -> str:
         links = partitions.between_groups(view, partitions.parse_groups(groups)) if groups else frozenset()
         if not links and not source.model.is_detailed:
             raise ClusterError(
-                "the members tell only their status, so none can be healed; view miniraft as root"
+                "the members report only their status, so none can be healed; view miniraft as root"
             )
         await cutter.cut(links, stays=False)
         if not links and cutter.cutter.behind:

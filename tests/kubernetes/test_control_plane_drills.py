@@ -92,7 +92,7 @@ class TestOneNode:
     @causes("scheduling", "scheduler-kubeconfig")
     def test_scheduling(self, learner, cause):
         learner.solved()
-        learner.draw("scheduling", cause)
+        learner.apply_cause("scheduling", cause)
         program, right, wrong = FAULTS[cause]
         shown, told = {
             "scheduler-command": ("RunContainerError", '"kube-schedular": executable file not found'),
@@ -128,7 +128,7 @@ class TestOneNode:
     @causes("api-server", "authority")
     def test_api_server(self, learner, cause):
         learner.solved()
-        learner.draw("api-server", cause)
+        learner.apply_cause("api-server", cause)
         cp1 = learner.nodes["cp1"]
         logged = {
             "address": f"{learner.site.balancer_port}: connect: connection refused",

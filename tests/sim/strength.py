@@ -17,7 +17,7 @@ from statistics import median_high
 
 import pytest
 
-from miniraft.sim.options import Overrides, draw_options
+from miniraft.sim.options import Overrides, generate_options
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
 from tests.sim import planted
@@ -38,7 +38,7 @@ def planted_bugs():
 
 def is_violated(seed, overrides=Overrides()):  # noqa: B008 (it is immutable)
     try:
-        Simulation(seed, draw_options(seed, overrides)).run()
+        Simulation(seed, generate_options(seed, overrides)).run()
     except Violation:
         return True
     return False

@@ -72,7 +72,7 @@ def test_a_leader_that_acts_on_answers_from_before_a_change(monkeypatch):
     monkeypatch.setattr(
         decisions, "next_step", lambda desired, now: next_step(desired, now._replace(members=newest))
     )
-    expect_violation("though it has its volume and is wanted", SLOW_LOOKS)
+    expect_violation("though it has its volume and is desired", SLOW_LOOKS)
 
 
 def test_a_restart_that_is_taken_for_a_lost_volume(monkeypatch):
@@ -80,7 +80,7 @@ def test_a_restart_that_is_taken_for_a_lost_volume(monkeypatch):
         return name not in now.sightings or now.sightings[name].is_empty
 
     monkeypatch.setattr(decisions, "_is_empty", is_empty)
-    expect_violation("though it has its volume and is wanted", LOSSES)
+    expect_violation("though it has its volume and is desired", LOSSES)
 
 
 def test_a_pod_that_leaves_before_it_is_removed(monkeypatch):

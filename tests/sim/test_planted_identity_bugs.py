@@ -37,7 +37,7 @@ def test_stale_directories_catch_up():
 def test_a_stale_directory_that_is_not_recognised(monkeypatch):
     for module in (introduction, recognition):
         monkeypatch.setattr(module, "is_stale", lambda *_: False)
-    expect_violation("old copies", ROLLBACKS)
+    expect_violation("stale data directories", ROLLBACKS)
 
 
 def test_a_stale_directory_that_votes_at_once(monkeypatch):

@@ -10,7 +10,7 @@ import pytest
 
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.sim.__main__ import main
-from miniraft.sim.options import Options, Overrides, draw_options
+from miniraft.sim.options import Options, Overrides, generate_options
 from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.short_steps import shorten_steps
@@ -97,7 +97,7 @@ CHANGES = [ConfigChange.Kind.Name(kind) for kind in ConfigChange.Kind.values()]
 
 def run_and_count(seed, seen, **given):
     overrides = Overrides(**given)
-    simulation = Simulation(seed, draw_options(seed, overrides))
+    simulation = Simulation(seed, generate_options(seed, overrides))
     try:
         simulation.run()
     except Exception as error:
@@ -127,7 +127,7 @@ def test_a_first_election_without_a_timeout():
     """In some runs a fault comes first, and the timeouts take over."""
     lines = []
     for seed in range(1, 7):
-        options = replace(draw_options(seed), nodes=3 + 2 * (seed % 2), safety_ms=3_000, quick_start=True)
+        options = replace(generate_options(seed), nodes=3 + 2 * (seed % 2), safety_ms=3_000, quick_start=True)
         simulation = Simulation(seed, options)
         simulation.run()
         lines += simulation.trace.lines
@@ -159,7 +159,7 @@ def test_requests_that_take_many_steps(monkeypatch, seed):
     """A run has too few keys for steps of the real length."""
     shorten_steps(monkeypatch, 1)
     options = replace(
-        draw_options(seed), safety_ms=5_000, keys=10, watch_clients=3, lock_clients=2, turn_us=300
+        generate_options(seed), safety_ms=5_000, keys=10, watch_clients=3, lock_clients=2, turn_us=300
     )
     Simulation(seed, options).run()
 

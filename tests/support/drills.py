@@ -111,11 +111,11 @@ class Learner:
         assert not re.search(r"(^|\s)#|(?<!\$)!", solution), "zsh would not take this as pasted"
         self.shell(solution)
 
-    def draw(self, name, cause):
+    def apply_cause(self, name, cause):
         """Turns a solved drill into another that begins with the same cluster, which saves its start."""
         self.site.drill, self.site.cause = name, cause
         with opened(self.site, str) as drill:
-            drill.draw()
+            drill.apply_cause()
         self.site.save()
 
     @contextlib.contextmanager

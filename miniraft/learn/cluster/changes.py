@@ -1,4 +1,4 @@
-"""What a change of members needs of the processes of `miniraft cluster`."""
+"""Carries out the steps of a membership change (add, remove, replace) on `miniraft cluster`'s processes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ProcessOwner(Owner):
-    """`report` is called with what it does, as shell lines."""
+    """The `Owner` of members that are local processes. `report` gets each step as a shell line."""
 
     prefix = "miniraft cluster "
     etcdctl = "etcdctl-py"
@@ -42,7 +42,7 @@ class ProcessOwner(Owner):
         return {name: process.state for name, process in self._cluster.processes.items()}
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """The names are n1 to n7, and each has its ports."""
+        """Returns the name and peer URL for a new member. The names are n1 to n7, each with its ports."""
         layout = self._cluster.layout
         free = {place.name: place for place in layout.places() if place.name not in joined}
         for pending in waiting:
@@ -63,7 +63,7 @@ class ProcessOwner(Owner):
         return member.name, layout.peer_url(member)
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """Checks its ports, and makes its certificates."""
+        """Checks that a new member's ports are free, and creates its certificates."""
         layout, member = self._cluster.layout, self._member(name, peer_url)
         process = self._cluster.processes.get(name)
         if not (process and process.state.is_alive):
@@ -87,7 +87,7 @@ class ProcessOwner(Owner):
         return f"{self._cluster.processes[name].state_text}: {self._supervisor.why_exited(name)}"
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:
-        """The data is kept in NAME.old."""
+        """Stops a removed member, and deletes its data or, with `keeps_data`, moves it to NAME.old."""
         layout = self._cluster.layout
         member = next((place for place in layout.places() if place.name == name), None)
         if member is None:

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 FOLLOW_SECONDS = 0.3
 _CONTEXT = {"help_option_names": ["-h", "--help"]}
 
-_HELP = f"The cluster's folder.  [default: ${layouts.DIRECTORY_VARIABLE}, or {layouts.DEFAULT_DIRECTORY}]"
+_HELP = f"The cluster's directory.  [default: ${layouts.DIRECTORY_VARIABLE}, or {layouts.DEFAULT_DIRECTORY}]"
 _data_dir = click.option("--data-dir", help=_HELP)
 
 
@@ -47,7 +47,9 @@ _data_dir = click.option("--data-dir", help=_HELP)
 @click.option(
     "--tls/--no-tls", default=None, help="Use TLS, with generated certificates, or not.  [default: --tls]"
 )
-@click.option("--fresh", is_flag=True, help="Delete the existing cluster in the folder and create a new one.")
+@click.option(
+    "--fresh", is_flag=True, help="Delete the existing cluster in the directory and create a new one."
+)
 @click.option("--yes", is_flag=True, help="Let --fresh delete without asking for confirmation.")
 @click.option("--plain", is_flag=True, help="Print lines instead of the live view, even on a terminal.")
 @click.option(
@@ -287,7 +289,10 @@ def env(context: click.Context, member: str | None, data_dir: str | None) -> Non
 
 
 def _offer_etcds_tools(directory: Path) -> None:
-    """Puts a folder with etcdctl and etcdutl at the end of the PATH, if one of them is missing."""
+    """Writes launchers named etcdctl and etcdutl, and prints the line that appends them to the PATH.
+
+    Does nothing if the user has both programs.
+    """
     from miniraft.local.launchers import ETCDS_TOOLS, write_launchers
 
     is_on_path = str(directory) in os.get_exec_path()
@@ -330,7 +335,7 @@ def logs(context: click.Context, member: str, data_dir: str | None, follow: bool
 
 
 def extended(extensions: Sequence[Extension]) -> click.Group:
-    """Returns the command with the options and subcommands of extensions."""
+    """Returns a copy of the `miniraft cluster` command with the extensions' options and subcommands added."""
     group = copy.copy(command)
     group.context_settings = {**command.context_settings, "obj": extensions}
     group.params = [*command.params, *(option for extension in extensions for option in extension.options)]

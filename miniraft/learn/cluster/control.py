@@ -80,7 +80,7 @@ def status_of(supervisor: Supervisor) -> dict[str, Any]:
 
 
 def is_running(directory: Path) -> bool:
-    """Returns whether a cluster runs in the folder."""
+    """Returns whether a cluster runs in the directory."""
     try:
         ask(directory, "status")
     except ClusterError:
@@ -112,9 +112,9 @@ def wait_until_ready(directory: Path) -> bool:
 def ask(
     directory: Path, command: str, member: str = "", report: Callable[[str], object] = str
 ) -> dict[str, Any]:
-    """Sends a command to the cluster that runs in `directory`, and returns its reply. `report` gets each step.
+    """Sends a command to the cluster that runs in `directory`, and returns its reply.
 
-    Raises ClusterError if no cluster runs there, or if the command fails.
+    `report` is called with each step. Raises ClusterError if no cluster runs there, or if the command fails.
     """
     name = as_typed(directory)
     try:

@@ -1,4 +1,7 @@
-"""Which cluster a command is for. A shell's variable may outlast the cluster that `env` set it for."""
+"""Detects when $MINIRAFT_CLUSTER ("the variable") sends a command to another cluster than the default.
+
+`miniraft cluster env` sets the variable, and it may stay in a shell after that cluster has stopped.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from miniraft.local.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, as_type
 
 
 def is_from_variable(directory: Path) -> bool:
-    """Returns whether the variable names this folder, and so keeps commands from the default one."""
+    """Returns whether $MINIRAFT_CLUSTER names this directory, and that is not the default directory."""
     named = os.environ.get(DIRECTORY_VARIABLE)
     return (
         bool(named)
@@ -28,7 +31,7 @@ def hides_running_cluster(directory: Path) -> bool:
 
 
 def with_origin(text: str, directory: Path) -> str:
-    """Adds to a message about a folder that the variable chose it, if so, and how to use the default one."""
+    """Returns `text`, plus how to use the default cluster if $MINIRAFT_CLUSTER chose `directory`."""
     if not is_from_variable(directory):
         return text
     remedy = (

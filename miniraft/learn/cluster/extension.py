@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 
 
 class Extension:
-    """The part that exists whether the cluster runs or not. Every subcommand imports it, so it is light."""
+    """Adds options, subcommands and files to `miniraft cluster`. Its processes are a `Running` object.
+
+    Every subcommand imports it, so it must be quick to import.
+    """
 
     options: Sequence[click.Option] = ()  # of `miniraft cluster`; `values` has them by name
     commands: Sequence[click.Command] = ()  # further subcommands
@@ -29,7 +32,7 @@ class Extension:
         """Checks the options, before anything is deleted or created."""
 
     def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
-        """Returns what is to run with the cluster, if anything. The members have not started yet."""
+        """Returns the extension's processes for this start, or None. The members have not started yet."""
         return None
 
     def environment(self, layout: ClusterLayout) -> dict[str, str]:
@@ -37,10 +40,10 @@ class Extension:
         return {}
 
     def wipe(self, layout: ClusterLayout) -> None:
-        """Deletes its files, for --fresh."""
+        """Deletes the extension's files, for --fresh."""
 
     def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
-        """Returns the log for `miniraft cluster logs NAME`, if the name is one of its own."""
+        """Returns the log file for `miniraft cluster logs NAME`, or None if NAME is not the extension's."""
         return None
 
     def restore_flags(self, layout: ClusterLayout) -> list[str]:
@@ -49,32 +52,32 @@ class Extension:
 
 
 class Running:
-    """The part that starts and stops with the cluster."""
+    """The processes of an extension, which start and stop with the cluster."""
 
     name = ""  # its key in `miniraft cluster status --json`
-    # Additions to the page, by the path of their URL; see `Offer`
+    # Additions to the web UI, by the path of their URL; see `Offer`
     files: Mapping[str, Path] = {}
     modules: Sequence[str] = ()
     posts: Mapping[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = {}
 
     async def start(self, host: Supervisor) -> None:
-        """Starts, after the members' processes, without waiting for anything.
+        """Starts the extension's processes after the members', without waiting until they are ready.
 
         It may use the host's `cluster`, `source`, `execute`, `record` and `line`.
         """
 
     async def shut_down(self) -> None:
-        """Stops, before the members do. It may be called again, and without `start`."""
+        """Stops the extension's processes, before the members. May be called again, or without `start`."""
 
     def kill_all(self) -> None:
-        """Kills its processes, which ends a slow shutdown."""
+        """Kills the extension's processes, which ends a slow shutdown."""
 
     def owns(self, command: str, target: str) -> bool:
-        """Returns whether a command is for it, and not for a member."""
+        """Returns whether a command such as `kill node1` is for this extension, and not for a member."""
         return False
 
     async def execute(self, command: str, target: str) -> str:
-        """Carries out a command that it owns, and returns a text with the result."""
+        """Carries out a command that `owns` has accepted, and returns a text with the result."""
         raise NotImplementedError
 
     def lines(self) -> list[str]:
@@ -82,5 +85,5 @@ class Running:
         return []
 
     def status(self) -> Any:
-        """Returns its status as JSON."""
+        """Returns the extension's part of `miniraft cluster status --json`."""
         return None

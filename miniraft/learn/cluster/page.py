@@ -1,4 +1,4 @@
-"""Serves the page of a local cluster on 127.0.0.1."""
+"""Serves the web UI of a local cluster on 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @contextlib.asynccontextmanager
 async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) -> AsyncIterator[str]:
-    """Serves the page while the body runs. Yields a notice if it is not on its usual port, or else "".
+    """Serves the web UI while the body runs. Yields a notice if it is not on its usual port, or else "".
 
     Raises ClusterError if the port was set by the user and cannot be used.
     """

@@ -62,7 +62,7 @@ def _create_data(
     log: Callable[[str], object],
     flags: Sequence[str],
 ) -> None:
-    """Runs etcdutl-py for one member."""
+    """Restores the snapshot into NAME.restored for one member, by running etcdutl-py."""
     directory = as_typed(_new_data_directory(layout, member))
     shutil.rmtree(directory, ignore_errors=True)
     words = [
@@ -79,7 +79,10 @@ def _create_data(
 
 
 def _replace_data(layout: ClusterLayout, log: Callable[[str], object]) -> None:
-    """Replaces the data of all members, or of none: a part of them would be a cluster of its own."""
+    """Moves each member's data directory aside, and its restored one into place.
+
+    It does so for all members or none, because a partial restore would be a split brain.
+    """
     try:
         with ExitStack() as undo:
             for member in layout.members:

@@ -66,7 +66,10 @@ def run(
 
 
 def prepare(options: Options) -> ClusterLayout:
-    """Returns the existing cluster in the folder, or creates one with certificates. Raises ClusterError."""
+    """Returns the layout of the cluster in the directory, first creating one if there is none.
+
+    Checks the ports and writes the certificates. Raises ClusterError.
+    """
     existing = layouts.load(options.directory)
     nodes = layouts.DEFAULT_NODES if options.nodes is None else options.nodes
     layout = existing or layouts.plan(
@@ -80,7 +83,7 @@ def prepare(options: Options) -> ClusterLayout:
         )
     layouts.check_ports(layout)  # before the layout is saved, which the next start would use
     page_place(layout, options)  # likewise
-    layouts.save(layout)  # first, so that the next start recognizes the folder if this one is interrupted
+    layouts.save(layout)  # first, so that the next start recognizes the directory if this one is interrupted
     if layout.tls:
         layouts.make_certificates(layout)
     return layout
@@ -103,7 +106,7 @@ def difference(existing: ClusterLayout, options: Options) -> str:
 
 
 def page_place(layout: ClusterLayout, options: Options) -> WebPort:
-    """Returns the port for the page. Raises ClusterError if --web-port cannot be used."""
+    """Returns the web UI's port. Raises ClusterError if --web-port cannot be used."""
     if not options.has_page or options.web_port == 0:
         return WebPort(None)
     web_port = options.web_port
@@ -118,7 +121,7 @@ def page_place(layout: ClusterLayout, options: Options) -> WebPort:
 
 @contextlib.contextmanager
 def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
-    """Creates the folder and locks it, so that only one cluster can run in it. Raises ClusterError."""
+    """Creates the directory and locks it, so that only one cluster can run in it. Raises ClusterError."""
     known = (directory / layouts.LAYOUT_FILE).exists()
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -146,7 +149,7 @@ def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extensi
 
 
 def _wipe(directory: Path, extensions: Sequence[Extension]) -> None:
-    """Deletes the files of the cluster, but no other files in the folder."""
+    """Deletes the files of the cluster, but no other files in the directory."""
     layout = layouts.load(directory)
     if layout is None:
         return

@@ -1,4 +1,4 @@
-"""Carries out the user's commands for a local cluster, and tells a view what becomes of its processes."""
+"""Carries out the user's commands for a local cluster, and reports its processes' states to the view."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _SIGNALS = {"kill": "9", "stop": "TERM", "pause": "STOP", "resume": "CONT"}  # a
 
 
 class Supervisor:
-    """Connects a `cluster` with the `source` of its view, to which it offers its commands.
+    """Runs the processes of a local `cluster`, carries out commands on them, and feeds the view's `source`.
 
     `line` prints a line of an extension, if the output is plain.
     """
@@ -104,7 +104,7 @@ class Supervisor:
         await self.source.start()
 
     async def start_extensions(self) -> None:
-        """Starts what runs with the cluster."""
+        """Starts the extensions' processes, such as a Kubernetes control plane."""
         for extension in self.extensions:
             await extension.start(self)
 
@@ -138,7 +138,7 @@ class Supervisor:
 
     # Members that come and go ----------------------------------------------------------------
     def take_in(self, member: MemberLayout, initial_cluster: str) -> None:
-        """See `LocalCluster.take_in`."""
+        """Adds a new member to the local cluster's layout and to the view, without starting it."""
         self.cluster.take_in(member, initial_cluster)
         self._show(member)
         self.source.tracker.follow(self.cluster.layout.client_url(member))
@@ -165,7 +165,10 @@ class Supervisor:
 
     # Commands --------------------------------------------------------------------------------
     async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
-        """Carries out one of CHANGES, see `Change`. One runs at a time."""
+        """Adds, removes or replaces the member named by `text`, and returns the result. See `Change`.
+
+        Only one change runs at a time. `report` is called with each step.
+        """
         async with self._changing:
             self._change = change = asyncio.ensure_future(self._change_members(command, text, report))
             if self._is_stopping:
@@ -263,9 +266,9 @@ class Supervisor:
         return f"{name} {done}"
 
     async def _check_start(self, process: Process, *, had_data: bool) -> None:
-        """Waits until Raft runs in the new process. Raises ClusterError if the process has exited.
+        """Waits until Raft runs in a restarted process. Raises ClusterError if the process has exited.
 
-        Without data, it may yet learn from the others that it was wiped, so it must have found a leader.
+        A member without data must also find a leader, since its peers may still reject it as wiped.
         """
         name, pid, log = process.name, process.pid, self._logs[process.name]
         self._read_logs()
@@ -285,13 +288,13 @@ class Supervisor:
             )
 
     def why_exited(self, name: str) -> str:
-        """Returns the last error in a member's log, and where that is."""
+        """Returns the last error in a member's log, with the path of the log."""
         self._read_logs()
         why = self._problems.get(name, "no reason was logged")
         return f"{why} (its log: {as_typed(self._processes[name].log_file)})"
 
     def _advice(self, name: str) -> str:
-        """A member's own advice, to remove it and add it again, is one command here."""
+        """Returns a sentence with the command that brings back a member that has exited, or ""."""
         if self._model.members and all(member.name != name for member in self._model.members):
             return f". The cluster no longer lists it: miniraft cluster add {name}, or remove {name}"
         if self._changing.locked() or not any(process.state.is_alive for process in self._processes.values()):
@@ -300,7 +303,7 @@ class Supervisor:
 
     # State -----------------------------------------------------------------------------------
     def record(self, record: Record) -> None:
-        """Adds a record of an extension for the page. The latest of each kind is kept for later pages."""
+        """Adds an extension's record to the web UI's history, with the current time."""
         self._model.history.add({"time": self.source.now_ms()} | record)
 
     def start_line(self, name: str) -> str:
@@ -371,7 +374,10 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
 
 
 def _remedy(directory: Path) -> str:
-    """`miniraft cluster` takes no password, so it cannot be told to log in."""
+    """Returns the advice to show when the members refuse the viewer because authentication is on.
+
+    `miniraft cluster` takes no password, so it cannot log in itself.
+    """
     return (
         f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(directory)})"`, watch '
         "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"

@@ -1,4 +1,4 @@
-"""Tells from an API server's audit log which requests of kubectl it has served, behind any load balancer."""
+"""Reads an API server's audit log, to count the kubectl requests that the load balancer sent to it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ rules:
 
 
 class AuditLog:
-    """The number of requests since the cluster's start, and the last one, such as `list pods`."""
+    """Follows one audit log: the number of requests so far, and the last one, such as `list pods`."""
 
     def __init__(self, file: Path, policy: Path) -> None:
         self.flags = [

@@ -67,7 +67,10 @@ def haproxy_command(program: Path, settings: LabSettings, nodes: Sequence[Node])
 
 
 def gateway_command(settings: LabSettings, nodes: Sequence[Node]) -> list[str]:
-    """Returns the gateway's command line. It checks no health, and skips only who refuses a connection."""
+    """Returns the command line of `miniraft gateway` as the load balancer.
+
+    It has no health checks, and skips only the API servers that refuse a connection.
+    """
     endpoints = ",".join(f"{HOST}:{node.port}" for node in nodes)
     flags = (f"--listen-addr={HOST}:{settings.port}", f"--endpoints={endpoints}", "--retry-delay=1s")
     return module_command("miniraft", "gateway", "start", *flags)

@@ -1,4 +1,4 @@
-"""One component as a process. If it exits by itself, it is started again, as a kubelet would."""
+"""Runs one Kubernetes component as a process, and restarts it when it exits, as a kubelet would."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ class ControlPlane(Running):
     _host: Supervisor
 
     def __init__(self, settings: LabSettings, programs: Programs, cluster: LocalCluster) -> None:
-        """Writes all files. Raises ClusterError."""
+        """Writes the certificates and configuration of all nodes, but starts nothing. Raises ClusterError."""
         self._installation = Installation(settings, programs, cluster)
         self._monitor = Monitor(self._installation)
         self._requests = Requests(self._installation)
@@ -103,7 +103,7 @@ class ControlPlane(Running):
         self._host.source.say(node, f"{part} {text}".lstrip(), kind)
 
     def _report(self) -> None:
-        """Tells the terminal and the page what has changed."""
+        """Sends the changes in the control plane's state to the terminal and the web UI."""
         host, before, state = self._host, self._reported, self._monitor.state()
         self._reported = state
         # Leases change every second, and so have a small record of their own.
@@ -168,7 +168,10 @@ class ControlPlane(Running):
         return f"{component.name} {done}"
 
     async def _for_all(self, command: str, nodes: list[Node], more: list[Component], target: str) -> str:
-        """Carries out a command for everything on the nodes at once, if it applies."""
+        """Runs a command such as `kill` concurrently on the nodes' members and components, and on `more`.
+
+        Skips the processes that are already in the requested state.
+        """
         installation, processes = self._installation, self._host.cluster.processes
         members = [name for name in map(installation.member_on, nodes) if name in processes]
         components = [

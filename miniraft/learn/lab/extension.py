@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from miniraft.local.cluster import LocalCluster
     from miniraft.local.layout import ClusterLayout
 
-REVISION_MARGIN = 1_000_000  # more than is written between the question and the end of a restore
+REVISION_MARGIN = 1_000_000  # more than is written between the status request and the end of a restore
 
 
 @click.command()
 @click.argument("name", type=click.Choice(TOPOLOGIES))
 @click.option(
-    "--data-dir", help=f"The cluster's folder.  [default: ${DIRECTORY_VARIABLE}, or {DEFAULT_DIRECTORY}]"
+    "--data-dir", help=f"The cluster's directory.  [default: ${DIRECTORY_VARIABLE}, or {DEFAULT_DIRECTORY}]"
 )
 @click.pass_context
 def topology(context: click.Context, name: str, data_dir: str | None) -> None:
@@ -71,7 +71,7 @@ class Kubernetes(Extension):
         click.Option(
             ["--programs"],
             type=click.Path(path_type=Path),
-            metavar="FOLDER",
+            metavar="DIRECTORY",
             help=f"Where kube-apiserver and the others are.  [default: ${PROGRAMS_VARIABLE}, or the PATH]",
         ),
         click.Option(
@@ -126,9 +126,8 @@ class Kubernetes(Extension):
         return variables
 
     def wipe(self, layout: ClusterLayout) -> None:
-        if lab_settings.exists(
-            directory_in(layout.directory)
-        ):  # otherwise, a folder of this name is the user's
+        # Without settings in it, a directory of this name is the user's.
+        if lab_settings.exists(directory_in(layout.directory)):
             shutil.rmtree(directory_in(layout.directory), ignore_errors=True)
 
     def log_file(self, layout: ClusterLayout, name: str) -> Path | None:
@@ -144,7 +143,10 @@ class Kubernetes(Extension):
         return settings.log_file(name)
 
     def restore_flags(self, layout: ClusterLayout) -> list[str]:
-        """The caches of running API servers notice a restore only if the revision does not go back."""
+        """Returns the flags that bump the revision in a restore, if Kubernetes is running.
+
+        The caches of running API servers notice a restore only if the revision does not go back.
+        """
         from miniraft.learn.cluster.control import ask, is_running
 
         running = (
@@ -158,6 +160,6 @@ class Kubernetes(Extension):
 
 
 def _find(given: Path | None, saved: LabSettings | None) -> Programs:
-    """Finds the programs in the folder that is named now, or else in that of the last start."""
+    """Finds the Kubernetes programs in the directory given now, or else in that of the last start."""
     last = saved.programs if saved and saved.programs and saved.programs.is_dir() else None
     return find_programs(given or (None if named_directory() else last))

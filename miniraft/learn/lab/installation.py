@@ -31,7 +31,7 @@ class Installation:
     """A node for each member that the cluster has at its start, and the load balancer. Starts nothing."""
 
     def __init__(self, settings: LabSettings, programs: Programs, cluster: LocalCluster) -> None:
-        """Writes all files. Raises ClusterError."""
+        """Writes the certificates, kubeconfigs and configuration of all nodes. Raises ClusterError."""
         self.settings = settings
         self.programs = programs
         self.cluster = cluster
@@ -80,7 +80,10 @@ class Installation:
         return Etcd(urls, node.pki / "etcd/ca.crt", client.with_suffix(".crt"), client.with_suffix(".key"))
 
     def change_topology(self, topology: str) -> None:
-        """Takes effect for each API server at its next start. Raises ClusterError."""
+        """Saves a new topology and relinks etcd's certificates. Raises ClusterError.
+
+        Each API server uses it from its next start.
+        """
         settings = self.settings._replace(topology=topology)
         save(settings)
         self.settings = settings
@@ -100,7 +103,7 @@ class Installation:
             raise ClusterError(str(error)) from None
 
     def _link_etcd_files(self, node: Node) -> None:
-        """Gives the members' certificates the names that they have on a node of kubeadm. Raises OSError."""
+        """Links etcd's certificates into a node's pki directory, under kubeadm's names. Raises OSError."""
         layout = self.cluster.layout
         if not layout.tls:
             return
@@ -128,7 +131,7 @@ class Installation:
                 link.symlink_to(os.path.relpath(target, link.parent))
 
     def _write_files(self, policy: Path) -> list[str]:
-        """Returns the command line of the load balancer."""
+        """Writes the audit policy and all certificates, and returns the load balancer's command line."""
         settings, first = self.settings, self.nodes[0]
         settings.logs.mkdir(exist_ok=True)
         policy.write_text(audit.POLICY)

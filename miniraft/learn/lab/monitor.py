@@ -20,7 +20,7 @@ POLL_SECONDS = 1.0
 
 
 class Monitor:
-    """`run` keeps asking, and `state` returns what is known."""
+    """Polls the API servers and the load balancer in `run`; `state` returns the latest results."""
 
     def __init__(self, installation: Installation) -> None:
         self._installation = installation
@@ -31,7 +31,7 @@ class Monitor:
         self._has_started = False
 
     async def run(self) -> None:
-        """Asks until it is cancelled. A server that hangs delays only the questions that go to it."""
+        """Polls each API server and HAProxy until cancelled. A server that hangs delays no other."""
         installation = self._installation
         client = installation.settings.directory / OBSERVER
         probes = Probes(
@@ -51,7 +51,7 @@ class Monitor:
         return self._api_server_role(self._installation.components[node][API_SERVER]) == "ready"
 
     def state(self) -> ControlPlaneState:
-        """Returns the state of the moment."""
+        """Returns the control plane's current state, from its processes and the latest polls."""
         installation = self._installation
         leases = {kind: self._with_holder(kind, lease) for kind, lease in self._leases.items()}
         return ControlPlaneState(

@@ -1,6 +1,6 @@
 """One node of a control plane: its files, and the command line of each component. It starts nothing.
 
-The node's folder is what /etc/kubernetes is on a node of kubeadm:
+The node's directory is what /etc/kubernetes is on a node of kubeadm:
 
   admin.conf                               for kubectl
   controller-manager.conf scheduler.conf   lead to the node's own API server
@@ -46,14 +46,14 @@ class Etcd(NamedTuple):
 
 
 class Node(NamedTuple):
-    """A node's folder, which is absolute, and the port of its API server."""
+    """A control plane node: its directory, which is absolute, and the port of its API server."""
 
     directory: Path
     port: int
 
     @property
     def name(self) -> str:
-        """The node's name, which is that of its folder."""
+        """The node's name, which is that of its directory."""
         return self.directory.name
 
     @property
@@ -63,7 +63,7 @@ class Node(NamedTuple):
 
     @property
     def pki(self) -> Path:
-        """The folder of certificates."""
+        """The directory of certificates."""
         return self.directory / "pki"
 
     @property
@@ -84,7 +84,7 @@ class Node(NamedTuple):
     def make_files(self, first: Node | None = None, balancer_url: str = "") -> None:
         """Writes certificates and kubeconfigs. Raises ClusterError.
 
-        A further node gets the authorities of `first`. With a `balancer_url`, admin.conf leads there.
+        A further node gets the CAs of `first`. With a `balancer_url`, admin.conf leads there.
         """
         try:
             pki.write_certificates(self.pki, first.pki if first else None)
@@ -93,7 +93,7 @@ class Node(NamedTuple):
             raise ClusterError(str(error)) from None
 
     def write_kubeconfigs(self, balancer_url: str = "") -> None:
-        """Writes the kubeconfigs, with the node's own authority. Raises CertificateError."""
+        """Writes the kubeconfigs, with the node's own CA. Raises CertificateError."""
         pki.write_kubeconfig(self.kubeconfig, self.pki, balancer_url or self.url, pki.ADMIN, "system:masters")
         for name in ("controller-manager", "scheduler"):
             pki.write_kubeconfig(self.directory / f"{name}.conf", self.pki, self.url, f"system:kube-{name}")

@@ -1,6 +1,6 @@
 """Writes a node's certificates and kubeconfigs, under the names that kubeadm uses in /etc/kubernetes.
 
-The authorities and the key for service accounts are kept. Everything else is issued anew each time, so that
+The CAs and the key for service accounts are kept. Everything else is issued anew each time, so that
 nothing expires and the addresses are the current ones.
 """
 
@@ -30,7 +30,7 @@ _API_SERVER_HOSTS = (
     *(HOST, "localhost", "10.96.0.1", "kubernetes", "kubernetes.default"),
     *("kubernetes.default.svc", "kubernetes.default.svc.cluster.local"),
 )
-# file, common name, group, hosts, authority
+# file, common name, group, hosts, CA
 _LEAVES = (
     ("apiserver", "kube-apiserver", "", _API_SERVER_HOSTS, "ca"),
     ("apiserver-kubelet-client", "kube-apiserver-kubelet-client", "system:masters", (), "ca"),
@@ -39,9 +39,10 @@ _LEAVES = (
 
 
 def write_certificates(path: Path, first: Path | None = None, host_name: str = "") -> None:
-    """Fills the folder `pki` of a node. `first` is that of the first node, whose authorities all share.
+    """Writes a node's certificates and keys into `path`, its pki directory. Raises CertificateError.
 
-    The API server's certificate is valid for `host_name` too. Raises CertificateError.
+    `first` is the first node's pki directory, whose CAs all nodes share; None creates them. The API server's
+    certificate is valid for `host_name` too.
     """
     directory = CertificateDirectory(path)
     with directory.locked():
@@ -87,7 +88,7 @@ def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str =
 
 
 def write_client(path: Path, pki: Path, user: str) -> None:
-    """Writes USER.crt and USER.key for one more administrator into a folder. Raises CertificateError."""
+    """Writes USER.crt and USER.key for one more administrator into a directory. Raises CertificateError."""
     directory, issuer, key = CertificateDirectory(path), _issuer(CertificateDirectory(pki), "ca"), new_key()
     certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization="system:masters")
     directory.write_key(f"{user}.key", key, replace=True)

@@ -24,7 +24,7 @@ _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 
 
 class Probes:
-    """A client that keeps its connections. No method raises for a server that fails."""
+    """An HTTP client for the API servers and HAProxy. No method raises if a server fails."""
 
     def __init__(self, ca: Path, certificate: Path, key: Path) -> None:
         context = ssl.create_default_context(cafile=ca)
@@ -34,7 +34,7 @@ class Probes:
         )
 
     async def readiness(self, node: Node) -> str:
-        """Returns `ready`, `no etcd`, `not ready` or `no answer`."""
+        """Probes the node's API server, and returns `ready`, `no etcd`, `not ready` or `no answer`."""
         status, text = await self._get(f"{node.url}/readyz")
         if status in (None, HTTPStatus.OK):
             return "ready" if status else "no answer"

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from miniraft.local.state import ClusterError
 
-PROGRAMS_VARIABLE = "MINIRAFT_KUBERNETES"  # the folder of the programs, if they are not on the PATH
+PROGRAMS_VARIABLE = "MINIRAFT_KUBERNETES"  # the directory of the programs, if they are not on the PATH
 TESTED_VERSION = "1.34.3"
 _NEEDED = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl")
 _SYSTEM_DIRECTORIES = ("/usr/local/sbin", "/usr/sbin")  # have HAProxy, and are only on root's PATH
@@ -26,17 +26,22 @@ class Programs(NamedTuple):
 
 
 def named_directory(given: Path | None = None) -> Path | None:
-    """Returns the given folder or else $MINIRAFT_KUBERNETES, as an absolute path."""
+    """Returns the given directory or else $MINIRAFT_KUBERNETES, as an absolute path."""
     named = given or os.environ.get(PROGRAMS_VARIABLE)
     return Path(named).absolute() if named else None
 
 
 def find_programs(directory: Path | None = None) -> Programs:
-    """Looks in `directory` or else in $MINIRAFT_KUBERNETES, then on the PATH. Raises ClusterError."""
+    """Finds the Kubernetes programs and HAProxy. Raises ClusterError if a required one is missing.
+
+    It searches `directory` or else $MINIRAFT_KUBERNETES, then the PATH.
+    """
     named = named_directory(directory)
     if named and not named.is_dir():
         source = "--programs" if directory else PROGRAMS_VARIABLE
-        raise ClusterError(f"{named} is not a folder; set {source} to the folder that has kube-apiserver")
+        raise ClusterError(
+            f"{named} is not a directory; set {source} to the directory that has kube-apiserver"
+        )
     directories = [*([str(named)] if named else []), *os.get_exec_path()]
     found = {name: _find(name, directories) for name in _NEEDED}
     paths = [path for path in found.values() if path]

@@ -1,4 +1,4 @@
-"""The page's requests to the control plane: a few lines of kubectl, and the key in which an object is stored.
+"""The web UI's requests to the control plane: a few kubectl commands, and reading an object's etcd key.
 
 POST /kubernetes/kubectl   {line, node}: with a node, kubectl goes to its API server, past the load balancer
 POST /kubernetes/key       {deployment, revision}: the revision is a string, empty for the latest
@@ -38,7 +38,7 @@ _LINES = re.compile(
 
 
 class Requests:
-    """The handlers. They raise BadRequest, and ClusterError if too many are running."""
+    """Handles the web UI's requests. Raises BadRequest, and ClusterError if too many are running."""
 
     def __init__(self, installation: Installation) -> None:
         self._installation = installation

@@ -1,4 +1,4 @@
-"""The nodes, ports and files of a control plane. They are in a folder of their own, in the cluster's:
+"""The nodes, ports and files of a control plane. They are in a subdirectory of the cluster's:
 
 kubernetes/
   plan.json           what the next start continues with
@@ -30,12 +30,12 @@ _FILE = "plan.json"
 
 
 class LabSettings(NamedTuple):
-    """What the user chose. `port` is the load balancer's; the others follow it."""
+    """The saved settings of a control plane. `port` is the load balancer's; the other ports follow it."""
 
     directory: Path  # absolute
     port: int
     topology: str = STACKED
-    programs: Path | None = None  # the folder of the programs, if one was named
+    programs: Path | None = None  # the directory of the programs, if one was named
     is_on: bool = True
 
     @property
@@ -45,7 +45,7 @@ class LabSettings(NamedTuple):
 
     @property
     def logs(self) -> Path:
-        """The folder of logs."""
+        """The directory of logs."""
         return self.directory / "logs"
 
     def api_server_port(self, position: int) -> int:
@@ -57,7 +57,7 @@ class LabSettings(NamedTuple):
         return self.port + nodes + 1
 
     def node_directory(self, position: int) -> Path:
-        """Returns the folder of a node. It has the node's name."""
+        """Returns the directory of a node. It has the node's name."""
         return self.directory / f"node{position}"
 
     def log_file(self, component: str) -> Path:
@@ -66,7 +66,7 @@ class LabSettings(NamedTuple):
 
 
 def directory_in(cluster_directory: Path) -> Path:
-    """Returns the folder of a cluster's control plane."""
+    """Returns the directory of a cluster's control plane."""
     return cluster_directory / "kubernetes"
 
 
@@ -76,17 +76,17 @@ def kubectl_environment(node_directory: Path) -> dict[str, str]:
 
 
 def exists(directory: Path) -> bool:
-    """Returns whether the folder is a control plane's."""
+    """Returns whether the directory is a control plane's."""
     return (directory / _FILE).exists()
 
 
 def default_port(layout: ClusterLayout) -> int:
-    """Returns 6443, or a port near those of the members if these were chosen."""
+    """Returns the load balancer's default port: 6443, or one near the members' if --base-port was given."""
     return DEFAULT_PORT if layout.base_port is None else layout.base_port + PORT_OFFSET
 
 
 def load(directory: Path) -> LabSettings | None:
-    """Reads the settings in a control plane's folder; returns None if there are none. Raises ClusterError."""
+    """Reads the settings in a control plane's directory; None if there are none. Raises ClusterError."""
     file = directory / _FILE
     try:
         saved = json.loads(file.read_text())

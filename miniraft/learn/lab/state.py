@@ -48,10 +48,11 @@ def read_lease(specification: Mapping[str, Any]) -> Lease:
 
 
 def with_holder(lease: Lease, acquired: Mapping[str, tuple[float, int]]) -> Lease:
-    """Adds the holder, given when each node's process was last seen to log that it has acquired the lease.
+    """Returns the lease with the node and process id of its holder filled in, if they can be determined.
 
-    The lease names a host and a random number, and all nodes have the same host. But the holder is the first
-    process that says so after the lease was acquired.
+    `acquired` has, by node, the time and process id of the last log line that says "acquired lease". The
+    lease itself names only a host, which all nodes share, and a random number. So the holder is the first
+    process that logged that line after the lease's acquire time.
     """
     since = [(at, node, pid) for node, (at, pid) in acquired.items() if at * 1000 >= lease.acquired_ms]
     if not since or not lease.identity:
@@ -104,7 +105,7 @@ class ControlPlaneState(NamedTuple):
 
 
 def as_json(value: Any, spelling: Callable[[str], str] = str) -> Any:
-    """Converts a state, or a part of it."""
+    """Converts nested named tuples to dicts and lists for JSON. `spelling` maps each field name."""
     if hasattr(value, "_asdict"):
         value = value._asdict()
     if isinstance(value, dict):
@@ -113,7 +114,7 @@ def as_json(value: Any, spelling: Callable[[str], str] = str) -> Any:
 
 
 def as_record(value: Any) -> dict[str, Any]:
-    """Like `as_json`, with the names in camel case as the page has them."""
+    """Like `as_json`, but with field names in camel case, for the web UI."""
     return dict(as_json(value, lambda name: re.sub(r"_(.)", lambda found: found[1].upper(), name)))
 
 
@@ -152,7 +153,7 @@ def _elected_text(node: NodeState, name: str, lease: Lease | None, now_ms: float
 
 
 def changes(before: ControlPlaneState, after: ControlPlaneState) -> Iterator[tuple[str, str]]:
-    """Yields what is worth an event: a node or the load balancer, and a sentence."""
+    """Yields an event for each change of readiness, rotation or lease holder: its subject and a sentence."""
     for old, new in zip(before.nodes, after.nodes, strict=True):
         was, now = old.components[API_SERVER].role, new.components[API_SERVER].role
         if now != was and now in _READINESS:

@@ -1,6 +1,6 @@
 """Writes the playground as static files for any web server.
 
-The folder has the page of `view/`, with some files replaced by those in `page/`, Python for browsers
+The directory has the web UI of `view/`, with some files replaced by those in `page/`, Python for browsers
 (Pyodide), an archive of the code, and a snapshot of Python's memory with the code loaded.
 """
 
@@ -51,13 +51,13 @@ def _write_to_stderr(text: str) -> None:
 
 
 def build(directory: Path, pyodide: str = "", report: Callable[[str], None] = _write_to_stderr) -> None:
-    """Writes the playground to a folder that is new, empty, or holds an earlier one. Other files stay.
+    """Writes the playground to a directory that is new, empty, or holds an earlier one. Other files stay.
 
-    `pyodide` is the folder or URL of a Pyodide distribution; by default, that of the extra is used.
+    `pyodide` is the directory or URL of a Pyodide distribution; by default, that of the extra is used.
     Raises BuildError and OSError.
     """
     if directory.exists() and any(directory.iterdir()) and not (directory / "code.zip").exists():
-        raise BuildError(f"{directory} holds other files: name a new or empty folder")
+        raise BuildError(f"{directory} holds other files: name a new or empty directory")
     with TemporaryDirectory(prefix="miniraft-playground-") as temporary:
         new = Path(temporary, "files")
         shutil.copytree(_PAGE, new, copy_function=shutil.copyfile)
@@ -83,7 +83,7 @@ def pack(file: Path) -> None:
         def add(name: str, content: bytes) -> None:
             archive.writestr(ZipInfo(name), content, ZIP_DEFLATED)
 
-        add("google/", b"")  # a namespace package, which Python finds only if the folder has an entry
+        add("google/", b"")  # a namespace package, which Python finds only if the directory has an entry
         add("bcrypt.py", (_HERE / "passwords.py").read_bytes())
         for package in _CODE:
             place = _directory_of(package)
@@ -102,7 +102,7 @@ def _directory_of(package: str) -> Path | None:
 
 # Pyodide --------------------------------------------------------------------------------------
 def _add_pyodide(target: Path, pyodide: str) -> str:
-    """Returns where it comes from."""
+    """Copies Pyodide into `target`, or refers to it by URL. Returns a description of its origin."""
     target.mkdir()
     if pyodide.startswith(("http://", "https://")):
         url = json.dumps(f"{pyodide.removesuffix('/pyodide.mjs').rstrip('/')}/pyodide.mjs")
@@ -113,7 +113,7 @@ def _add_pyodide(target: Path, pyodide: str) -> str:
         files = list(source.glob(pattern))
         if not files:
             raise BuildError(
-                f"{source} has no {pattern}: give --pyodide the folder of an unpacked Pyodide release"
+                f"{source} has no {pattern}: give --pyodide the directory of an unpacked Pyodide release"
             )
         for file in files:
             shutil.copyfile(file, target / file.name)

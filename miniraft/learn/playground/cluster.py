@@ -1,7 +1,7 @@
 """Members on simulated servers, as a source of the view.
 
-The model is told what a member observes at the moment it happens, never at a time that depends on the
-browser: requests go by the model's member list, so it is part of the run.
+The view's model gets each observation at the simulated moment when it happens, never at a time that depends
+on the browser. Requests use the model's member list, so the model must be deterministic too.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _PULSE_US = 250_000
 
 
 class _Shown:
-    """A member's simulated process, and what the page has been told of it."""
+    """A member's simulated server, and the state that has been reported to the view."""
 
     def __init__(self, server: SimServer) -> None:
         self.server = server
@@ -68,7 +68,7 @@ class _Shown:
 
 
 class TabCluster(Observer):
-    """The simulated members, and the `source` of their view. `start_ms` is the page's time at time 0."""
+    """The simulated members, and the `source` of their view. `start_ms` is the web UI's time at time 0."""
 
     def __init__(self, scheduler: Scheduler, seed: int, members: int, start_ms: float) -> None:
         offer = Offer(
@@ -101,7 +101,7 @@ class TabCluster(Observer):
         self._advance_regularly()
 
     def now_ms(self) -> float:
-        """Returns the page's time."""
+        """Returns the simulated time as the web UI shows it, in milliseconds since the epoch."""
         return self._start_ms + self.world.scheduler.now_us / 1000
 
     def sleep(self, duration_us: int) -> Future[None]:
@@ -110,7 +110,7 @@ class TabCluster(Observer):
         self.world.scheduler.after(duration_us, partial(future.resolve, None))
         return future
 
-    # What the members tell ---------------------------------------------------------------------
+    # What the members report -------------------------------------------------------------------
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
         shown = self._shown[server.name]
         if shown.report is None or server.process is None:
@@ -124,7 +124,7 @@ class TabCluster(Observer):
             self.passing.append(self._pulse(server.name, server.process.api.service))
 
     def _pulse(self, name: str, service: Service) -> Record:
-        """Returns the model's record of this kind, without the cost of a whole report."""
+        """Returns a member's `pulse` record (timer, silences, match indexes), without a full report."""
         clock_ms, name_of = service.host.now_ms(), self.model.name_of
         timer = election_timer(service, clock_ms)
         return {
@@ -173,7 +173,7 @@ class TabCluster(Observer):
         return {name: shown.state for name, shown in self._shown.items()}
 
     def take_in(self, server: SimServer) -> None:
-        """Shows a new server."""
+        """Registers a new server with the view, without starting it."""
         self._shown[server.name] = _Shown(server)
         digits = server.name.removeprefix("n")
         self.model.expect(server.name, server.name, server.url, int(digits) if digits.isdecimal() else 0)
@@ -267,7 +267,7 @@ class TabCluster(Observer):
         self.source.advance()
 
     def cut_as_shown(self) -> None:
-        """Cuts the links that the model has as cut."""
+        """Makes the simulated network's cut links match those in the view's model."""
         ids = {name: shown.server.member_id for name, shown in self._shown.items()}
         pairs = {(ids[one], ids[other]) for one, other in self.model.links if one in ids and other in ids}
         self.network.set_cut(pairs | {(other, one) for one, other in pairs})

@@ -1,4 +1,4 @@
-"""`miniraft playground`: builds the playground, and serves it or leaves it in a folder."""
+"""`miniraft playground`: builds the playground, and serves it or leaves it in a directory."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ class Files(SimpleHTTPRequestHandler):
 @click.option(
     "--output",
     type=Path,
-    metavar="FOLDER",
-    help="Write it to this folder, for any web server. It is then served only if a port is given.",
+    metavar="DIRECTORY",
+    help="Write it to this directory, for any web server. It is then served only if a port is given.",
 )
 @click.option(
     "--pyodide",
     default="",
-    metavar="FOLDER|URL",
+    metavar="DIRECTORY|URL",
     help=f"The Python for browsers to use. Default: {RUNTIME_PACKAGE}, a third party's build of Pyodide.",
 )
 @click.argument("bare_port", type=_PORTS, required=False, metavar="[PORT]")  # for `make playground ARGS=N`
@@ -76,13 +76,13 @@ def _build(directory: Path, pyodide: str) -> None:
     try:
         build(directory, pyodide)
     except OSError as error:
-        raise BuildError(f"{error}: give --output a folder that can be written") from error
+        raise BuildError(f"{error}: give --output a directory that can be written") from error
 
 
 def _serve(port: int, output: Path | None, pyodide: str) -> None:
     with TemporaryDirectory(prefix="miniraft-playground-") as temporary:
         directory = output or Path(temporary)
-        try:  # before the build, because another process may be serving this folder
+        try:  # before the build, because another process may be serving this directory
             server = ThreadingHTTPServer(("127.0.0.1", port), partial(Files, directory=directory))
         except OSError as error:
             raise BuildError(

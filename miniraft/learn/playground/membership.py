@@ -1,4 +1,4 @@
-"""What a change of members needs of the simulated servers."""
+"""Carries out the steps of a membership change (add, remove, replace) on the simulated servers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")  # it is also the host name
 
 
 class SimulatedOwner(Owner):
-    """The members in a tab, on the cluster's own clock."""
+    """The `Owner` of the members in a browser tab. It waits in simulated time."""
 
     prefix = ""
     etcdctl = "etcdctl"
@@ -39,7 +39,7 @@ class SimulatedOwner(Owner):
         return self._cluster.states()
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """Any short host name will do."""
+        """Returns the name and peer URL for a new member. The name may be any short host name."""
         free = (name for number in range(len(joined) + 1) if (name := f"n{number + 1}") not in joined)
         name = text or (waiting[0].name if waiting else next(free))
         if not _NAME.fullmatch(name):
@@ -48,7 +48,7 @@ class SimulatedOwner(Owner):
         return name, next(urls, default_peer_url(name))
 
     def prepare(self, name: str, peer_url: str) -> None:
-        """A simulated server needs nothing."""
+        """Does nothing: a simulated server needs no ports or certificates."""
 
     async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
         cluster, until = self._cluster, self.now() + PATIENCE_SECONDS

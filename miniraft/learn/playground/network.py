@@ -49,7 +49,10 @@ class Flight:
 
 
 class TabNetwork(Network):
-    """Each link keeps the order of its messages, as TCP does, but for those that the user delays."""
+    """A simulated network whose messages in flight can be listed, dropped, delayed and held.
+
+    Each link keeps the order of its messages, as TCP does, except for those that the user delays.
+    """
 
     def __init__(self, scheduler: Scheduler, random: Random, options: Options) -> None:
         super().__init__(scheduler, random, options)

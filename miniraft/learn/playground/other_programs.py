@@ -64,7 +64,10 @@ async def _cluster_command(cluster: TabCluster, command: str = "--help", *argume
 
 
 async def _for_all(cluster: TabCluster, command: str) -> str:
-    """The leader is last, or it would transfer its leadership to a member that stops next."""
+    """Runs a command such as `stop` on every member that it would change, and returns the results.
+
+    The leader is last, or it would transfer its leadership to a member that stops next.
+    """
     leader = cluster.source.view().leader
     names = [name for name, state in cluster.states().items() if state.is_changed_by(command)]
     names.sort(key=lambda name: leader is not None and name == leader.name)

@@ -1,4 +1,4 @@
-"""Decides how far the cluster's time may go: with the browser's clock or slower, a step, or to a goal."""
+"""Decides how far simulated time advances in each frame: in real time, slower, by a step, or to a goal."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _MAX_QUIET_STEPS = 300  # longer than an election timeout
 
 
 class Pace:
-    """`limit_us` is the cluster's time at the end of the current frame."""
+    """The speed of simulated time. `limit_us` is the simulated time at the end of the current frame."""
 
     def __init__(self, clock_ms: float) -> None:
         self.limit_us = 0
@@ -24,7 +24,7 @@ class Pace:
         self._quiet_steps = 0
 
     def begin_frame(self, clock_ms: float) -> None:
-        """Moves the limit."""
+        """Advances `limit_us` for a new frame: towards the goal, or by the browser's elapsed time."""
         passed_us = int(min(max(clock_ms - self._clock_ms, 0), _MAX_FRAME_MS) * 1000)
         self._clock_ms = clock_ms
         if self.goal_us is not None:
@@ -33,7 +33,7 @@ class Pace:
             self._go_on(passed_us // self.slowness)
 
     def step(self) -> None:
-        """Stops time after one more step."""
+        """Advances the limit by one step, and stops time there."""
         self.is_stopped, self._quiet_steps = True, _MAX_QUIET_STEPS
         self._go_on(STEP_US)
 

@@ -1,6 +1,6 @@
-"""Exchanges the messages of `view/web/session.py` with the page, without a server, and lets it control time.
+"""Exchanges the messages of `view/web/session.py` with the web UI, without a server. The UI controls time.
 
-Further messages to the page:
+Further messages to the web UI:
 
 time      the clock, its pace, and the messages on their way while it is stopped
 actions   all actions of the run, when they have changed
@@ -46,11 +46,11 @@ _MAX_BODY_CHARACTERS = 1 << 19
 
 
 class Page:
-    """A run, and the single page that shows it.
+    """The back end of the web UI in one browser tab: holds the current run, and handles the UI's requests.
 
-    `send` is called with each message for the page, as JSON. `start_ms` is the page's time at which each run
-    starts. Times are in milliseconds since the epoch. The first run is that of `link`, else a new one with
-    `seed`.
+    `send` is called with each message for the web UI, as JSON. `start_ms` is the displayed time at which each
+    run starts. Times are in milliseconds since the epoch. The first run is that of `link`, else a new one
+    with `seed`.
     """
 
     run: Run
@@ -78,13 +78,13 @@ class Page:
             "/link": lambda _: {"link": self.run.script().to_link()},
             "/open": self._open,
         }
-        self._wanted: Script | None = None  # replaces the run in the next frame
+        self._next_script: Script | None = None  # replaces the run in the next frame
         self._replayed: Script | None = None  # from a link, until its end is reached
         self._reached_us = 0  # how far this run has ever come
         self._has_failed = False
         self._told: dict[str, Any] = {}  # the last message of each type
         self._told_actions: list[Action] | None = None
-        self._next_record: int | None = None  # None: the page needs a `hello`
+        self._next_record: int | None = None  # None: the web UI needs a `hello`
         script = Script(seed, _FIRST_MEMBERS)
         try:
             script = self._replay(link) if link else script
@@ -93,15 +93,15 @@ class Page:
         self._replace_run(script)
 
     def receive(self, number: int, path: str, body: str) -> None:
-        """Takes a request of the page, for the next frame. Its answer has the same number."""
+        """Queues a request of the web UI for the next frame. Its answer will have the same number."""
         self._inbox.append((number, path, body))
 
     def advance(self, clock_ms: float) -> None:
         """Runs a frame: carries out the requests, lets time pass, and sends all changes."""
         try:
             self._take_controls()
-            if self._wanted is not None:
-                self._replace_run(self._wanted)
+            if self._next_script is not None:
+                self._replace_run(self._next_script)
             self._begin_frame(clock_ms)
             while self._step():
                 pass
@@ -114,9 +114,12 @@ class Page:
 
     # A frame -----------------------------------------------------------------------------------
     def _take_controls(self) -> None:
-        """Carries out requests up to the next action. Those after a change of time wait for its frame."""
+        """Carries out queued control requests (pace, seek and the like), up to the next action of the run.
+
+        Requests that follow a change of time wait until a frame has reached that time.
+        """
         pace = self._pace
-        while self._inbox and self._inbox[0][1] in self._controls and self._wanted is None:
+        while self._inbox and self._inbox[0][1] in self._controls and self._next_script is None:
             if pace.limit_us > self.run.scheduler.now_us:
                 return
             if pace.goal_us is not None and self._inbox[0][1] == "/link":
@@ -154,7 +157,7 @@ class Page:
         return False
 
     def _is_quiet(self) -> bool:
-        """Whether the page has nothing new to show, and no message is about to arrive."""
+        """Whether the web UI has nothing new to show, and no message is about to arrive."""
         cluster, soon_us = self.run.cluster, self.run.scheduler.now_us + 3 * STEP_US
         return cluster.model.history.end == self._next_record and not any(
             flight.fate != "held" and flight.arrives_us <= soon_us
@@ -183,7 +186,7 @@ class Page:
             self._send_message({"type": "actions", "actions": actions})
         self._send_changed(self._time_message())
 
-    # Messages to the page ----------------------------------------------------------------------
+    # Messages to the web UI --------------------------------------------------------------------
     def _send_records(self) -> None:
         cluster, session, prompt = self.run.cluster, self.run.session, self.run.prompt
         history, passing, cluster.passing = cluster.model.history, cluster.passing, []
@@ -225,8 +228,8 @@ class Page:
     def _answer(self, number: int, answer: Answer) -> None:
         if number in self._unanswered:
             self._unanswered.remove(number)
-            if self._pace.goal_us is None and self._wanted is None:
-                self._send_records()  # so that the page has seen what the answer speaks of
+            if self._pace.goal_us is None and self._next_script is None:
+                self._send_records()  # so that the web UI has the records that the answer refers to
             self._send_message({"type": "answer", "number": number, "answer": answer})
 
     def _notice(self, text: str) -> None:
@@ -259,7 +262,7 @@ class Page:
         self._pace.is_stopped, self._pace.goal_us, self._pace.held = True, goal_us, held
         is_past = goal_us < self.run.scheduler.now_us or (held is not None and held < self.run.done)
         if is_past or self._has_failed:
-            self._wanted = self.run.script(with_future=True)
+            self._next_script = self.run.script(with_future=True)
         else:
             self.run.cluster.quiet_until_us = goal_us - _DETAILED_US
             if self._replayed is not None:
@@ -281,7 +284,7 @@ class Page:
 
     def _start(self, script: Script, goal_us: int) -> None:
         pace = self._pace
-        self._wanted, self._reached_us, self._replayed = script, script.end_us, None
+        self._next_script, self._reached_us, self._replayed = script, script.end_us, None
         pace.is_stopped, pace.goal_us, pace.stop_us, pace.held = False, goal_us, None, None
 
     def _replace_run(self, script: Script) -> None:
@@ -290,4 +293,4 @@ class Page:
             self._answer(number, {"ok": False, "message": text, "text": text, "member": "", "took_ms": 0})
         self.run = Run(script, self._start_ms)
         self.run.cluster.quiet_until_us = (self._pace.goal_us or 0) - _DETAILED_US
-        self._wanted, self._next_record, self._has_failed, self._pace.limit_us = None, None, False, 0
+        self._next_script, self._next_record, self._has_failed, self._pace.limit_us = None, None, False, 0

@@ -1,4 +1,4 @@
-"""The page's command line: the real etcdctl-py for the simulated members, and `miniraft cluster`."""
+"""The web UI's command line: the real etcdctl-py for the simulated members, and `miniraft cluster`."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ class Prompt:
 
     def __init__(self, cluster: TabCluster) -> None:
         self.output = ""  # the end of all that was typed and printed
-        self.printed = ""  # the same, since the page last took it
+        self.printed = ""  # the same, since the web UI last took it
         self._cluster = cluster
         self._world = cluster.world
         self._interrupt: Callable[[], None] | None = None  # for the running command
@@ -122,7 +122,10 @@ class Prompt:
             self._interrupt()
 
     async def _run_other(self, program: str, words: list[str]) -> int:
-        """As on a machine, an interrupt ends only the waiting: the cluster finishes what it has begun."""
+        """Runs a command other than etcdctl, prints its output, and returns its exit code.
+
+        As in a real shell, an interrupt ends only the waiting: the cluster finishes what it has begun.
+        """
         result: Future[str | None] = Future()
         self._interrupt = partial(result.resolve, None)
         Task(

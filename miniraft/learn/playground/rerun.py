@@ -38,9 +38,10 @@ class _Answer(NamedTuple):
 
 
 class Program:
-    """A function that depends only on the `Attempt` that it is given. `ended` gets its exit code.
+    """A blocking function that is run again from its start for each new answer in its `journal`.
 
-    After MAX_ANSWERS answers, `exhausted` is called, and the program is interrupted.
+    `main` must depend only on the `Attempt` that it is given. `ended` gets its exit code. After MAX_ANSWERS
+    answers, `exhausted` is called, and the program is interrupted.
     """
 
     def __init__(
@@ -64,7 +65,7 @@ class Program:
         self.answer(None, None, KeyboardInterrupt())
 
     def answer(self, question: int | None, result: Any, error: BaseException | None) -> None:
-        """Adds to the journal, and lets the program go on."""
+        """Records the result of something that the program waits for, and runs the program again."""
         if self.ended.is_done or isinstance(error, Cancelled):
             return
         self.journal.append(_Answer(self.scheduler.now_us, question, result, error))
@@ -89,7 +90,7 @@ class Program:
 
 
 class Attempt(Scheduler):
-    """One run of a program from its start: its clock, and the only way to its surroundings."""
+    """One run of a program from its start. It gives the program its clock, network and side effects."""
 
     def __init__(self, program: Program) -> None:
         super().__init__()
@@ -106,7 +107,7 @@ class Attempt(Scheduler):
         return _Transport(self, self._program.network), _Thread(self, Random(self._program.seed), self._wait)
 
     def once(self, effect: Callable[[], Result]) -> Result:
-        """Calls `effect`, unless an earlier attempt has come as far. Returns what that call returned."""
+        """Calls `effect` and returns its result, or reuses the result if an earlier attempt got here."""
         if self.is_over:
             raise _Abandoned
         effects = self._program.effects
@@ -116,7 +117,7 @@ class Attempt(Scheduler):
         return effects[self._effect_count - 1]  # type: ignore[no-any-return]
 
     async def ask(self, work: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
-        """Has `work` done once, in a task that outlives this attempt."""
+        """Returns the result of `work`, which runs only once, in a task that outlives this attempt."""
         future, answer = self._question()
         task = self.once(lambda: Task(work(), answer))
         try:

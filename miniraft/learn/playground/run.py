@@ -1,4 +1,4 @@
-"""One run of a cluster. It depends only on its script, not on the portions in which its time passes."""
+"""One run of a simulated cluster. It depends only on its script, not on how time is split into frames."""
 
 from __future__ import annotations
 
@@ -49,14 +49,14 @@ class Run:
         )
 
     def act(self, path: str, body: str, answered: Callable[[Answer], None]) -> None:
-        """Adds an action now, in place of all that were to come. The next `step` carries it out."""
+        """Schedules a user's action for now, discarding any later actions. The next `step` carries it out."""
         self.actions[self.done :] = [Action(self.scheduler.now_us, path, body)]
         self._answered[self.done] = answered
 
     def step(self, limit_us: int, held: int | None = None) -> bool:
-        """Runs the cluster's next instant or the next action. If neither is due, goes to `limit_us`.
+        """Runs the next scheduled event or user action that is due by `limit_us`, and returns True.
 
-        It stops before the action with the index `held`.
+        If there is none, it advances the clock and returns False. It stops before the action of index `held`.
         """
         action = self.actions[self.done] if self.done < len(self.actions) else None
         until_us = limit_us if action is None else min(limit_us, action.time_us)

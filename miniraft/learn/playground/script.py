@@ -24,14 +24,14 @@ _DAMAGED = "this link is damaged or incomplete; copy all of it"
 
 
 class Action(NamedTuple):
-    """A request of the page that changes the run. It follows all that the cluster does at its time."""
+    """A request of the web UI that changes the run. It runs after all simulated events of the same time."""
 
     time_us: int
     path: str
     body: str  # JSON, which is checked when the action is carried out
 
     def words(self) -> str:
-        """Describes it in one short line."""
+        """Returns a one-line description of the action, such as "kill n1"."""
         try:
             text = _words(self.path, json.loads(self.body))
         except (ValueError, TypeError, KeyError, RecursionError):
@@ -46,7 +46,7 @@ def _words(path: str, body: Any) -> str:
     if path == "/partition" and "groups" in body:
         return "partition " + " | ".join(",".join(group) for group in body["groups"])
     if path == "/partition":
-        return f"{'cut' if body['cut'] else 'mend'} the link {'-'.join(body['link'])}"
+        return f"{'cut' if body['cut'] else 'restore'} the link {'-'.join(body['link'])}"
     if path in ("/writer", "/hold"):
         what = "writing once a second" if path == "/writer" else "holding requests for votes"
         return f"{'start' if body['on'] else 'stop'} {what}"
@@ -64,7 +64,7 @@ def _words(path: str, body: Any) -> str:
 
 
 class Script(NamedTuple):
-    """A run up to `end_us`. With the same code, it has the same `fingerprint` there every time."""
+    """All that is needed to replay a run up to `end_us`. `fingerprint` shows whether a replay was exact."""
 
     seed: int
     members: int
@@ -84,7 +84,7 @@ class Script(NamedTuple):
 
 
 def from_link(link: str) -> Script:
-    """The reverse of `Script.to_link`. Raises BadRequest."""
+    """Decodes and validates a link made by `Script.to_link`. Raises BadRequest."""
     try:
         if len(link) > MAX_LINK_CHARACTERS:
             raise BadRequest(_DAMAGED)

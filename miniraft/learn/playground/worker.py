@@ -13,5 +13,5 @@ if TYPE_CHECKING:
 
 
 def begin(send: Callable[[str], None], clock_ms: float, start_ms: float, link: str) -> Page:
-    """Returns the page's other end. The caller has to call its `advance` regularly."""
+    """Creates the web UI's back end, for `link` or a random seed. Call its `advance` regularly."""
     return Page(send, clock_ms, start_ms, SystemRandom().randint(0, MAX_SEED), link)

@@ -32,24 +32,27 @@ _FOR_ROOT = (*_NEVER_BY_OLD_RULES, "Defragment", "MoveLeader")
 
 
 class AccessChecker(Observer):
-    """Checks the successful calls of a run."""
+    """Checks that the permissions in force allowed each call that succeeded."""
 
     def __init__(self, model: Model) -> None:
         self._model = model
         self._committed_at_start: dict[SimServer, int] = {}
 
     def started(self, server: SimServer, recovered: object) -> None:  # noqa: ARG002 (see Observer)
-        """Records what the member has to know before it serves."""
+        """Records the commit index at a member's start. Its permissions must be at least that recent."""
         self._committed_at_start[server] = self._model.last_index
 
     def oldest_rules(self, server: SimServer, request: object, observed_index: int) -> int:
-        """Returns the oldest entry whose rules may judge a call that begins now."""
+        """Returns the oldest log index whose permissions may be used to authorize a call that begins now."""
         oldest = max(self._committed_at_start.get(server, 0), server.applied_index)
         is_strict = type(request).__name__.startswith(_NEVER_BY_OLD_RULES)
         return max(oldest, observed_index) if is_strict else oldest
 
     def check_allowed(self, call: object, user: str, request: Any, oldest: int) -> None:
-        """Checks a call that has succeeded. `user` is empty for an anonymous client."""
+        """Raises Violation unless the permissions at some index from `oldest` on allow a successful call.
+
+        `user` is empty for an anonymous client.
+        """
         for index in range(oldest, self._model.last_index + 1):
             try:
                 _authorize(self._model.state(index).users, user, request)
@@ -64,7 +67,7 @@ class AccessChecker(Observer):
 
 
 def _authorize(users: Users, user: str, request: Any) -> None:
-    """Raises EtcdError if these rules forbid the request."""
+    """Raises EtcdError if these users and roles do not permit `user` to send the request."""
     if not users.enabled:
         return
     caller = Caller(user, users.revision) if user else Caller()

@@ -100,7 +100,7 @@ class AnswerChecker:
     def invoked(
         self, request: Message, server: SimServer, user: str = "", expected_error: str = ""
     ) -> Invocation:
-        """Records that a client sends a request."""
+        """Records that a client sends a request. Returns the `Invocation` to pass to `answered`."""
         data = request.SerializeToString()
         self._sent[_entry_key(request, data)] += 1
         self._number += 1
@@ -267,7 +267,7 @@ def _may_be_stale(request: Any) -> bool:
 
 
 def _matches(response: Any, outcome: Outcome, newest: int) -> bool:
-    """Whether a response matches this outcome."""
+    """Whether a write's response equals the model's outcome. `newest` is the member's current revision."""
     expected: Any = outcome.response
     if expected is not None and expected.HasField("header"):
         return bool(response == expected)

@@ -44,7 +44,7 @@ class _Renewal:
 
 
 class LeaseTimeChecker:
-    """Checks the leases of the simulated clients."""
+    """Checks that the simulated clients' leases expire neither during a renewal nor too late."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -59,12 +59,15 @@ class LeaseTimeChecker:
         self._last_entry = (0, 0)  # term and index, at the working leader's last sample
 
     def start(self) -> None:
-        """Starts sampling."""
+        """Schedules the next periodic check of the leader and the leases."""
         self._world.scheduler.after(_SAMPLE_US, self._sample)
 
     @contextmanager
     def renewing(self, lease_id: int, server: SimServer, deadline_us: int) -> Iterator[_Renewal]:
-        """Surrounds a renewal. `deadline_us`: until when the lease was promised; 0: exempt."""
+        """Tracks a renewal as pending while the `with` block runs.
+
+        `deadline_us` is the time until which the lease was promised; 0 exempts the renewal from the check.
+        """
         margin_us = _ELECTION_TIMEOUT_US * (1 + self._world.options.clock_drift)
         is_in_time = self._world.scheduler.now_us + margin_us <= deadline_us
         renewal = _Renewal(lease_id, server, is_in_time and self._has_good_links)
@@ -83,7 +86,7 @@ class LeaseTimeChecker:
         self._used_us[lease_id] = self._world.scheduler.now_us
 
     def ended(self, lease_id: int, *, has_expired: bool) -> None:
-        """Checks a revocation that was applied."""
+        """Records that a lease was revoked. Raises Violation if it expired despite a renewal in time."""
         del self._ttls_us[lease_id]
         is_waiting = any(renewal.lease_id == lease_id and renewal.is_guaranteed for renewal in self._renewals)
         is_kept = is_waiting or self._world.scheduler.now_us < self._kept_until_us.get(lease_id, 0)
@@ -109,7 +112,10 @@ class LeaseTimeChecker:
                 raise Violation(f"lease {lease_id} of {ttl_us / 1e6} s outlives {idle_us / 1e6} s of disuse")
 
     def _is_steady(self, leader: SimServer | None) -> bool:
-        """Whether the leader is that of the last sample, and has applied what it had then."""
+        """Whether the cluster has worked undisturbed since the last sample, so that leases must expire.
+
+        That needs the same leader, which has applied its log of that sample, good links and no paused member.
+        """
         if leader is None or leader.member is None:
             return False
         raft = leader.member.raft

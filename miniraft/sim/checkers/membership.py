@@ -105,7 +105,7 @@ class MembershipModel:
 
     @property
     def change_count(self) -> int:
-        """How many changes were made."""
+        """The number of membership changes in the committed log."""
         return len(self._indexes) - 1
 
     @property
@@ -190,7 +190,7 @@ class MembershipChecker(Observer):
             self._leaving[server.name] = (server.incarnation, server.ticks)
 
     def rolled_back(self, server: SimServer) -> None:
-        """An old copy may have forgotten a change."""
+        """Forgets the last change that the server applied, since its stale data directory may lack it."""
         self._applied_change.pop(server.name, None)
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:

@@ -129,7 +129,10 @@ class Model:
             raise NoSpace
 
     def _authorize(self, caller: Caller, kind: int, request: Any) -> None:
-        """Revoking a lease, or attaching a key to it, also requires write permission for all its keys."""
+        """Raises EtcdError if the caller lacks permission for the request.
+
+        Revoking a lease, or attaching a key to it, also requires write permission for all its keys.
+        """
         users = self._state.users
         if kind in (RequestKind.PUT, RequestKind.DELETE_RANGE, RequestKind.TXN):
             users.check_request(caller, request)
@@ -284,7 +287,7 @@ class Model:
         )
 
     def _txn(self, txn: rpc.TxnRequest) -> rpc.TxnResponse:
-        """Evaluates all comparisons and validates the chosen operations before it writes anything."""
+        """Executes a transaction. Evaluates all comparisons and validates the operations before any write."""
         branch = self._choose(txn)
         self._check(branch)
         response = self._run(branch)
@@ -356,7 +359,10 @@ class Model:
 
 
 def identity(kind: int, request: Any, data: bytes) -> object:
-    """Returns a value that matches a request with its entry, in which the member may have changed fields."""
+    """Returns the value by which a client's request is matched with its log entry.
+
+    That is the serialized request, except for kinds in which the member changes fields before proposing.
+    """
     if kind == RequestKind.LEASE_GRANT:
         return request.ID
     return request.name if kind in (RequestKind.USER_ADD, RequestKind.USER_CHANGE_PASSWORD) else data

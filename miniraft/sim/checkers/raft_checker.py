@@ -15,8 +15,8 @@ reports.
 - a leader never commits entries of earlier terms by counting replicas (section 5.4.2);
 - state machine safety: no two servers apply different entries at one index, and none skips an entry;
 - leader completeness: a leader's log contains all entries committed in earlier terms;
-- old copies: one counts in an election or for a commit only together with all voters, until it has an entry
-  that was committed after it had forgotten;
+- stale data directories: a member that was rolled back to one counts in an election or for a commit only if
+  all voters agree, until it has an entry that was committed after the rollback;
 - equal states: the applied index determines a member's revision and its hash (checked periodically).
 """
 
@@ -89,7 +89,7 @@ class _ServerRecord:
 
 @dataclass(slots=True)
 class _Forgotten:
-    """What a server had before its directory was replaced with an old copy. Others may still rely on it."""
+    """A server's log and votes before it was rolled back to a stale directory. Peers may rely on them."""
 
     member_id: int
     durable: _Log
@@ -204,14 +204,17 @@ class RaftChecker(Observer):
             self._commit_at_election.pop(led, None)
 
     def rolled_back(self, server: SimServer) -> None:
-        """Keeps what the server forgets."""
+        """Saves the durable log and the votes that a server loses in a rollback of its data directory."""
         member_id = server.member_id
         durable = self._records[member_id].durable
         self._forgotten.append(_Forgotten(member_id, durable, dict(self._votes), self._max_commit))
         self._rolled_back.add(member_id)
 
     def _behind(self, committed: int) -> set[int]:
-        """Returns the old copies that have no entry up to `committed` from after their rollback."""
+        """Returns the rolled-back members that have not caught up.
+
+        One has caught up once it holds an entry, up to `committed`, that was committed after its rollback.
+        """
         return {
             record.member_id
             for record in self._forgotten
@@ -303,10 +306,12 @@ class RaftChecker(Observer):
                     f" only on {self._names(holders) or 'no server'}, the voters are {voters}"
                 )
             behind = self._behind(index - 1) - earlier
-            if behind and not any(_decide(holders, behind, membership.voters) for membership in memberships):
+            if behind and not any(
+                _is_quorum(holders, behind, membership.voters) for membership in memberships
+            ):
                 raise Violation(
-                    f"old copies: {server.name} counts {self._names(behind)} for entry {index}, which is"
-                    f" durable only on {self._names(holders)}"
+                    f"stale data directories: {server.name} counts {self._names(behind)} for entry {index},"
+                    f" which is durable only on {self._names(holders)}"
                 )
         self._max_commit = committed
 
@@ -363,13 +368,14 @@ class RaftChecker(Observer):
                 f" voters at entry {applied} are {self._names(membership.voters)}"
             )
         behind = self._behind(self._max_commit) - earlier
-        if not _decide(granted, behind, membership.voters):
+        if not _is_quorum(granted, behind, membership.voters):
             raise Violation(
-                f"old copies: {server.name} leads term {term} by the vote of {self._names(behind)}"
+                f"stale data directories: {server.name} leads term {term} by the vote of"
+                f" {self._names(behind)}"
             )
         for forgotten in self._forgotten:
             if forgotten.member_id == server.member_id:
-                forgotten.commit_index = 0  # elected by all, or whole already
+                forgotten.commit_index = 0  # elected by all voters, or caught up already
         later = [newer.config for newer in self._membership.between(applied, self._max_commit)]
         missed = sum(config != newer for config, newer in pairwise(later))
         if missed > 1:
@@ -416,11 +422,12 @@ class RaftChecker(Observer):
         return sorted(self.servers[member_id].name for member_id in member_ids)
 
 
-def _decide(agreeing: set[int], behind: set[int], voters: Collection[int]) -> bool:
+def _is_quorum(agreeing: set[int], behind: set[int], voters: Collection[int]) -> bool:
+    """Whether `agreeing` is a majority without the rolled-back members in `behind`, or is all voters."""
     return is_majority(agreeing - behind, voters) or agreeing.issuperset(voters)
 
 
 def _has_voted(before: _Forgotten, term: int, candidate: int) -> bool:
-    """Like `RaftChecker._may_have_voted`, for the time before a rollback."""
+    """Whether a member may have voted for `candidate` in `term` before its directory was rolled back."""
     vote = before.votes.get((term, before.member_id), NO_MEMBER)
     return vote == candidate or (vote == NO_MEMBER and before.durable.hard_state.term > term)

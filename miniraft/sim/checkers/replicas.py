@@ -56,7 +56,7 @@ class ReplicaChecker(Observer):
             )
 
     def check(self, server: SimServer, member: Member) -> None:
-        """Raises Violation if a member's state is wrong."""
+        """Raises Violation if a member's replicated state differs from its store, a peer's or the model's."""
         store = server.persistence.store
         index = server.applied_index
         if not index or store.is_changing or server.is_damaged or store.holds_damage:
@@ -95,7 +95,7 @@ def _state(leases: Lessor, users: AuthStore, alarms: Alarms, cluster: Cluster) -
 
 
 def _allowed(permissions: UserPermissions | None) -> list[tuple[bool, bool]]:
-    """Samples a user's permissions, which a member caches."""
+    """Returns whether a user may read and write each of a few sample keys, by the member's cache."""
     if permissions is None:
         return []
     return [(permissions.may_read(key, b""), permissions.may_write(key, b"")) for key in _SAMPLED_KEYS]

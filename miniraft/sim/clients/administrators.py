@@ -40,7 +40,10 @@ _RANGES = ((b"key", b"kez"), (b"key0", b""), (b"key0", b"key2"), (b"key1", b"key
 
 
 class Administrators:
-    """Enabling authentication and freeing space continue after the other clients have stopped."""
+    """Clients that manage users and roles, and that raise and clear NOSPACE alarms.
+
+    Enabling authentication and freeing space continue after the other clients have stopped.
+    """
 
     def __init__(self, clients: Clients, faults: Faults) -> None:
         self._faults = faults
@@ -143,7 +146,10 @@ class Administrators:
                 )
 
     async def _ask_any_server(self, request: Message) -> Any:
-        """Tries each server until one responds: some have been removed and do not know it yet."""
+        """Sends a request to each server in turn, and returns the first response; None if all fail.
+
+        Some servers have been removed and do not know it yet.
+        """
         for server in [*self._clients.world.servers]:
             answer = await self._clients.ask(request, server, timeout_us=_TIMEOUT_US)
             if answer.error is None:

@@ -121,7 +121,7 @@ class Clients(Observer):
 
         is_serving = server.ask(call)
         self.world.scheduler.after(
-            (timeout_us or self._draw_timeout_us()) if is_serving else _RETRY_US, give_up
+            (timeout_us or self._random_timeout_us()) if is_serving else _RETRY_US, give_up
         )
         answer = await future
         if answer.error is not None and answer.error.message in TOKEN_ERROR_MESSAGES:
@@ -132,13 +132,13 @@ class Clients(Observer):
         self._waiting.pop(future, None)
         future.resolve(answer)
 
-    def _draw_timeout_us(self) -> int:
+    def _random_timeout_us(self) -> int:
         if self.random.random() < self.world.options.patient_share:
             return _LONG_TIMEOUT_US
         return int(self.random.expovariate(1 / self.world.options.timeout_us))
 
     def open(self, path: str, server: SimServer, max_unread: int = 1, *, user: str = "root") -> Stream:
-        """Opens a stream."""
+        """Opens a stream of the RPC `path` at a server. `max_unread` responses may arrive before a `read`."""
         stream = Stream(self.world, path, server, (self.metadata(user), self._certified(user)), max_unread)
         self._streams[stream] = None
         return stream
@@ -150,7 +150,7 @@ class Clients(Observer):
         return {} if token is None else {b"token": token}
 
     def known_as(self, user: str) -> str:
-        """Returns the user that a call would prove to be: none while it has neither token nor certificate."""
+        """Returns `user` if it has a token or a certificate to authenticate with, else "" (anonymous)."""
         return user if user in self._tokens else self._certified(user)
 
     def _certified(self, user: str) -> str:
@@ -185,8 +185,11 @@ class Stream:
         proof: tuple[Mapping[bytes, bytes], str],
         max_unread: int,
     ) -> None:
-        """`proof`: the metadata, and the user in the client's certificate. `max_unread`: the number of
-        responses that may arrive before `read` is called."""
+        """Starts the call at the server.
+
+        `proof` is the gRPC metadata and the user in the client's certificate. `max_unread` is the number of
+        responses that may arrive before `read` is called.
+        """
         metadata, certified = proof
         self.server = server
         self.is_closed = False

@@ -16,7 +16,10 @@ _BCRYPT_COST = 4  # the minimum
 
 
 def credential_settings(options: Options) -> CredentialSettings:
-    """Returns the members' settings. The passwords of the simulator's own users are not hashed: too slow."""
+    """Returns the members' authentication settings for a run.
+
+    The passwords of the simulator's own users are not hashed, because that is too slow.
+    """
     settings = CredentialSettings(bcrypt_cost=_BCRYPT_COST, accepts_certificates=bool(options.certified))
     if options.users:
         return settings._replace(hash_password=lambda password, _cost: password, is_password=bytes.__eq__)
@@ -24,7 +27,7 @@ def credential_settings(options: Options) -> CredentialSettings:
 
 
 class _Certified:
-    """A call whose transport has verified the client's certificate, if `certified` names a user."""
+    """A mixin that gives a call a verified client certificate for the user `certified`, if that is set."""
 
     def __init__(self, *arguments: Any, certified: str, **options: Any) -> None:
         self._certified = certified

@@ -104,7 +104,7 @@ class LeaseChecker(Observer):
         return lease.until_us - int(lease.ttl_us * self._world.options.clock_drift)
 
     def deposed_term(self, server: SimServer) -> int:
-        """Returns the term that a server believes to lead, if a later one has begun. Otherwise 0."""
+        """Returns the server's term if it believes that it leads but a later term has committed; else 0."""
         term = server.member.raft.term if server.member is not None and server.leads else 0
         return term if term < self._term else 0
 
@@ -248,14 +248,14 @@ class LeaseClients:
                     await clients.ask(LeaseRevokeRequest(ID=lease_id))
 
     async def _write_at_length(self) -> None:
-        """Sends writes that take seconds on a member with small steps. Renewals wait for them."""
+        """Keeps sending large writes, which a member may take seconds to apply, so that renewals wait."""
         puts = [RequestOp(request_put=PutRequest(key=b"long %d" % number)) for number in range(60)]
         while await self._clients.pause(2_000_000, 4_000_000):
             await self._clients.ask(TxnRequest(success=puts))
             await self._clients.ask(DeleteRangeRequest(key=b"long ", range_end=b"long!"))
 
     async def _keep_lease(self, server: SimServer) -> None:
-        """Like a session of etcd's client: renews after each third of the TTL."""
+        """Grants a lease and renews it after each third of its TTL, like a session of etcd's client."""
         clients, lease_id = self._clients, 0
         while await clients.pause(_HOLDER_TTL_SECONDS * 250_000, _HOLDER_TTL_SECONDS * 333_000):
             started_us = clients.world.scheduler.now_us

@@ -29,7 +29,7 @@ _PAUSE_US = (50_000, 500_000)
 
 
 class Opportunists(Observer):
-    """Reads and renews at a leader that has been replaced, and tries every user at a member that is back."""
+    """Sends reads and renewals to deposed leaders, and calls as each user to members that restart."""
 
     def __init__(self, clients: Clients, leases: LeaseClients, access: AccessChecker) -> None:
         self._leases = leases
@@ -41,14 +41,14 @@ class Opportunists(Observer):
         self._visited: dict[SimServer, int] = {}  # the last incarnation that was tried
 
     def start(self) -> None:
-        """Starts to watch the servers, if the run has clients that use keys."""
+        """Starts to observe the servers, if the run has clients that use keys."""
         if self._world.options.clients:
             self._world.observers.append(self)
             if self._visitors:
                 self._clients.start(self._visit_at_random())
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
-        """Starts the calls that this batch invites."""
+        """Starts calls at old leaders after an election, and at a member that has just begun to serve."""
         if self._clients.is_stopping:
             return
         later = self._world.scheduler.after

@@ -50,10 +50,10 @@ class Workload:
 
     async def _use_keys(self) -> None:
         user = self._random.choice(self._options.users or ("root",))
-        draws = (self._put, self._delete, self._txn, self._get, self._list, self._read_txn, self._compaction)
+        makers = (self._put, self._delete, self._txn, self._get, self._list, self._read_txn, self._compaction)
         weights = (35, 8, 15, 20, 14, 3, 100 * self._options.compaction_share)
         while await self._clients.pause(*self._options.think_us):
-            request: Message = self._random.choices(draws, weights)[0]()
+            request: Message = self._random.choices(makers, weights)[0]()
             expected_error = ""
             if self._random.random() < _INVALID_SHARE:
                 request, expected_error = self._invalid_request()
@@ -131,7 +131,10 @@ class Workload:
         return txn
 
     def _conditional_write(self, key: bytes) -> TxnRequest:
-        """Returns one of a few shapes, which repeat, so that members prepare them."""
+        """Returns a transaction that puts or deletes a key if its mod revision is unchanged.
+
+        These have only a few shapes, which repeat, so that members prepare them.
+        """
         unchanged = Compare(key=key, target="MOD", mod_revision=self._mod_revisions.get(key, 0))
         txn = TxnRequest(compare=[unchanged], failure=[RequestOp(request_range=RangeRequest(key=key))])
         if self._random.random() < 0.2:

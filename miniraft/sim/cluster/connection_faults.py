@@ -15,7 +15,7 @@ MAX_CALLS = 63  # of the 64 streams of a control connection, one carries the mes
 
 
 class Direction(NamedTuple):
-    """What one member sends to another on the control connection, or on the bulk connection."""
+    """One direction of the control connection or the bulk connection between two members."""
 
     sender: int
     receiver: int
@@ -24,7 +24,7 @@ class Direction(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class ConnectionFault:
-    """Messages above `max_bytes` are lost or, if it `stalls`, arrive when the fault ends."""
+    """A fault in which messages above `max_bytes` are lost or, if it `stalls`, arrive when it ends."""
 
     max_bytes: int = -1
     stalls: bool = False
@@ -44,12 +44,12 @@ class CallSlots:
         self._waiting: deque[tuple[Future[bytes], Callable[[], None]]] = deque()
 
     def add(self, answer: Future[bytes], send: Callable[[], None]) -> None:
-        """Adds a call, which lasts until it has its `answer`."""
+        """Queues a call, and runs `send` once a slot is free. The call holds it until `answer` is done."""
         self._waiting.append((answer, send))
         self.start_waiting()
 
     def start_waiting(self) -> None:
-        """Starts the calls for which there is a stream. Call it whenever one has ended."""
+        """Starts waiting calls while there are free slots. Call it whenever a call has ended."""
         self._open = [answer for answer in self._open if not answer.is_done]
         while self._waiting and len(self._open) < MAX_CALLS:
             answer, send = self._waiting.popleft()

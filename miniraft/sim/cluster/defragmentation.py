@@ -20,7 +20,10 @@ _SLOW_SHARE, _SLOW_ANSWER_MS = 0.7, (1_500, 3_000)
 
 
 class SimDefragmenter(Defragmenter):
-    """The real taking of turns. A run is too short for a file to age, so it is due again at random times."""
+    """The real `Defragmenter`, except that defragmentation becomes due at random times.
+
+    A run is too short for the database file to become fragmented.
+    """
 
     def __init__(self, service: Service, server: SimServer, world: World) -> None:
         super().__init__(service, StorageMetrics())
@@ -30,7 +33,10 @@ class SimDefragmenter(Defragmenter):
         self._due_ms = self._next_due_ms()
 
     async def answer(self) -> bytes:
-        """Aims at a race: the member becomes due just after it has said otherwise, in a slow answer."""
+        """Answers a peer that asks whether this member needs to defragment, sometimes provoking a race.
+
+        In the race, the member becomes due just after it has said that it is not, and its answer is slow.
+        """
         answer = await super().answer()
         is_slow = not self._world.network.is_healed and self._random.random() < _SLOW_SHARE
         if is_slow and not self._is_due():

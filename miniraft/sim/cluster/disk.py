@@ -72,7 +72,7 @@ class SimDisk(Disk):
         self.random = random
         self.is_full = False
         self.fails_to_sync = False
-        # The folder as of its last sync, and after each change since: any of them may outlast a power loss.
+        # The directory as of its last sync, and after each change since: any may outlast a power loss.
         self._directories: list[dict[str, _Content]] = [{}]
 
     @property

@@ -80,7 +80,10 @@ class Network:
         self._listening = {url: owner for url, owner in self._listening.items() if owner != member_id}
 
     def close(self, member_id: int, to: int | None = None) -> None:
-        """Closes the connections of `member_id`, or only that to `to`. Undetected across a cut link."""
+        """Tells all peers, or only `to`, that their connection to `member_id` has closed.
+
+        A peer behind a cut link is not told.
+        """
 
         def notice(server: SimServer) -> None:
             if server.process is not None:
@@ -115,12 +118,15 @@ class Network:
         self.is_healed = True
 
     def break_connection(self, direction: Direction, fault: ConnectionFault) -> None:
-        """Starts a fault, which replaces an earlier one. Messages in flight are affected, too."""
+        """Injects a fault into one direction of a connection, replacing any earlier one.
+
+        Messages in flight are affected, too.
+        """
         self.repair_connection(direction)
         self._faults[direction] = fault
 
     def repair_connection(self, direction: Direction) -> None:
-        """Ends a fault, if there is one. What has stalled arrives now."""
+        """Ends the fault of one direction of a connection, if any, and delivers the stalled messages."""
         if (fault := self._faults.pop(direction, None)) is not None:
             held, fault.held = fault.held, []
             for arrive in held:
@@ -143,7 +149,10 @@ class Network:
         ]
 
     def _passes(self, direction: Direction, size_bytes: int, retry: Callable[[], None] | None = None) -> bool:
-        """Returns whether something arrives now. If the connection stalls, `retry` is called afterwards."""
+        """Returns whether a message of this size gets past the connection's fault, if it has one.
+
+        If the connection stalls, `retry` is called when the fault ends.
+        """
         fault = self._faults.get(direction)
         if fault is None or size_bytes <= fault.max_bytes:
             return True
@@ -284,7 +293,10 @@ class Network:
         return self._delay() if queue is None else self._delay_in(queue, len(payload))
 
     def _delay_in(self, queue: SendQueue, size_bytes: int) -> int:
-        """Queues a message. One that is slow or late does not hold up those behind it."""
+        """Adds a message to a send queue, and returns its delay in µs.
+
+        A message that is slow or late does not hold up those behind it.
+        """
         latency_us = self._latency()
         fault_us = self._with_faults(latency_us) - latency_us
         return queue.add(size_bytes, self._scheduler.now_us, latency_us) + fault_us
@@ -352,7 +364,10 @@ class Connections:
         return Handshake.ACCEPTED
 
     def recognises(self, other: Connections) -> bool:
-        """Whether the introductions of the two processes allow messages between them."""
+        """Whether this process accepts messages from `other`, by the identities that the two introduce.
+
+        Raises Violation if a member on a wrong data directory (a stand-in) would be accepted.
+        """
         if other not in self._recognised:
             if compare(self._introduce(other), other._introduce(self)) is not None:
                 return False
@@ -372,7 +387,11 @@ class Connections:
         return self._member.recognition.introduce(other.member_id)
 
     def _meet(self, other: Connections, *, is_listed: bool) -> bool:
-        """Returns whether this member accepts the other; stops it if the other's word calls for that."""
+        """Checks a peer's introduction, and returns whether this member accepts the peer.
+
+        Stops this member if the introduction shows that its data directory is wrong. Raises Violation if it
+        stops without cause, or fails to stop.
+        """
         server, peer = self._server, other._introduce(self)
         is_heard = is_listed or self._member.recognition.may_be_expected
         verdict = self._member.recognition.meet(peer, is_listed=is_listed)
@@ -456,7 +475,7 @@ class Connections:
         return future
 
     def _send_snapshot(self, message: InstallSnapshot) -> None:
-        """Sends the store's last commit with its actual index, which is at least the one in `message`."""
+        """Sends a follower a snapshot of the store's last commit, which may be newer than `message` says."""
         name, receiver, announced = self._server.name, message.receiver, message.snapshot
         ended = partial(self._handle, self._member.report_snapshot_sent, receiver)
         store = self._server.persistence.store

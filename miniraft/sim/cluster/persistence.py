@@ -59,7 +59,7 @@ class DirectoryCopy(NamedTuple):
     received: dict[SnapshotMetadata, MemoryStore]
 
     def commit_index(self) -> int:
-        """Returns the commit index with which a member starts on it."""
+        """Returns the commit index that a member would have after starting on this copy."""
         wal, recovered = open_log(self.disk.copy())
         wal.close()
         applied = max(load_position(self.store).index, recovered.snapshot.index)
@@ -126,12 +126,12 @@ class Persistence:
         self._hanging.setdefault(is_wal, [])
 
     def end_hang(self, *, is_wal: bool) -> None:
-        """Lets them return."""
+        """Ends a `hang` of the WAL or of the keyspace, and lets the waiting operations complete."""
         for proceed in self._hanging.pop(is_wal, ()):
             proceed()
 
     def end_hangs(self) -> None:
-        """Lets both disks work again."""
+        """Ends any `hang` of the WAL and of the keyspace."""
         for is_wal in (True, False):
             self.end_hang(is_wal=is_wal)
 
@@ -152,7 +152,7 @@ class Persistence:
         return DirectoryCopy(self.identity, self.disk.copy(), self.store.copy(), dict(self._received))
 
     def use(self, directory: DirectoryCopy) -> None:
-        """Replaces the directory, while the process is down."""
+        """Replaces the server's data directory with a copy. The process must be down."""
         self.identity, self.disk = directory.identity, directory.disk.copy()
         self.store = directory.store.copy(self.disk.check_space)
         self._received = dict(directory.received)

@@ -32,14 +32,17 @@ _MAX_REDIAL_MS = 1_000
 
 
 class PodServer(SimServer):
-    """One member of a pod. Whoever starts it starts the pod, which decides."""
+    """The server of one member in a pod. Starting it starts the pod, whose `Healer` decides what runs."""
 
     pod: Pod
     assumed: Sequence[MemberInfo] = ()
 
     @property
     def may_be_turned_away(self) -> bool:
-        """A new directory may have taken, by an outdated member list, the place of one that was lost."""
+        """Whether peers may rightly reject this member's data directory.
+
+        They may if the pod lost its volume, and an outdated member list gave the new directory the old id.
+        """
         return not self.persistence.identity.is_established and self.pod.has_lost_volume
 
     def start_if_needed(self) -> None:
@@ -60,7 +63,10 @@ class PodServer(SimServer):
 
 
 class Pod(Surroundings):
-    """Invariant: `server` is the member whose log is on the volume; None if that is empty."""
+    """A simulated Kubernetes pod. It gives its `Healer` a clock, the desired members and probes of peers.
+
+    Invariant: `server` is the member whose log is on the volume; None if the volume is empty.
+    """
 
     def __init__(self, owner: StatefulSet, name: str, random: Random) -> None:
         self.name, self.url = name, peer_url(name)
@@ -68,8 +74,8 @@ class Pod(Surroundings):
         self.healer: Healer | None = None  # None while the process is down
         self.exists = self.is_terminating = self.has_lost_volume = self.has_former_data = False
         self.not_before_us = 0  # its machine is down until then
-        self.looks_since_us = self.runs_since_us = 0  # for a place; its member
-        self.callers: list[Pod] = []  # those that have called since it began to look for a place
+        self.looks_since_us = self.runs_since_us = 0  # when `find_place` began; when its member started
+        self.callers: list[Pod] = []  # the pods that have connected since `find_place` began
         self.company: Sequence[Pod] = ()  # the pods that existed when it last read the size
         self._owner, self._world, self._random = owner, owner.world, random
         self._tasks: list[Task] = []
@@ -94,7 +100,7 @@ class Pod(Surroundings):
             self._withdraw()
 
     def end_healer(self) -> None:
-        """Cancels all that the process does beside its member."""
+        """Drops the healer and cancels its tasks. Does not stop the member."""
         self.healer, tasks, self._tasks = None, self._tasks, []
         for task in tasks:
             task.cancel()
@@ -119,7 +125,7 @@ class Pod(Surroundings):
         self._empty()
 
     def turned_away(self) -> None:
-        """The member has stopped for its directory, and the process goes on."""
+        """Handles a member that stopped because its directory was rejected: the healer decides anew."""
         if self._watch is not None:
             self._watch.cancel()
         if self.healer is not None:
@@ -133,7 +139,7 @@ class Pod(Surroundings):
         self.server = None
 
     def _withdraw(self) -> None:
-        """Takes the member from the targets of clients and faults, which need one."""
+        """Removes the member from the targets of clients and faults, unless it is the last one."""
         if self.server in self._world.servers and len(self._world.servers) > 1:
             self._world.servers.remove(self.server)
 
@@ -179,7 +185,7 @@ class Pod(Surroundings):
             self._watch = self._run(self._watch_over(healer, server))
 
     async def _be_called(self) -> None:
-        """Members keep calling the addresses in their member lists."""
+        """Simulates the connection attempts of members that have this pod's address in their member list."""
         while True:
             await self.sleep(self._random.randrange(_MAX_REDIAL_MS))
             for other in self._owner.pods.values():
@@ -212,7 +218,7 @@ class Pod(Surroundings):
 
     def _new_directory(self, place: Place) -> PodServer | None:
         if place.member is None:
-            return self._owner.found(self)
+            return self._owner.bootstrap(self)
         server = self._world.all_servers[place.member.id]
         if not isinstance(server, PodServer) or server.pod is not self:
             raise Violation(f"{self.name} takes the place of {server.name}")
@@ -238,7 +244,7 @@ class Pod(Surroundings):
         self.end_process()
 
     def describe(self) -> Sighting | None:
-        """Returns what answers at the pod's address."""
+        """Returns what a peer's probe of this pod finds; None if the process is down or paused."""
         process = None if self.server is None else self.server.process
         if self.healer is None or (process is not None and process.is_paused):
             return None
@@ -284,7 +290,10 @@ class Pod(Surroundings):
         return self._ask(describe)
 
     def _ask(self, answer: Callable[[], Result | None]) -> Future[Result | None]:
-        """The answer is out of date by the time it arrives."""
+        """Simulates a remote query: calls `answer` after one delay, and delivers its result after another.
+
+        The result may be out of date when it arrives, and is None if the query is lost.
+        """
         future: Future[Result | None] = Future()
         world, random = self._world, self._random
 

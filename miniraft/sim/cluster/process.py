@@ -116,7 +116,7 @@ class Process(Host):
         self._drain()
 
     def compare_before_serving(self) -> None:
-        """Refuses clients until the keyspace has been compared with the peers' (InitialCorruptCheck)."""
+        """Starts comparing the keyspace with the peers' (InitialCorruptCheck); refuses clients until then."""
         self.is_serving = False
         Task(self._compare(), self._compared)
 

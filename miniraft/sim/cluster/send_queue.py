@@ -33,7 +33,7 @@ class SendQueue:
         return self._busy_until_us - now_us > _MAX_BACKLOG_US
 
     def is_transmitting(self, now_us: int) -> bool:
-        """Whether a message is incomplete."""
+        """Whether the bytes of a queued message are still being sent."""
         return self._busy_until_us > now_us
 
     def add(self, size_bytes: int, now_us: int, latency_us: int) -> int:

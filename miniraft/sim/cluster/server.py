@@ -78,7 +78,7 @@ class SimServer:
         # See `faults/mix_ups.py`
         self.stand_in: SimServer | None = None  # runs in its place
         self.is_stand_in = self.must_give_way = False
-        self.forgotten_index = 0  # its directory is an old copy that once had this entry
+        self.forgotten_index = 0  # an entry that it lost when it was rolled back to a stale directory
         self.is_lost = False  # destroyed, including its disk
         self.is_damaged = False  # a bit has flipped on its disk, and its data has not been compared since
         self.is_strict = random.random() < world.options.strict_share  # --strict-reconfig-check
@@ -103,19 +103,19 @@ class SimServer:
 
     @property
     def is_behind(self) -> bool:
-        """Whether it runs on an old copy, and has not caught up yet."""
+        """Whether the server was rolled back to a stale data directory, and has not caught up yet."""
         if self.forgotten_index <= self.applied_index and not self.persistence.identity.is_catching_up:
             self.forgotten_index = 0
         return self.forgotten_index != 0
 
     @property
     def lacks_data(self) -> bool:
-        """Whether it may need another member's copy. Faults ask this, to leave a majority whole."""
+        """Whether the server's data is stale or damaged. Faults check this to keep a majority intact."""
         return self.is_behind or self.is_damaged or self.persistence.store.holds_damage
 
     @property
     def may_be_turned_away(self) -> bool:
-        """Whether it is no fault of the cluster if the member stops for its directory: see `pods.py`."""
+        """Whether peers may rightly reject this member's data directory. Only in a pod: see `pods.py`."""
         return False
 
     @property
@@ -174,7 +174,10 @@ class SimServer:
         return self._restore(process)
 
     def replace_keyspace(self, damage: StoreDamaged) -> None:
-        """Takes a peer's copy while the member is down. Raises BootstrapError and OSError."""
+        """Replaces the damaged keyspace with a peer's copy, while the member is down.
+
+        Raises BootstrapError and OSError.
+        """
         self.trace(f"takes a copy of another member's keyspace: {damage}")
         self.persistence.replace_store(WalMetadata(self.setup.cluster_id, self.member_id), self._fetch_copies)
 
@@ -240,7 +243,10 @@ class SimServer:
                 yield copy
 
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
-        """As `server/start/replacement.py` does. After the copy, an old log would no longer look short."""
+        """Lets a peer's record reveal a stale data directory before the keyspace is replaced.
+
+        `server/start/replacement.py` does the same. After the copy, a stale log would no longer look short.
+        """
         ids, identity = (self.setup.cluster_id, self.member_id), self.persistence.identity
         recognition = Recognition(
             ids,

@@ -70,7 +70,7 @@ def _thresholds(random: Random) -> Thresholds:
     if random.random() < _DEFAULT_THRESHOLDS_SHARE:
         return DEFAULT_THRESHOLDS
     defaults = asdict(DEFAULT_THRESHOLDS)
-    drawn = {name: min(random.choice((1, 2, 3, most)), most) for name, most in defaults.items()}
+    chosen = {name: min(random.choice((1, 2, 3, most)), most) for name, most in defaults.items()}
     if random.random() < _SHORT_TRANSACTIONS_SHARE:
-        del drawn["short_operations"]
-    return replace(DEFAULT_THRESHOLDS, **drawn)
+        del chosen["short_operations"]
+    return replace(DEFAULT_THRESHOLDS, **chosen)

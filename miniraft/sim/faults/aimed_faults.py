@@ -7,7 +7,7 @@ Just after
 - a leader appends entries, it is isolated or paused with them, and the others soon elect a successor;
 - a follower forwards proposals, it hears nothing more, while they are committed and the leader changes;
 - a member applies a membership change, it crashes, or it or another member is isolated;
-- a member is rolled back to an old copy, others are isolated, so that a majority would need the copy.
+- a member is rolled back to a stale data directory, others are isolated, so that a majority would need it.
 
 And just before an operator requests a membership change, members that it depends on are isolated.
 """
@@ -40,7 +40,11 @@ _DURING_CHANGE_MS = (700, 1_000)
 
 
 class AimedFaults(Observer):
-    """Rare moments get a fault with some probability. For frequent ones, a fault lies in wait."""
+    """Observes the servers, and injects faults right after events such as a vote or an election.
+
+    A rare event gets a fault with some probability. For a frequent one, a fault is armed at random times, and
+    fires at the next such event.
+    """
 
     def __init__(self, world: World, random: Random, faults: Faults) -> None:
         self._world = world
@@ -51,7 +55,7 @@ class AimedFaults(Observer):
         self._quiet_until_us = 0  # so that the cluster makes progress between two faults
 
     def start(self) -> None:
-        """Starts to watch the servers."""
+        """Starts to observe the servers, and to arm faults at random times."""
         self._world.observers.append(self)
         self._faults.repeat(self._options.after_append_rate, partial(setattr, self, "_awaits_append", True))
         self._faults.repeat(
@@ -59,7 +63,7 @@ class AimedFaults(Observer):
         )
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
-        """Schedules the faults for this batch."""
+        """Schedules faults, by chance, after the votes, elections, appends and changes in this batch."""
         options, chance = self._options, self._random.random
         for seen in effects.observations:
             if isinstance(seen, VoteCast) and seen.result == VoteResult.GRANTED and not seen.pre_vote:
@@ -77,7 +81,7 @@ class AimedFaults(Observer):
             self._soon(partial(self._disturb_change, server))
 
     def rolled_back(self, server: SimServer) -> None:
-        """Makes the others need an old copy for their next commit, or for an election."""
+        """May isolate half of the other members, so that a quorum would need the rolled-back one."""
         if self._random.random() >= self._options.after_rollback_share:
             return
         others = [other.member_id for other in self._world.servers if other is not server]
@@ -106,7 +110,10 @@ class AimedFaults(Observer):
         self._world.scheduler.after(int(latest_us * self._random.random() ** 2), inject)
 
     def _depose(self, server: SimServer) -> None:
-        """The followers see their connections close, and elect another before the leader misses them."""
+        """Isolates or pauses a leader, and closes its connections to the followers.
+
+        The followers notice at once, and elect another leader before this one misses them.
+        """
         others = [other.member_id for other in self._world.servers if other is not server]
         self._random.shuffle(others)
         minority = {server.member_id}

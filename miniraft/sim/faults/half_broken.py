@@ -43,7 +43,10 @@ class HalfBroken:
         self._since_us = 0  # only later writes count
 
     def run(self) -> None:
-        """Raises Violation if writes do not resume, or the lease does not expire."""
+        """Breaks part of a member, waits for writes to resume and a lease to expire, then repairs it.
+
+        Raises Violation if either takes too long. Does nothing unless the cluster can tolerate the fault.
+        """
         simulation, scheduler = self._simulation, self._world.scheduler
         voter_ids = simulation.membership.newest.voters
         voters = [server for server in simulation.members if server.member_id in voter_ids]
@@ -82,7 +85,10 @@ class HalfBroken:
             server.persistence.end_hangs()
 
     def _break(self, victim: SimServer, voters: list[SimServer]) -> tuple[str, list[SimServer]]:
-        """Returns what is broken, and the members at which writes have to resume."""
+        """Breaks a random disk or connection of `victim`, or hangs the keyspace disks of all voters.
+
+        Returns a description of the fault, and the members at which writes have to resume.
+        """
         options, random = self._world.options, self._random
         healthy = [server for server in voters if server is not victim]
         # Raft itself needs these two options to get past a member that only sends, or only receives.

@@ -1,12 +1,11 @@
-"""Operators' mistakes with data directories: a member is started on one that is not its current own.
+"""Operators' mistakes with data directories: a member is started on a stale, wiped or foreign one.
 
-An old copy replaces the directory for good. The member catches up among all other faults, and
-`checkers/raft_checker.py` checks that it does not count before. It is rolled back only while the manual
-promises that nothing is lost.
+In a rollback, an earlier copy replaces the directory permanently. The member catches up among all other
+faults, and `checkers/raft_checker.py` checks that it does not count for a quorum before that. A member is
+rolled back only while the manual promises that nothing is lost.
 
 Otherwise a stand-in runs at the member's address for a while, on a directory that was wiped or restored. It
 is a real member too, but no client or checker sees it. Then the operator puts the right directory back.
-
 `cluster/network.py` checks that no message passes between a stand-in and a true member, that a stand-in stops
 when it is contradicted, and that an established true member stops only for a whole other cluster with a
 leader.
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class Mistake(Enum):
-    """The directory of a stand-in, and whether the word of a single true member must stop it."""
+    """A kind of wrong data directory: its description, and whether one true member must stop it."""
 
     WIPED = ("an empty directory", True)  # in a restored cluster: the same snapshot, restored again
     WIPED_ALONE = ("an empty directory, as the only member of a cluster with the same id", True)
@@ -69,7 +68,10 @@ class MixUps:
             server.trace("its directory is copied")
 
     def begin(self, server: SimServer) -> None:
-        """Makes a mistake with a server that is down, which its peers can know to be one."""
+        """Rolls back a server that is down, or else starts a stand-in for it on a wrong data directory.
+
+        It chooses only among the mistakes that the peers can detect.
+        """
         if self.may_roll_back(server):
             self.roll_back(server)
             return
@@ -127,7 +129,10 @@ class MixUps:
             observer.rolled_back(server)
 
     def may_roll_back(self, server: SimServer) -> bool:
-        """Whether nothing may be lost: see the limits in docs/reference/reliability.md."""
+        """Whether the server has a backup, and rolling back to it is guaranteed to lose no committed write.
+
+        The conditions are the limits in docs/reference/reliability.md.
+        """
         backup, servers = self._backups.get(server), self._world.servers
         if backup is None or server not in servers or server.is_damaged:
             return False
@@ -135,7 +140,7 @@ class MixUps:
             return False  # it could forget the directory that a stand-in lacks
         behind = [other for other in servers if other.is_behind]
         if server in behind or not all(other.persistence.identity.is_catching_up for other in behind):
-            return False  # a copy that is not recognised yet cannot recognise another
+            return False  # a member that does not know yet that it is stale cannot detect another
         copied = load_position(backup.directory.store)
         lost = [other for other in self._world.all_servers.values() if other.is_lost or other.is_damaged]
         lacking = [other for other in servers if other.lacks_data]
@@ -159,9 +164,9 @@ class MixUps:
         return self._all_know(server, 0)
 
     def _all_know(self, server: SimServer, held_index: int, former: Container[int] = ()) -> bool:
-        """Whether all other servers have stored the id of this one's directory, and this much of its log.
+        """Whether all other servers have recorded this server's directory id, and that it held `held_index`.
 
-        Of the removed ones that have exited, only the `former` members are asked.
+        Of the removed servers that have exited, only the `former` members count.
         """
         for other in self._world.all_servers.values():
             has_exited = other.incarnation and other not in self._world.servers

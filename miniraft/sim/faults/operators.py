@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     ChangeRequest = MemberAddRequest | MemberPromoteRequest | MemberRemoveRequest | MemberUpdateRequest
 
 _SIZES = (1, 2, 3, 3, 3, 4, 5, 5)  # target numbers of voters
-_NEW_SIZE_SHARE = 0.15  # probability of drawing a new target size before a request
+_NEW_SIZE_SHARE = 0.15  # probability of choosing a new target size before a request
 _TIMEOUT_US = (200_000, 1_500_000)
 _MOVE_DELAY_US = (0, 1_000_000)
 _MIN_SIZE_TO_LOSE_ONE = 3  # voters
@@ -107,7 +107,7 @@ class Operators:
             self.promised_index = max(self.promised_index, self._index_of_voters(request, members))
 
     def _index_of_voters(self, request: ChangeRequest, members: dict[int, ListedMember]) -> int:
-        """Returns the entry that made a request's change, or 0 if that has left the voters as they were."""
+        """Returns the index of the entry that made a request's change; 0 if it did not change the voters."""
         index = self.model.index_of(members)
         is_update = isinstance(request, MemberUpdateRequest)
         return 0 if is_update or self.model.at(index - 1).voters == self.model.at(index).voters else index
@@ -180,7 +180,7 @@ class Operators:
     def can_lose(self, member_id: int) -> bool:
         """Whether the cluster tolerates the loss of this voter's server.
 
-        No other server may be lost or an old copy, no change may be pending, and all other voters must have
+        No other server may be lost or stale, no change may be pending, and all other voters must have
         applied the last one.
         """
         servers, voters = self._world.all_servers, self.model.newest.voters
@@ -203,7 +203,7 @@ class Operators:
             self.move_all(share=0.5)
 
     def move_all(self, share: float = 1) -> None:
-        """Moves (a share of) the members that do not listen at their URL."""
+        """Restarts each member that listens elsewhere at its listed URL, with the probability `share`."""
         for member_id, listed in self.model.newest.members.items():
             server = self._world.all_servers[member_id]
             if server.url not in listed.urls and not server.is_lost and self._random.random() < share:

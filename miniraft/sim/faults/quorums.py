@@ -1,4 +1,4 @@
-"""Which majorities a cluster may still need, while its members differ in the changes that they know."""
+"""Computes which sets of voters may still need a majority, while members lag in applying changes."""
 
 from __future__ import annotations
 
@@ -23,9 +23,10 @@ COPY_WAIT_US = 20_000_000  # only after this time without faults is `copies_bloc
 
 
 def voters_in_force(world: World, model: MembershipModel, since: int | None = None) -> set[frozenset[int]]:
-    """Returns the voters of each membership from entry `since` on, and of those that a log may still bring.
+    """Returns every set of voters that some member may still use for its quorum.
 
-    By default, `since` is the entry that all of today's voters have applied.
+    These are the sets from entry `since` on, and those that unapplied changes in a log would give. By
+    default, `since` is the last entry that all current voters have applied.
     """
     newest = frozenset(model.newest.voters)
     servers = [server for voter in newest if not (server := world.all_servers[voter]).is_lost]
@@ -42,9 +43,10 @@ def voters_in_force(world: World, model: MembershipModel, since: int | None = No
 
 
 def copies_block(world: World, model: MembershipModel) -> bool:
-    """Whether old copies may keep the cluster waiting for good: see docs/reference/reliability.md.
+    """Whether stale data directories may block the cluster permanently (docs/reference/reliability.md).
 
-    The others are no majority then, and "all voters" do not decide: one is gone, or they are about to change.
+    That is so if the other members are no majority, and agreement of all voters cannot replace one, because a
+    voter is lost or the voters are about to change.
     """
     present = [
         server for member_id in model.newest.members if not (server := world.all_servers[member_id]).is_lost

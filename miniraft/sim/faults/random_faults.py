@@ -1,4 +1,4 @@
-"""Fault injection: the kind, time and duration of each fault are drawn during the run."""
+"""Injects random faults: crashes, pauses, partitions, disk errors, clock jumps and wrong data directories."""
 
 from __future__ import annotations
 
@@ -288,7 +288,10 @@ class Faults:
             self._end_later(end)
 
     def _roll_back(self) -> None:
-        """Copies a directory, and soon puts the copy back. A leader's ends with entries that get replaced."""
+        """Copies a member's data directory, and soon afterwards restarts the member on that stale copy.
+
+        A leader may be isolated first, so that the copy ends with entries that its successor replaces.
+        """
         if not all(server.is_serving and not server.is_behind for server in self._servers):
             return  # the cluster would hardly ever be up; `_back_up` and `_mix_up` do not wait for that
         server = self._random.choice(self._servers)
@@ -324,7 +327,7 @@ class Faults:
             self._end_later(partial(self._start, server))
 
     def _damage_value(self) -> None:
-        """Damages a stored value, provided that a majority stays intact: neither damaged nor an old copy.
+        """Damages a stored value, provided that a majority stays intact: neither damaged nor stale.
 
         The member detects the damage when it reads the value, and copies another member's keyspace.
         """

@@ -1,9 +1,9 @@
-"""Runs with --self-heal: the controller of the pods, their faults, and the checks of what they make of them.
+"""Simulates a StatefulSet of pods with --self-heal: its controller, its faults, and the checks of healing.
 
 The size changes, volumes are lost, pods are deleted and killed, and the API server fails. The guarantees:
 
-- no cluster is founded while a pod that exists has the data of one; with flags that are out of date, while
-  a member runs that has the founder in its list, or after one has called it;
+- no pod bootstraps a cluster while an existing pod has the data of one; with outdated flags, not while a
+  running member has that pod in its member list, or after such a member has connected to it;
 - a member is removed only if its volume was lost, its pod was beyond the size, or it is a learner that has
   had time to lose its turn;
 - a directory is set aside only if its member was removed or has run with another one;
@@ -54,7 +54,7 @@ _STUCK_US = 5_000_000  # how long a cluster without a majority is watched
 
 
 class StatefulSet(Servers):
-    """Stands in for `Servers`: here, the members add each other."""
+    """The pods of a run. It replaces `Servers`: the members add each other, without an operator."""
 
     _membership: MembershipModel  # set by `start`
     _faults: Faults
@@ -71,7 +71,7 @@ class StatefulSet(Servers):
         self._added_us: dict[int, int] = {}  # by member id
         self._api_is_back_us = 0
         self._has_grown = self._has_outdated_flags = False
-        self._may_go: set[int] = set()  # the members whose volume was lost, or whose pod was not wanted
+        self._may_go: set[int] = set()  # the members whose volume was lost, or whose pod was not desired
         self._surplus: set[Pod] = set()  # the pods that have been beyond the size
         bootstrap_member = self.pods[names[0]]
         self.first = new_cluster(
@@ -106,7 +106,7 @@ class StatefulSet(Servers):
         return [*self.pods.values()][: self.size]
 
     def scale(self, size: int) -> None:
-        """Changes the size. The controller follows a moment later."""
+        """Sets the number of replicas. The controller creates or deletes pods a moment later."""
         self.world.trace.add("faults", f"the StatefulSet is scaled from {self.size} to {size}")
         self.resizes += size != self.size
         self.size = size
@@ -126,7 +126,7 @@ class StatefulSet(Servers):
         self.world.scheduler.after(self._random.randrange(_STEP_US), self._control)
 
     def desired_by(self, pod: Pod) -> DesiredMembers | None:
-        """Returns what this pod's flags or the API server say."""
+        """Returns the desired members as this pod sees them; None while the API server is down."""
         if self.world.scheduler.now_us < self._api_is_back_us and not self._faults.is_healed:
             return None
         pod.company = [other for other in self.pods.values() if other.exists or other in self._desired_pods]
@@ -169,7 +169,10 @@ class StatefulSet(Servers):
         return {server.member_id for server in servers if not self._is_replaced(server)}
 
     def _is_replaced(self, server: SimServer) -> bool:
-        """Whether a new directory has taken the id of a lost one, by an outdated member list."""
+        """Whether the server runs a new data directory under the member id of a lost one.
+
+        An outdated member list can cause that.
+        """
         lists = (other.member.cluster for other in self.world.servers if other.member is not None)
         known = (listed.directory_id for members in lists if (listed := members.member(server.member_id)))
         return any(directory_id not in (0, server.persistence.identity.id) for directory_id in known)
@@ -180,28 +183,31 @@ class StatefulSet(Servers):
         return all(is_majority(member_ids, voters) for voters in choices)
 
     # Checks -----------------------------------------------------------------------------------
-    def found(self, pod: Pod) -> PodServer | None:
-        """Returns the first member; None if all data within reach is lost, and the run with it."""
+    def bootstrap(self, pod: Pod) -> PodServer | None:
+        """Returns the server with which `pod` bootstraps the cluster. Raises Violation on a split brain.
+
+        Returns None, and marks the run as stuck, if the first cluster has lost all its data.
+        """
         if with_data := [other.name for other in pod.company if other.server is not None]:
-            raise Violation(f"second cluster: {pod.name} founds one, although {with_data} have data")
+            raise Violation(f"second cluster: {pod.name} bootstraps, although {with_data} have data")
         others = (other for other in self.pods.values() if other.runs_since_us < pod.looks_since_us)
         witnesses = [*pod.callers, *(other for other in others if other.lists(pod))]
         if with_data := [other.name for other in witnesses if other.server is not None]:
             raise Violation(
-                f"second cluster: {pod.name} founds one, although {with_data} have it as a member"
+                f"second cluster: {pod.name} bootstraps, although {with_data} have it as a member"
             )
         if pod is not self._bootstrap_member.pod:
-            raise Violation(f"second cluster: {pod.name} founds one, although it is not the first pod")
+            raise Violation(f"second cluster: {pod.name} bootstraps, although it is not the first pod")
         self.is_stuck |= self._bootstrap_member.is_lost
         return None if self._bootstrap_member.is_lost else self._bootstrap_member
 
     def note_new_directory(self, server: SimServer) -> None:
-        """To the checkers, a new directory under an old member id is the oldest of copies."""
+        """Reports a new, empty directory under an existing member id to the checkers, as a rollback."""
         for observer in self.world.observers:
             observer.rolled_back(server)
 
     def check_set_aside(self, pod: Pod) -> None:
-        """Raises Violation if the cluster still counts on this directory."""
+        """Raises Violation if the pod sets aside a data directory that the cluster still needs."""
         server = pod.server
         if server is None or server.member_id in self._membership.removed or server.may_be_turned_away:
             return
@@ -210,7 +216,10 @@ class StatefulSet(Servers):
         self._may_go.add(server.member_id)
 
     def follow(self, entry: Entry) -> None:
-        """Checks the next committed entry, before the model of the membership applies it."""
+        """Raises Violation if the next committed entry removes a member that should stay.
+
+        It must be called before the membership model applies the entry.
+        """
         if entry.kind != EntryKind.CONFIG_CHANGE:
             return
         change = ConfigChange.FromString(entry.data)
@@ -223,12 +232,15 @@ class StatefulSet(Servers):
         if not is_voter and now_us >= added_us + ABSENT_MS * 1000:
             return
         if change.member_id not in self._may_go and server.pod not in self._surplus:
-            raise Violation(f"{server.name} is removed, though it has its volume and is wanted")
+            raise Violation(f"{server.name} is removed, though it has its volume and is desired")
 
     def settle(self) -> None:
-        """Follows the remedy for pods that left too early, then scales once more. Raises Violation."""
+        """Waits until the voters match the pods, then scales to a random size and waits again.
+
+        If scaling down has cost the majority, it first scales up, as an operator would. Raises Violation.
+        """
         if self._has_outdated_flags and self._is_between_removal_and_addition():
-            self._has_outdated_flags = False  # only the leader that removed it knew that it is wanted
+            self._has_outdated_flags = False  # only the leader that removed it knew that it is desired
         if not self.size or not self._has_majority(self._intact(only_desired=True)):
             self.scale(len(self.pods) if self.world.options.statefulset else self.size)
         self._converge()

@@ -40,7 +40,7 @@ _PAUSE_US = (500_000, 20_000_000)  # many outlast a short lease; shorter ones ar
 
 
 class Wait(Protocol):
-    """How the coroutines of a program wait for a future."""
+    """A function that awaits a simulator future, in a virtual thread or in an asyncio task."""
 
     async def __call__(self, future: Future[Result], /) -> Result:
         """Returns the future's result or raises its error."""
@@ -132,7 +132,7 @@ class ClientNetwork(Observer, Transport):
         self._world.scheduler.after(delay_us, partial(self._arrive, action))
 
     def server(self, endpoint: str) -> SimServer | None:
-        """The server that an endpoint names."""
+        """Returns the server whose name is the endpoint's host, or None."""
         host = urlsplit(endpoint).hostname
         servers = reversed(self._world.all_servers.values())  # the playground uses a name again
         return next((server for server in servers if server.name == host), None)

@@ -1,1 +1,1 @@
-"""What the page's view "Keys" shows. It only reads, through etcd's API; `web/key_routes.py` serves it."""
+"""The data of the web UI's key browser ("Keys"), read through etcd's API. `web/key_routes.py` serves it."""

@@ -1,4 +1,7 @@
-"""The commands that the page offers to copy. They reach the same cluster in a new terminal too."""
+"""Builds the shell commands that the key browser offers to copy.
+
+They include the connection settings, so they reach the same cluster from a new terminal.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,10 @@ _INITIAL: dict[str, Any] = {flag.long: flag.initial for flag in GLOBAL_FLAGS}
 
 
 def options_of(access: Access, urls: Sequence[str]) -> Options:
-    """Returns the viewer's options. A local cluster's are variables, as `miniraft cluster env` sets them."""
+    """Returns the viewer's etcdctl options.
+
+    A local cluster has none, so they are built as the variables that `miniraft cluster env` would set.
+    """
     if access.options is not None:
         return access.options
     files = zip(("cacert", "cert", "key"), access.tls.files, strict=True)
@@ -30,7 +36,10 @@ def options_of(access: Access, urls: Sequence[str]) -> Options:
 
 
 class Lines:
-    """`container` is the command that runs a program in the viewer's container, if it is in one."""
+    """Builds command lines for the viewed cluster.
+
+    `container` is the command prefix that runs a program in the viewer's container, if it is in one.
+    """
 
     def __init__(self, options: Options, container: str, *, is_backup: bool) -> None:
         self.is_backup = is_backup
@@ -40,11 +49,17 @@ class Lines:
         self._console = Console(BytesIO(), sys.stdout.buffer if is_local else BytesIO(), BytesIO(), {})
 
     def command(self, selection: Selection, name: str, *flags: str) -> str:
-        """Returns a command for some keys; empty if no shell can name them."""
+        """Returns the command line that runs the command `name` on the selected keys.
+
+        Returns "" if the key contains a NUL byte, which no shell can pass.
+        """
         return self._line(self._options, selection, name, *flags)
 
     def revert(self, selection: Selection, revision: int, *flags: str) -> str:
-        """Returns the command that goes back. A backup is only its source: the target is the shell's."""
+        """Returns the `revert` command line that restores the selected keys to a revision.
+
+        If a backup is viewed, the command reads from it (`--from`) and writes to the shell's own endpoints.
+        """
         words = ("revert", "--to-rev", str(revision), *flags)
         if not self.is_backup:
             return self.command(selection, *words)
@@ -56,11 +71,11 @@ class Lines:
         return self._line(Options(_INITIAL | {"endpoints": []}), selection, *words, *source)
 
     def doctor(self) -> str:
-        """Returns the command that examines the cluster."""
+        """Returns the `miniraft doctor` command line for the cluster."""
         return self._placed(command_line(self._console, self._options, ["doctor"]))
 
     def remedy(self, command: Command) -> str:
-        """Returns a command of one of doctor's findings."""
+        """Returns the shell line for a command that one of doctor's findings recommends."""
         from miniraft.tools.doctor.command import line_of
 
         line = line_of(self._console, self._options, command)

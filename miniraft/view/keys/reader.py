@@ -1,6 +1,7 @@
-"""Reads what the page asks for. Each call blocks, and does a bounded piece of the work.
+"""Reads keys, values and history for the web UI's key browser. Each call blocks, and does bounded work.
 
-An answer with `next` has more to come: the page sends that back as the place to go on from.
+Results are paginated: if one has `next`, the web UI sends that back to get the following page. A folder is a
+key prefix that ends in a slash.
 """
 
 from __future__ import annotations
@@ -47,16 +48,16 @@ class _Revision:
 
 
 class Reader:
-    """Its methods raise what the client raises.
+    """Answers the key browser's requests with a client, whose errors it passes on.
 
-    With `lists_values`, tables and changes have the beginnings of values, unless authentication is on.
+    With `lists_values`, tables and changes include the beginning of each value, unless authentication is on.
     """
 
     def __init__(self, client: Client, lines: Lines, *, lists_values: bool = False) -> None:
         self._client, self._lines, self._lists_values = client, lines, lists_values
 
     def folder(self, folder: bytes, start: bytes, progress: OnProgress) -> Fields:
-        """Returns a page of one level of the tree. It skips what is in the folders."""
+        """Returns a page of the keys and subfolders directly in a folder, from the key `start` on."""
         entries = []
         for entry, is_late in _timed(self._client.list_folder(folder, start=start), progress):
             entries.append(shown.named(entry.key, folder) | {"isFolder": entry.is_folder})
@@ -65,7 +66,10 @@ class Reader:
         return {"entries": entries, "next": None}
 
     def search(self, text: bytes, start: bytes, progress: OnProgress, *, is_anywhere: bool) -> Fields:
-        """Returns a page of the keys that begin with a text, or else of those that have it further on."""
+        """Returns a page of the keys that begin with `text`, from the key `start` on.
+
+        With `is_anywhere`, it returns instead the keys that contain `text` after their first byte.
+        """
         whole = prefix(b"" if is_anywhere else text)
         entries, read, last = [], 0, None
         pairs = self._client.scan(Keys(max(whole.start, start), whole.end), keys_only=True)
@@ -97,7 +101,10 @@ class Reader:
         return self._client.auth.enabled()
 
     def _shows_values(self) -> bool:
-        """Asked after the values were read, in case authentication was turned on meanwhile."""
+        """Returns whether listings may include values.
+
+        Call it after reading the values, in case authentication was turned on meanwhile.
+        """
         return self._lists_values and not self.has_authentication()
 
     def versions(self, key: bytes, revision: int) -> Fields:
@@ -121,7 +128,7 @@ class Reader:
         return answer | {"versions": list(map(shown.version, found))}
 
     def value(self, key: bytes, revision: int) -> Fields:
-        """Returns the value that a put has written, its difference, and the commands for it."""
+        """Returns a key's value at a revision, its diff from the previous one, and commands to copy."""
         selection, lines = Selection(key, is_prefix=False), self._lines
         try:
             pair = self._client.get(key, revision=revision)
@@ -141,7 +148,10 @@ class Reader:
         }
 
     def changes(self, selection: Selection, before: int, progress: OnProgress, *, with_puts: bool) -> Fields:
-        """Returns a page of the revisions before one (0: the latest) that changed some keys, newest first."""
+        """Returns a page of the revisions below `before` (0: no limit) that changed the keys, newest first.
+
+        Without `with_puts`, only deletions count.
+        """
         compacted, newest = kept_revisions(self._client, selection.keys)
         longest = MAX_REPLAYED_CHANGES if self._is_small() else _SPAN_IF_LARGE
         oldest, last = max(compacted + 1, newest - longest + 1), min(before - 1, newest) if before else newest
@@ -185,7 +195,10 @@ class Reader:
         return list(found.values())
 
     def _row(self, selection: Selection, revision: _Revision, *, with_values: bool) -> Fields:
-        """An accident may take many revisions, so the command is for the folder, except after one put."""
+        """Returns one revision's row in the list of changes, with the command that reverts it.
+
+        An accident may span many revisions, so the command covers the whole selection, except after one put.
+        """
         if (revision.puts, revision.deletions) == (1, 0):
             selection = Selection(revision.keys[0][0], is_prefix=False)
         flags = [] if revision.puts else ["--only-deleted"]
@@ -201,11 +214,11 @@ class Reader:
         }
 
     def room(self, folder: bytes, progress: OnProgress) -> Fields:
-        """Returns what takes the room in a folder. It reads every key there."""
+        """Returns the space that the keys in a folder use, as `miniraft du` does. It reads all of them."""
         return shown.room(survey(self._client, folder, progress=progress))
 
     def findings(self, urls: Sequence[str], options: Options) -> Fields:
-        """Returns doctor's report. Hashes are left to the command, because members read all data for them."""
+        """Runs doctor and returns its report. It skips the hash comparison, which reads all data."""
         from miniraft.tools.doctor import DoctorSettings, Tls, examine
 
         cacert, cert, key = (options[name] or None for name in ("cacert", "cert", "key"))
@@ -218,7 +231,7 @@ class Reader:
 
 
 def _timed(items: Iterable[Item], progress: OnProgress) -> Iterator[tuple[Item, bool]]:
-    """Yields each item, and whether it is time to answer.
+    """Yields each item, and whether the request's time slice is used up.
 
     For a first page etcd counts all later keys. If that is slow, slices get longer, so that there are fewer.
     """
@@ -231,7 +244,10 @@ def _timed(items: Iterable[Item], progress: OnProgress) -> Iterator[tuple[Item, 
 
 
 def _after(key: bytes, *, is_folder: bool) -> str | None:
-    """Returns where a listing goes on. It skips keys that differ only beyond the longest id."""
+    """Returns the key, in hexadecimal, at which a listing continues after this key or folder.
+
+    Returns None at the end of the keyspace. Skips keys that differ only beyond MAX_KEY_BYTES.
+    """
     if not is_folder and len(key) < shown.MAX_KEY_BYTES:
         return (key + b"\0").hex()
     end = prefix(key[: shown.MAX_KEY_BYTES]).end

@@ -1,6 +1,6 @@
-"""Keys, values and sizes as the page gets them: as text, and bounded. Does no I/O.
+"""Converts keys, values and sizes to JSON fields of bounded size for the web UI. Does no I/O.
 
-A key is `{id, name}`. The id is the key in hexadecimal, which the page sends back; null if it is too long.
+A key is `{id, name}`. The id is the key in hexadecimal, which the web UI sends back; null if it is too long.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MAX_SHOWN_GROUPS = 40
 
 
 def named(key: bytes, folder: bytes = b"") -> Fields:
-    """Returns a key or prefix, with its name relative to a folder."""
+    """Returns `{id, name}` for a key or prefix, with the name relative to `folder`."""
     rest = key[len(folder) :]
     name = values.word(rest[:MAX_NAME_BYTES])
     if len(rest) > MAX_NAME_BYTES:
@@ -44,7 +44,7 @@ def path(key: bytes) -> list[Fields]:
 
 
 def version(pair: KeyValue) -> Fields:
-    """Returns what is known of a put, without its value."""
+    """Returns a key's modification revision, version and lease, without its value."""
     lease = f"{pair.lease:016x}" if pair.lease else ""
     return {"revision": pair.mod_revision, "version": pair.version, "lease": lease}
 
@@ -58,7 +58,7 @@ def row(pair: KeyValue, folder: bytes, *, with_value: bool) -> Fields:
 
 
 def brief(key: bytes, data: bytes) -> Fields:
-    """Returns a value in a few words. Secrets stay hidden."""
+    """Returns the field `value` with a short summary of a value. Secrets stay hidden."""
     return {"value": values.summary(key, data)[:MAX_NAME_BYTES]}
 
 
@@ -87,7 +87,10 @@ def _bounded(lines: list[str]) -> Fields:
 
 
 def room(usage: Usage) -> Fields:
-    """Returns what takes the room. A group has an id if it is a folder that can be looked into."""
+    """Converts a `du` survey to JSON fields: sizes by group, and the largest and most rewritten keys.
+
+    A group has an id if it is a folder that the user can open.
+    """
     groups = usage.by_size()
     rows = [_group(name, usage.base) | asdict(group) for name, group in groups[:MAX_SHOWN_GROUPS]]
     if rest := [group for _, group in groups[MAX_SHOWN_GROUPS:]]:

@@ -1,8 +1,8 @@
-"""What happened in a cluster, from what its members tell. Nothing here does I/O.
+"""Builds a cluster's state and history from what its members report. Nothing here does I/O.
 
-Members' clocks differ, so they send durations. The viewer places an event by the fastest response that it has
-had from that member, holds it for 120 ms, and puts causes first. The member list and the writes are taken
-from the member that has applied the most.
+Members' clocks differ, so they send durations. The viewer dates an event using the fastest response that it
+has had from that member, holds the event for 120 ms, and orders causes before effects. The member list and
+the writes are taken from the member that has applied the most.
 """
 
 from typing import TYPE_CHECKING

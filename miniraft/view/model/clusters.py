@@ -20,7 +20,10 @@ class Responder(NamedTuple):
 
 
 def mismatch_words(responders: Mapping[str, Responder]) -> str:
-    """Returns a warning with one line for each cluster; empty if there is only one. The keys are URLs."""
+    """Returns a split-brain warning that lists the members of each cluster; empty if all are in one cluster.
+
+    `responders` is keyed by URL.
+    """
     # A restore may keep the cluster ID, but changes the lineage.
     has_lineages = all(member.lineage is not None for member in responders.values())
     clusters: dict[tuple[int, str | None], list[str]] = {}

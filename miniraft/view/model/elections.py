@@ -1,4 +1,4 @@
-"""A member's part in elections. Each of its events is a `Step`; applied in order, they give a `RaftState`."""
+"""Tracks a member's role and votes. Each election event is a `Step`; in order, they give a `RaftState`."""
 
 from __future__ import annotations
 
@@ -50,15 +50,15 @@ class Round(NamedTuple):
 
 
 class RaftState(NamedTuple):
-    """A member's part in elections. Empty values and 0 mean that it has not told them yet."""
+    """A member's role, term, leader and latest votes. Empty values and 0 mean "not reported yet"."""
 
     role: str = ""
     term: int = 0
     leader: str = ""
     cast: Round = Round()  # its votes on others, in the latest round it voted in
     received: Round = Round()  # the votes on its own latest candidacy
-    why: str = ""  # it last stood: timeout, disconnected or transfer
-    silence_ms: int = 0  # before that
+    why: str = ""  # the reason for its last candidacy: timeout, disconnected or transfer
+    silence_ms: int = 0  # how long it had not heard from a leader before that candidacy
 
     def after(self, step: Step, name: str) -> RaftState:
         """Returns the state of the member `name` after a step."""

@@ -24,7 +24,7 @@ def moment(seconds: float) -> str:
 
 
 class Told(NamedTuple):
-    """An event that a member told, with an estimate of its time on the viewer's clock."""
+    """An event that a member reported, with an estimate of its time on the viewer's clock."""
 
     time_ms: float
     member: str
@@ -33,7 +33,7 @@ class Told(NamedTuple):
 
 
 class CausalOrder:
-    """Holds events for a moment, because each member's arrive on their own, and puts causes first."""
+    """Delays events by `hold_ms` to put causes before their effects, since members report independently."""
 
     def __init__(self, hold_ms: float) -> None:
         self._hold_ms = hold_ms
@@ -41,7 +41,7 @@ class CausalOrder:
         self._released: deque[Told] = deque(maxlen=KEPT)
 
     def add(self, told: Told, now_ms: float) -> None:
-        """Takes the next event of a member."""
+        """Queues a member's next event, which arrived at `now_ms`."""
         self._held.setdefault(told.member, deque()).append((now_ms, told))
 
     def holds(self, member: str) -> bool:
@@ -49,7 +49,10 @@ class CausalOrder:
         return bool(self._held.get(member))
 
     def release(self, now_ms: float) -> list[Told]:
-        """Returns the events that have waited long enough and their causes, with times in this order."""
+        """Removes and returns the events that have been held long enough, each preceded by its causes.
+
+        Their times are adjusted so that no effect is dated before its cause.
+        """
         released = []
         while any(queue and abs(now_ms - queue[0][0]) >= self._hold_ms for queue in self._held.values()):
             firsts = sorted(
@@ -72,7 +75,7 @@ class CausalOrder:
 
 
 def _causes(one: Told, other: Told) -> bool:
-    """Returns whether an event must have happened before that of another member."""
+    """Returns whether the election event `one` must have happened before `other`, of another member."""
     cause, effect = one.step, other.step
     if not cause or not effect or one.member == other.member or one.time_ms > other.time_ms + _MAX_ERROR_MS:
         return False

@@ -1,7 +1,8 @@
-"""What happened in a cluster, from what its members tell. Does no I/O and reads no clock.
+"""The model of a cluster, built from what its members report. Does no I/O and reads no clock.
 
-A source feeds the model, and calls `advance` often. Out come a `ClusterView` for the terminal, and records
-for the page in `history`. Times are in milliseconds since the epoch, on the viewer's clock.
+A source (`sources/`) feeds the model, and calls `advance` often. The model produces a `ClusterView` for the
+terminal, and records (`records.py`) for the web UI in `history`. Times are in milliseconds since the epoch,
+on the viewer's clock.
 """
 
 from __future__ import annotations
@@ -41,13 +42,17 @@ HEARD_MS = 1500  # a member that was silent for longer no longer counts as heard
 
 
 class Model:
-    """`hold_ms`: how long to wait for what other members tell of the same moment."""
+    """The members, events and cut links of one cluster.
+
+    `hold_ms` is how long an event waits for related events of other members. `interval_ms` is the least time
+    between two records of values that change constantly.
+    """
 
     def __init__(self, hold_ms: float = HOLD_MS, interval_ms: float = RECORD_INTERVAL_MS) -> None:
         self._interval_ms = interval_ms
         self.history = History()
         self.events = EventLog()
-        self.members: tuple[Listed, ...] = ()  # the cluster's own list; empty until a member has told it
+        self.members: tuple[Listed, ...] = ()  # the cluster's own list; empty until one is reported
         self.links: Links = frozenset()  # those that are cut
         self.names_by_peer_url: dict[str, str] = {}  # for members that have not started yet
         self._hold_ms = hold_ms
@@ -65,22 +70,22 @@ class Model:
         self._is_told_links = False
         self._reported: tuple[Links, float] = (frozenset(), 0.0)  # by the members, and since when
 
-    # What a source tells ---------------------------------------------------------------------
+    # Input from a source ---------------------------------------------------------------------
     def expect(self, name: str, url: str, peer_url: str = "", number: int = 0) -> None:
-        """Declares a member whose process the source runs, and reports with `process`."""
+        """Registers a member whose process the source runs itself, and reports on with `process`."""
         track = self._track(name)
         track.number = number or track.number or 1 + max(other.number for other in self._tracks.values())
         track.url, track.process = url, "stopped"
         self.names_by_peer_url[peer_url] = name
 
     def forget(self, name: str) -> None:
-        """Takes `expect` back."""
+        """Undoes `expect`. The member stays visible only if it is in the cluster's member list."""
         self._tracks.pop(name, None)
         if any(member.name == name for member in self.members):
             self._track(name)
 
     def process(self, name: str, state: str, pid: int | None, started_ms: float, changed_ms: float) -> None:
-        """Takes the state of an expected member's process, see `MemberView`."""
+        """Updates the process state of a member registered with `expect`. `MemberView` lists the states."""
         track = self._tracks[name]
         if started_ms != track.started_ms:
             track.raft = RaftState()
@@ -92,7 +97,10 @@ class Model:
     def observed(
         self, response: ObserveResponse, now_ms: float, url: str = "", *, is_first: bool = False
     ) -> str:
-        """Takes a member's response, and returns its name. `is_first`: of a stream, which repeats events."""
+        """Updates a member's state and events from its Observe response, and returns the member's name.
+
+        `is_first` marks the first response of a stream, which repeats recent events.
+        """
         state = response.state
         track = self._track(self.name_in(state, url))
         if track.has_newer_than(state):
@@ -131,29 +139,32 @@ class Model:
             self._tracks[name].refuse(printable(refusal), now_ms)
 
     def cut(self, links: Links, now_ms: float, *, is_network: bool = True) -> None:
-        """Takes the links that the source has cut. Unless it is the network, members tell later changes."""
+        """Records that the source has cut exactly these links.
+
+        With `is_network`, the source controls the network. Otherwise the members' reports update the links.
+        """
         self._is_told_links = is_network
         self._change_links(frozenset(link(*ends) for ends in links), now_ms)
         self._reported = self.links, now_ms
 
     def note(self, event: ViewEvent) -> None:
-        """Takes an event of the source's own, such as a command of the user."""
+        """Adds an event that comes from the source instead of a member, such as a command of the user."""
         self._noted.append(event._replace(member=printable(event.member), text=printable(event.text)))
 
-    # What comes out --------------------------------------------------------------------------
+    # Output ----------------------------------------------------------------------------------
     def name_of(self, member_id: int) -> str:
         """Returns a member's name, else its id in hexadecimal; empty for 0."""
         return self._names.get(member_id, f"{member_id:x}") if member_id else ""
 
     def name_in(self, state: State, url: str = "") -> str:
-        """Returns the name of the member that told a state, at a URL."""
+        """Returns the display name of the member that reported `state` from `url`."""
         names = [track.name for track in self._tracks.values() if track.number and track.url == url]
         if any(member.name for member in state.members if member.id == state.member_id):
             names += [member.name for member in self.listed_in(state) if member.id == state.member_id]
         return names[0] if names else roster.safe_name(state.name) or self.name_of(state.member_id)
 
     def listed_in(self, state: State) -> tuple[Listed, ...]:
-        """Returns the member list that a member goes by."""
+        """Returns the member list in a member's state, sorted and with distinct names."""
         return roster.listed(state.members, self.names_by_peer_url)
 
     def expected_at(self, url: str) -> str:
@@ -161,13 +172,13 @@ class Model:
         return next((track.name for track in self._tracks.values() if track.number and track.url == url), "")
 
     def state_of(self, name: str) -> State | None:
-        """Returns what a member last told, if it still answers."""
+        """Returns the state that a member last reported, or None if the member does not answer now."""
         track = self._tracks.get(name)
         return track.state if track and track.answers else None
 
     @property
     def is_detailed(self) -> bool:
-        """Whether any member tells what it observes, or none has answered yet."""
+        """Whether any member streams its events instead of only its status. True until one has answered."""
         tracks = [track for track in self._tracks.values() if track.state]
         return not tracks or any(track.is_detailed for track in tracks)
 
@@ -186,7 +197,7 @@ class Model:
         return view._replace(sides=partitions.sides(view), mismatch=self._mismatch)
 
     def standing(self) -> Standing:
-        """Returns what a change of members goes by."""
+        """Returns the members, the leader and the cut links, as input for checking a membership change."""
         view, members = self.view(), []
         for listed in self.members:
             seen = view.member(listed.name)
@@ -308,9 +319,9 @@ class Model:
                 self._record(make(name, time_ms, state, self.name_of), now_ms)
 
     def _record(self, record: Record, now_ms: float, interval_ms: float = 0) -> None:
-        """Adds a record, unless it says what the last of its kind did, or that one is too recent.
+        """Adds a record to the history, unless it equals the last of its kind or follows it too soon.
 
-        The page takes the latest time for the present, so no record is dated before the last of its kind.
+        The web UI takes the latest time as the present, so no record is dated before the last of its kind.
         """
         key = record["kind"], record.get("member", "")
         when_ms, last = self._recorded.get(key, (0.0, None))
@@ -399,7 +410,10 @@ class Model:
             self._say(time_ms, self.name_of(origin or state.leader), text, "write")
 
     def _follow_links(self, now_ms: float) -> None:
-        """A link is cut if a member at one end says so, and stays as it was while neither answers."""
+        """Updates the cut links.
+
+        A link is cut if the member at either end says so, and is unchanged while neither answers.
+        """
         names = {member.name for member in self.members}
         links = {ends for ends in self.links if not names or names.issuperset(ends)}
         if self._is_told_links:
@@ -412,7 +426,7 @@ class Model:
             links |= {link(track.name, peer) for peer in peers}
         if links != self._reported[0]:
             self._reported = frozenset(links), now_ms
-        if abs(now_ms - self._reported[1]) >= 3 * self._hold_ms:  # until all members have told of one change
+        if abs(now_ms - self._reported[1]) >= 3 * self._hold_ms:  # lets all members report the same change
             self._change_links(*self._reported)
 
     def _change_links(self, links: Links, time_ms: float) -> None:
@@ -430,5 +444,5 @@ def _has_other_history(state: State, earlier: State) -> bool:
 
 
 def _origin(state: State) -> tuple[int, str]:
-    """Members with the same origin have one history."""
+    """Returns a member's cluster id and lineage. Members share a history only if both are equal."""
     return state.cluster_id, state.lineage

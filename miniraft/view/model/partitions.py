@@ -1,4 +1,4 @@
-"""Which links a partition cuts, and which sides remain."""
+"""Computes the links that a partition cuts, and the groups of members (sides) that stay connected."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def parse_groups(words: Sequence[str]) -> list[list[str]]:
-    """Parses the words of a command line such as `n1,n2 n3`."""
+    """Parses command-line words such as `n1,n2 n3` into groups of member names."""
     return [[name for name in word.split(",") if name] for word in words]
 
 
@@ -27,7 +27,7 @@ def between_groups(view: ClusterView, groups: Sequence[Sequence[str]]) -> Links:
 
 
 def with_link(view: ClusterView, ends: Link, *, cut: bool) -> Links:
-    """Returns the cut links with one more or one fewer. Raises ClusterError."""
+    """Returns the view's cut links with `ends` added (`cut`) or removed. Raises ClusterError."""
     one, other = (_name(view, text) for text in ends)
     if one == other:
         raise ClusterError(f"{one} has no link to itself; name two members")

@@ -1,8 +1,8 @@
-"""The records that the page receives, one for each change or event, and their bounded history.
+"""The records that the web UI receives, one for each change or event, and their bounded history.
 
 A record is a dict for JSON. `kind` determines its other fields, `time` is in milliseconds since the epoch on
 the viewer's clock, and members are given by name. `web/session.py` has the messages that carry them.
-Of the records of one kind and member that tell a state, a later one never has an earlier time.
+Of the records of one kind and member that describe a state, a later one never has an earlier time.
 
 Of one `member`:
 
@@ -14,7 +14,7 @@ raft        role, term, leader, cast, received, and `why` it last stood, after `
 pulse       timer: {remainingMs, lengthMs} or null, silenceMs: {peer: ms}, match: {peer: index}
 log         commit, applied, last, revision, and its last entries: [{index, term, operation, key, origin}]
 event       text, category (see `ViewEvent.kind`), action, step, term, other; `member` may be empty
-request     a put or get of the page, see `request_record`
+request     a put or get of the web UI, see `request_record`
 
 Of the cluster:
 
@@ -97,7 +97,7 @@ def answer_record(member: MemberView, now_ms: float) -> Record:
 
 
 def raft_record(member: str, time_ms: float, state: RaftState) -> Record:
-    """Returns the record of a member's part in elections."""
+    """Returns the record of a member's role, term, leader and latest votes."""
     return {
         "kind": "raft",
         "time": time_ms,
@@ -175,7 +175,7 @@ def log_record(member: str, time_ms: float, state: State, name_of: Callable[[int
 
 
 def operation_text(entry: Entry) -> str:
-    """Returns what an entry does. Its key alone would make a range look like one key."""
+    """Returns the name of a log entry's operation, with " range" appended if it covers a range of keys."""
     return f"{entry.operation} range" if entry.is_range else entry.operation
 
 

@@ -1,4 +1,4 @@
-"""The page's requests, parsed from JSON and validated, and their answers."""
+"""Parses and validates the web UI's JSON requests, and builds the results of its puts and gets."""
 
 from __future__ import annotations
 
@@ -56,14 +56,14 @@ class KeyAnswer(NamedTuple):
 
 
 class WriterSwitch(NamedTuple):
-    """Whether to write once a second, and to which member."""
+    """A request to turn the writer (one put a second) on or off, and the member that it writes to."""
 
     on: bool
     member: str
 
 
 class LinkChange(NamedTuple):
-    """Whether to cut or mend the link between two members."""
+    """A request to cut or restore the link between two members."""
 
     link: tuple[str, str]
     cut: bool
@@ -202,7 +202,7 @@ def _readable(value: bytes) -> str:
 
 
 def _find(view: ClusterView, name: str) -> MemberView:
-    """Returns a member, also if it was removed while the request was waiting."""
+    """Returns the member with this name, or a placeholder if it was removed while the request was waiting."""
     gone = MemberView(0, name, "", None, "unreachable", None, "", is_listed=False)
     return next((member for member in view.members if member.name == name), gone)
 

@@ -35,7 +35,7 @@ class Listed(NamedTuple):
 
 
 def safe_name(name: str) -> str:
-    """Returns a member's name as it is shown and typed."""
+    """Returns a member's name without control characters, cut to MAX_NAME characters."""
     return printable(name)[:MAX_NAME]
 
 
@@ -46,7 +46,10 @@ def by_name(name: str) -> list[tuple[str, int]]:
 
 
 def listed(members: Sequence[Member], names_by_peer_url: Mapping[str, str]) -> tuple[Listed, ...]:
-    """Names and sorts a member list. etcd allows two members of one name, and none before the first start."""
+    """Returns a member list sorted by name, with a distinct name for each member.
+
+    etcd allows two members to have the same name, and a member has none before its first start.
+    """
     names = [safe_name(member.name) or _unstarted(member, names_by_peer_url) for member in members]
     uses = Counter(names)
     found = (

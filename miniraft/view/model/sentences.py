@@ -21,7 +21,7 @@ ROLES: dict[int, str] = {
 
 
 class Sentences:
-    """The sentences of one run of a member."""
+    """Describes the events of one member process, and leaves out repeated pre-votes."""
 
     def __init__(self, member_id: int, name_of: Callable[[int], str]) -> None:
         self._member_id = member_id
@@ -30,7 +30,7 @@ class Sentences:
         self._said: set[Step] = set()  # about pre-votes, since anything else happened
 
     def of(self, event: pb.Event) -> tuple[str, Step | None]:
-        """Returns the sentence, empty if it would say nothing new, and the step if it is one."""
+        """Returns an event's sentence (empty if it would say nothing new), and its election step, if any."""
         seen = _observation(event)
         if seen is None:
             return "", None
@@ -43,7 +43,10 @@ class Sentences:
         return "" if self._repeats(step) or is_own_vote else line.message, step
 
     def _repeats(self, step: Step | None) -> bool:
-        """Without a majority, members exchange the same pre-votes every second or two, possibly for hours."""
+        """Returns whether this pre-vote or step-down was already described, and remembers it.
+
+        Without a majority, members exchange the same pre-votes every second or two, possibly for hours.
+        """
         if step is None:
             return False
         if not step.pre_vote and step.what != "steps-down":
@@ -77,7 +80,7 @@ class Sentences:
 
 
 def _observation(event: pb.Event) -> raft.Observation | None:
-    """Returns what Raft observed; None for other events, also those of a later release."""
+    """Converts a protobuf event to Raft's `Observation`; None if it is not a Raft event, or is unknown."""
     what = event.WhichOneof("what")
     term, it = event.term, getattr(event, what or "term")
     makers: dict[str | None, Callable[[], raft.Observation]] = {

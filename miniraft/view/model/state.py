@@ -51,7 +51,7 @@ class MemberView(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
-        """Whether it answers the viewer or another member, if only with a refusal."""
+        """Whether the member responds to the viewer, even with a refusal, or another member hears from it."""
         return self.is_heard or bool(self.refusal) or (self.answer is not None and self.state == "running")
 
     @property
@@ -98,7 +98,7 @@ class ClusterView(NamedTuple):
     directory: str  # with the members' data; empty if they are not the viewer's processes
     members: tuple[MemberView, ...]
     events: tuple[ViewEvent, ...] = ()  # oldest first
-    page_url: str = ""  # of the page for the browser, or empty
+    page_url: str = ""  # of the web UI, or empty
     links: tuple[tuple[str, str], ...] = ()  # those that are cut
     sides: tuple[Side, ...] = ()  # empty unless a link is cut
     mismatch: str = ""  # a warning of several lines, if the endpoints belong to different clusters
@@ -137,7 +137,7 @@ class ClusterView(NamedTuple):
     def leader(self) -> MemberView | None:
         """The member with the highest term that reports itself as leader. A deposed one may still do so.
 
-        For a leader that the viewer cannot reach, its followers speak.
+        A leader that the viewer cannot reach counts if its followers name it.
         """
         heard = {member.name for member in self.members if member.is_heard}
         claims = [
@@ -184,7 +184,7 @@ def refusal_words(view: ClusterView) -> str:
 
 
 def partition_words(view: ClusterView) -> str:
-    """Describes the cut links with the sum of each side; empty if there are none."""
+    """Describes the partition: each side with its count of voters, or else the cut links; empty if none."""
     if len(view.sides) > 1:
         return "split: " + " | ".join(map(str, view.sides))
     if not view.links:

@@ -1,4 +1,4 @@
-"""What the viewer knows of one member, and where that member's time lies on the viewer's clock."""
+"""Tracks one member for the viewer: its last reported state, and its clock's offset from the viewer's."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _MAX_DELAY_MS = 2000  # of a response; more means that a clock has jumped or dri
 
 
 class Track:
-    """One member. `number` is 0 unless the source runs its process. Times are the viewer's, in ms."""
+    """What the viewer knows of one member.
+
+    `number` is 0 unless the source runs the member's process. Times are on the viewer's clock, in ms.
+    """
 
     def __init__(self, name: str, name_of: Callable[[int], str]) -> None:
         self.name = name
@@ -28,10 +31,10 @@ class Track:
         self.process = "unreachable"
         self.pid: int | None = None
         self.started_ms = self.changed_ms = 0.0
-        self.state: pb.State | None = None  # the last that it told, also if it no longer answers
+        self.state: pb.State | None = None  # the last that it reported, even if it no longer answers
         self.state_ms = 0.0  # when that was, or when it was found silent
         self.answers = False
-        self.is_silent = False  # found not to tell its state although its process runs
+        self.is_silent = False  # it does not report its state although its process runs
         self.refusal = ""  # see `MemberView`
         self.raft = RaftState()
         self.recorded: dict[str, pb.State] = {}  # by kind of record: the last state that it was made from
@@ -42,12 +45,12 @@ class Track:
 
     @property
     def is_detailed(self) -> bool:
-        """Whether it tells what it observes, and not only its status."""
+        """Whether the member streams its events, and does not only answer Status."""
         return self.state is not None and bool(self.state.start_id)
 
     @property
     def answer(self) -> Answer | None:
-        """Its status, while it answers."""
+        """The member's status, or None while it does not answer."""
         if not self.answers or (state := self.state) is None:
             return None
         return Answer(
@@ -63,12 +66,12 @@ class Track:
         )
 
     def has_newer_than(self, state: pb.State) -> bool:
-        """Whether the same process has already told a later state."""
+        """Whether the same process has already reported a later state than `state`."""
         known = self.state
         return known is not None and known.start_id == state.start_id and known.uptime_us > state.uptime_us
 
     def take(self, response: pb.ObserveResponse, now_ms: float, *, is_first: bool) -> list[Told]:
-        """Takes a response, and returns the events that are new."""
+        """Updates the state and the clock offset from a response, and returns the events that are new."""
         earlier, state = self.state, response.state
         zero_ms = now_ms - state.uptime_us / 1000
         is_new = earlier is None or earlier.start_id != state.start_id
@@ -102,7 +105,7 @@ class Track:
                 )
 
     def _guessed(self, earlier: pb.State | None, state: pb.State) -> Iterator[Told]:
-        """Yields what two statuses show of an election."""
+        """Yields the election events inferred from a change of leader or term between two statuses."""
         if earlier is None or (earlier.leader, earlier.term) == (state.leader, state.term):
             return
         term, leader = state.term, self._name_of(state.leader)
@@ -115,13 +118,13 @@ class Track:
             yield Told(self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term))
 
     def fall_silent(self, now_ms: float) -> None:
-        """Notes that it does not answer."""
+        """Marks the member as not answering."""
         self.answers, self.is_silent, self.state_ms, self.refusal = False, True, now_ms, ""
         if not self.number and self.process == "running":
             self.process, self.changed_ms = "unreachable", now_ms
 
     def refuse(self, refusal: str, now_ms: float) -> None:
-        """Notes that it refuses the viewer, which shows that it runs."""
+        """Marks the member as refusing the viewer's requests, which shows that its process runs."""
         if not self.number and self.process != "running":
             self.process, self.changed_ms = "running", now_ms
         if self.process == "running":
@@ -129,7 +132,7 @@ class Track:
 
 
 def from_status(status: StatusResponse, members: MemberListResponse | None) -> pb.ObserveResponse:
-    """Returns what Status and MemberList tell, as a response without events and without a `start_id`."""
+    """Converts Status and MemberList responses to an ObserveResponse without events or a `start_id`."""
     state = pb.State(
         cluster_id=status.header.cluster_id,
         member_id=status.header.member_id,

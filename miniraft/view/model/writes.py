@@ -1,4 +1,4 @@
-"""Sentences for the writes of any client: once for the cluster, and summed up while there are many."""
+"""Describes clients' writes as events of the cluster: one by one, or summed up while there are many."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _OF_CLIENTS = ("put", "delete", "txn", "lease grant", "lease revoke", "compact",
 
 
 class Writes:
-    """Counts what was applied since the viewer first looked."""
+    """Counts the writes that are applied after the initial `state`, and describes them at a limited rate."""
 
     def __init__(self, state: State) -> None:
         self._index, self._revision = state.applied_index, state.revision
@@ -26,7 +26,7 @@ class Writes:
         self._quiet_until_ms = 0.0
 
     def see(self, state: State, time_ms: float) -> None:
-        """Takes the state of the member that has applied the most."""
+        """Counts the writes since the last call, given the state of the member that has applied the most."""
         new = [entry for entry in state.log if self._index < entry.index <= state.applied_index]
         written = [entry for entry in new if entry.operation.startswith(_OF_CLIENTS)]
         # The revision also counts what the end of the log no longer shows.
@@ -37,7 +37,10 @@ class Writes:
         self._index, self._revision = state.applied_index, state.revision
 
     def sentence(self, now_ms: float) -> tuple[float, int, str] | None:
-        """Returns the time, the id of the member that received the last write (or 0) and a text, when due."""
+        """Describes the writes counted since the last description; None if there are none, or it is too soon.
+
+        Returns their time, the id of the member that received the last one (or 0), and the text.
+        """
         if not self._count or now_ms < self._quiet_until_ms:
             return None
         count, last, self._count = self._count, self._last, 0

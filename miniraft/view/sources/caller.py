@@ -39,7 +39,7 @@ class LoginDelayed(RpcFailure):
 
 
 class Access(NamedTuple):
-    """What the viewer proves itself with. A `token` is sent instead of logging in."""
+    """The viewer's credentials. If a `token` is set, it is sent instead of logging in."""
 
     tls: TlsFiles[ssl.SSLContext]
     user: str = ""
@@ -49,7 +49,10 @@ class Access(NamedTuple):
 
 
 class Caller:
-    """Unlike a client, it never turns to another member, and needs no leader except to log in."""
+    """Sends RPCs to a given member, and logs in when needed.
+
+    Unlike a client, it never fails over to another member, and needs no leader except to log in.
+    """
 
     def __init__(self, access: Access) -> None:
         self.access = access
@@ -60,13 +63,13 @@ class Caller:
 
     @property
     def metadata(self) -> Metadata:
-        """The metadata of a request."""
+        """The gRPC metadata to send with each request: the auth token, if there is one."""
         return (("token", self._token),) if self._token else ()
 
     async def call(
         self, url: str, rpc: rpcs.Rpc[Answer], request: Message, timeout_seconds: float = CALL_SECONDS
     ) -> Answer:
-        """Returns the response. Raises RpcFailure."""
+        """Sends a unary RPC to the member at `url` and returns the response. Raises RpcFailure."""
         payload = request.SerializeToString()
         answer = await self._logged_in(
             url, lambda: self._transport.call(url, rpc.path, payload, self.metadata, timeout_seconds)
@@ -108,7 +111,10 @@ class Caller:
             self._needs_login = False
 
     async def _logged_in(self, url: str, attempt: Callable[[], Awaitable[Result]]) -> Result:
-        """Logs in only when a member asks for it, so that a cluster without a leader can still be seen."""
+        """Runs `attempt`; if the member asks for a login, logs in and runs it once more.
+
+        Logging in only on demand lets the viewer show a cluster that has no leader.
+        """
         metadata = self.metadata
         try:
             return await attempt()
@@ -125,7 +131,10 @@ class Caller:
         return await attempt()
 
     async def _explain_silence(self, url: str) -> None:
-        """Raises LoginDelayed if the member has no leader: it then waits to learn of the token."""
+        """After a timeout, raises LoginDelayed if the cause is that the member has no leader.
+
+        Such a member waits to learn of the viewer's token, instead of answering.
+        """
         if self._token:
             try:
                 await self._transport.call(url, rpcs.STATUS.path, b"", _REQUIRE_LEADER, _PROBE_SECONDS)
@@ -139,7 +148,7 @@ class Caller:
 
 
 def _why_delayed(failure: RpcFailure) -> str:
-    """Returns why a login has failed, if it may succeed later and the member is not known to be gone."""
+    """Returns why a login failed if the cause is temporary, such as no leader or a busy member; else ""."""
     if failure.message == errors.NoLeader.message:
         return _NO_LEADER
     is_busy = failure.code == Code.UNAVAILABLE and not isinstance(failure, ConnectionFailure)

@@ -16,7 +16,7 @@ MAX_WAITING = 8
 
 
 class CountedWrites:
-    """Returns the next write, and keeps the counts. The caller sends one write every PERIOD_SECONDS."""
+    """The state of the web UI's writer. The caller sends the write from `next` every PERIOD_SECONDS."""
 
     def __init__(self) -> None:
         self.is_on = False
@@ -25,7 +25,7 @@ class CountedWrites:
 
     @property
     def state(self) -> dict[str, Any]:
-        """The state for the page, as JSON."""
+        """The writer's settings and counts, as JSON for the web UI."""
         return {
             "on": self.is_on,
             "member": self._member,
@@ -34,7 +34,7 @@ class CountedWrites:
         }
 
     def switch(self, switch: WriterSwitch) -> str:
-        """Turns it on (from 0) or off, or changes its member. Returns a text with the result."""
+        """Turns the writer on (counting from 0) or off, or changes its member. Returns a confirmation."""
         self._member = switch.member
         if switch.on and not self.is_on:
             self._count = self._acknowledged = self._refused = 0

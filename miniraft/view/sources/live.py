@@ -27,8 +27,9 @@ ADMIT_SECONDS = 1.0  # for the viewer to notice that authentication was just tur
 
 
 class LiveSource(Source):
-    """Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those they lead to.
+    """A source that observes real members over the network.
 
+    Between `start` and `shut_down`, it follows the URLs given to `tracker`, and those in the member list.
     For `remedy`, see `Tracker`.
     """
 

@@ -1,4 +1,4 @@
-"""Sends the page's puts and gets to the members, over the transport of `miniraft.client`."""
+"""Sends the web UI's puts and gets to the members, over the transport of `miniraft.client`."""
 
 from __future__ import annotations
 

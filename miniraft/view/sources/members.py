@@ -1,4 +1,4 @@
-"""Puts and gets of the page: chooses the member to send them to, and explains missing answers."""
+"""Sends the web UI's puts and gets: chooses the member, and explains why an answer is missing."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ class Members:
             self._preferred = index + 1
 
     async def _send(self, member: MemberView, request: KeyRequest, dial_timeout: float | None) -> KeyAnswer:
-        """Raises NotSent."""
+        """Sends a request to one member. Timeouts and lost connections become answers. Raises NotSent."""
         begun = self._now()
         try:
             answer = await self._exchange(member, request, dial_timeout)

@@ -23,7 +23,10 @@ _COMPOSE_WORDS = {"kill": "kill", "stop": "stop", "pause": "pause", "resume": "u
 
 
 class Remote(LiveSource):
-    """`compose` is the start of a command of Docker Compose, if that runs the members, else empty."""
+    """The source for a cluster that something else runs, given its client URLs.
+
+    `compose` is the beginning of a Docker Compose command line if Compose runs the members, else empty.
+    """
 
     def __init__(self, urls: Sequence[str], access: Access, compose: Sequence[str] = ()) -> None:
         self._remedy = _remedy(access)
@@ -57,7 +60,7 @@ class Remote(LiveSource):
     async def look(self, *, may_wait: bool) -> None:
         """Waits until every member that can be found has answered or failed.
 
-        Raises ClusterError if none has answered, unless `may_wait` and that may pass by itself.
+        Raises ClusterError if none has answered, unless `may_wait` is set and the failure may be temporary.
         """
         began, targets = time.monotonic(), self.tracker.targets
         while (waited_seconds := time.monotonic() - began) < LOOK_SECONDS:

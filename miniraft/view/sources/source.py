@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class Offer:
-    """What whoever runs the members lets the user do, and adds to the view. By default, puts and gets."""
+    """The actions that a source offers the user, and what it adds to the UIs. By default, puts and gets."""
 
     kind: str = "view"  # cluster, compose, view or playground
     # Of kill, stop, pause, resume, restart, add, remove, replace, partition, key and writer
@@ -30,20 +30,20 @@ class Offer:
     cut: Callable[[Links], Awaitable[None]] | None = None  # see `Source.cut`
     commands: dict[str, str] = field(default_factory=dict)  # what to type for each: a shell line with {name}
     directory: str = ""  # with the members' data, as the user would type it
-    facts: dict[str, Any] = field(default_factory=dict)  # for the page's first message, see `Session.hello`
+    facts: dict[str, Any] = field(default_factory=dict)  # for the web UI's first message: `Session.hello`
     start_line: Callable[[str], str] | None = None  # the shell line that runs a member
     lines: Callable[[], list[str]] = list  # for the terminal, below the members
     opening_lines: Callable[[], list[str]] = list  # the first of the plain output
-    # Additions to the page, by the path of their URL
+    # Additions to the web UI, by the path of their URL
     files: dict[str, Path] = field(default_factory=dict)
-    modules: list[str] = field(default_factory=list)  # the files that the page imports
+    modules: list[str] = field(default_factory=list)  # the files that the web UI imports
     posts: dict[str, Callable[[bytes], Awaitable[dict[str, Any]]]] = field(default_factory=dict)
 
 
 class Source:
-    """A model with its clock and its observers. Whoever feeds the model calls `advance`.
+    """The base class of all sources: a model with its clock, its observers and its `Offer`.
 
-    `now_ms` returns the time of the model, in milliseconds since the epoch.
+    Whoever feeds the model calls `advance`. `now_ms` returns the time in milliseconds since the epoch.
     """
 
     def __init__(self, model: Model, now_ms: Callable[[], float], exchange: Exchange, offer: Offer) -> None:
@@ -69,7 +69,7 @@ class Source:
         return self.model.view()._replace(directory=self.offer.directory, page_url=self.page_url)
 
     async def execute(self, command: str, name: str) -> str:
-        """Has a command for a member carried out, and returns a text with the result. Raises ClusterError."""
+        """Runs a command such as `kill` on the member `name`, and returns its result. Raises ClusterError."""
         if self.offer.execute:
             return await self.offer.execute(command, name)
         if command in self.offer.commands:
@@ -78,7 +78,7 @@ class Source:
         raise ClusterError(f"the view does not run the members, so it cannot {command!r} one")
 
     async def cut(self, links: Links) -> None:
-        """Has these links cut and all others mended. Returns when the model shows it. Raises ClusterError."""
+        """Cuts these links and restores all others. Returns when the model shows it. Raises ClusterError."""
         if self.offer.cut is None:
             raise ClusterError("this cluster cannot be partitioned")
         await self.offer.cut(links)

@@ -1,4 +1,4 @@
-"""Follows the members of a running cluster, and feeds the model with what they tell."""
+"""Follows the members of a running cluster, and feeds the model with what they report."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Target:
 
     @property
     def is_settled(self) -> bool:
-        """Whether it is known what is there. One failure says little, on a busy machine."""
+        """Whether the URL has answered, or has failed several times. One failure may be a busy machine."""
         has_answered = (bool(self.name) and self.failure is None) or self.is_refused or self.is_delayed
         return has_answered or self.failures >= _ATTEMPTS
 
@@ -81,7 +81,7 @@ class Tracker:
 
     def __init__(self, source: Source, caller: Caller, remedy: str) -> None:
         self.targets: dict[str, Target] = {}
-        # Gets each state with the member's name and URL, and returns whether it has changed the member since
+        # Called with a member's name, URL and state. Returns True if it changed the member after that state.
         self.is_outdated: Callable[[str, str, observer_pb2.State], Awaitable[bool]] | None = None
         self._source = source
         self._model = source.model
@@ -102,7 +102,7 @@ class Tracker:
             target.task.cancel()
 
     def discover(self) -> None:
-        """Follows the advertised URLs of the members that no URL of the user has led to."""
+        """Updates the followed URLs from the member list, for members that the user's URLs do not reach."""
         given = [target for target in self.targets.values() if not target.member_id]
         for target in given:
             if target.failure and target.is_delayed and not target.refuser:  # the member list may be new
@@ -122,7 +122,7 @@ class Tracker:
                 self.follow(url, member_id)
 
     async def close(self) -> None:
-        """Stops following."""
+        """Stops following all URLs, and waits for their tasks to end."""
         tasks = [target.task for target in self.targets.values() if target.task]
         for url in list(self.targets):
             self.unfollow(url)
@@ -196,7 +196,10 @@ class Tracker:
             await asyncio.sleep(POLL_SECONDS)
 
     def _identify(self, target: Target, state: observer_pb2.State) -> str:
-        """Returns the member's name. Raises _Elsewhere."""
+        """Returns the name of the member that answered at the target, and notes it in the model.
+
+        Raises _Elsewhere if that member is already followed at another URL, or is not the expected one.
+        """
         name = self._model.name_in(state, target.url)
         is_taken = any(
             other.is_live and other.name == name for other in self.targets.values() if other is not target
@@ -267,7 +270,10 @@ class Tracker:
 
 
 def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    """Starts work that runs until it is cancelled. A failure is printed at once: it would freeze the view."""
+    """Starts a task that runs until it is cancelled.
+
+    If the task fails, the error is printed at once, because the view would otherwise freeze silently.
+    """
 
     def report(task: asyncio.Task[None]) -> None:
         if not task.cancelled():

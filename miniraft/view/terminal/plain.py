@@ -7,8 +7,8 @@
     event 07:01:02.123 n2 became leader term=3
     stopped
 
-`member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the page
-for the browser; it is missing if no page was wanted. A `status` line is printed
+`member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the web
+UI, and is missing if that is turned off. A `status` line is printed
 whenever one of its values changes, and `ready` once, when all voters answer and agree on a leader. If all
 of them refuse the viewer, it is `ready leader=- term=0`. An event of the whole cluster has `-` as its member.
 """

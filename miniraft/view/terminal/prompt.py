@@ -40,7 +40,7 @@ class KeyParser:
         return []
 
     def pause(self) -> list[Command]:
-        """Notes a pause in the typing. Returns the line's shortcuts, if it has nothing else."""
+        """Handles a pause in the typing: if the line has only shortcuts, clears it and returns them."""
         if not self._has_only_shortcuts():
             return []
         line, self.text = self.text, ""

@@ -1,1 +1,1 @@
-"""Serves the model to the page in a browser."""
+"""Serves the model to the web UI."""

@@ -1,4 +1,4 @@
-"""Protects the page's server from requests of other web sites.
+"""Protects the web UI's server from requests of other web sites.
 
 Browsers let any site send requests to 127.0.0.1. So:
 
@@ -40,7 +40,10 @@ def own_names(port: int) -> frozenset[str]:
 
 
 def valid_names(host: str, port: int, *, is_anywhere: bool) -> frozenset[str]:
-    """Returns the names that the server has for a request with this `Host`."""
+    """Returns the `Host` values to accept for a request that has the header value `host`.
+
+    These are the loopback names, or with `is_anywhere` `host` itself if it is an IP address or localhost.
+    """
     found = _HOST.fullmatch(host.lower()) if is_anywhere else None
     if found is None:
         return own_names(port)
@@ -77,7 +80,7 @@ def refusal(
 
 
 def protecting_headers(port: int, page: bytes, names: frozenset[str] = frozenset()) -> dict[str, str]:
-    """Returns the headers of every response. They allow only this server's scripts and styles, and no frames.
+    """Returns the security headers of every response: only this server's scripts and styles, and no frames.
 
     `page` is the HTML file, whose single inline script is allowed. `names`: see `valid_names`.
     """

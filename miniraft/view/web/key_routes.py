@@ -1,4 +1,4 @@
-"""The requests of the page's view "Keys". All are POSTs, so each needs the page's token; none writes.
+"""The routes of the key browser ("Keys"). All are POSTs, so each needs the web UI's token; none writes.
 
 Keys and prefixes are hexadecimal. `keys/reader.py` has the answers; each has `ok`, and if false a `message`.
 
@@ -11,15 +11,15 @@ Keys and prefixes are hexadecimal. `keys/reader.py` has the answers; each has `o
 /keys/versions  {id, revision}           of a key, without values
 /keys/value     {id, revision}           a value
 /keys/changes   {id, isFolder, withPuts, revision}
-/keys/room      {id}
+/keys/room      {id}                     the space that a folder's keys use
 /keys/doctor    {}
 /keys/stop      {}                       gives up the work of a ticket
 
-No other has a value, except that `table` and `changes` have the beginnings of values on the page of
+Only `value` returns values, except that `table` and `changes` have the beginnings of values in the web UI of
 `miniraft cluster`, while its database is that small and authentication is off.
 
-Each also has a `ticket`, a number that the page chooses. Work that takes long is answered with `percent`, and
-the page repeats the request until it has the result. Work that nobody asks for any more is given up.
+Each also has a `ticket`, a number that the web UI chooses. Slow work is answered with `percent`, and
+the web UI repeats the request until it has the result. Work that is no longer polled is abandoned.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _NAMES = (
     *("versions", "value", "changes", "room", "doctor", "stop"),
 )
 PATHS = tuple(f"/keys/{name}" for name in _NAMES)
-CHEAP_BYTES = 10_000_000  # up to this size of a member's file, the page reads unasked, and after each change
+CHEAP_BYTES = 10_000_000  # up to this size of a member's file, the web UI reads by itself, after each change
 MAX_JOBS = 16  # of all pages
 POLL_SECONDS = 0.7
 ABANDONED_SECONDS = 20.0
@@ -106,7 +106,7 @@ class _Job:
 
 
 class KeyRoutes:
-    """Reads with the viewer's certificates and user, from the members that have a leader."""
+    """Handles the key browser's requests, with the viewer's credentials, on members that have a leader."""
 
     def __init__(self, source: LiveSource) -> None:
         self._source = source
@@ -115,7 +115,10 @@ class KeyRoutes:
         self._jobs: dict[int, _Job] = {}  # by ticket
 
     async def post(self, path: str, body: bytes) -> Fields:
-        """Returns the answer to a request, or how far it is. Raises BadRequest, ClusterError."""
+        """Starts or polls a request's work, and returns its result or its progress in `percent`.
+
+        Raises BadRequest, ClusterError.
+        """
         jobs, name, request = self._jobs, path.removeprefix("/keys/"), read_object(body)
         ticket = _number(request, "ticket")
         if name == "state":
@@ -147,7 +150,10 @@ class KeyRoutes:
             self._client[1].close()
 
     def _state(self) -> Fields:
-        """The applied index changes with a compaction or a new user too, which the revision does not."""
+        """Returns the values that the web UI polls to notice changes, and the database's size.
+
+        It has the applied index, which unlike the revision also changes with a compaction or a new user.
+        """
         members = self._source.view().members
         answers = [member.answer for member in members if member.answer]
         health = [
@@ -162,7 +168,10 @@ class KeyRoutes:
         }
 
     def _access(self, reader: Reader, urls: list[str]) -> Fields:
-        """Without TLS, a local cluster's viewer has no certificate, and so no user."""
+        """Returns a notice and a command for the user if a local cluster has authentication on.
+
+        With TLS the web UI reads as root. Without it, the viewer has no certificate, and so no user.
+        """
         offer = self._source.offer
         if offer.kind != "cluster" or not reader.has_authentication():
             return {"words": ""}

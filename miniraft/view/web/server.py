@@ -1,8 +1,8 @@
-"""Serves the page of a source: its files, a WebSocket and its requests. `session.py` has the messages.
+"""Serves the web UI of a source: its files, a WebSocket and its requests. `session.py` has the messages.
 
-GET  /        the page; GET /NAME its scripts, styles and icon
+GET  /        the HTML page; GET /NAME its scripts, styles and icon
 GET  /stream  WebSocket: first {"type": "hello"} with the whole state, then each change
-POST /NAME    a request of the page; POST /keys/NAME one of its view "Keys", see `key_routes.py`
+POST /NAME    a request of the web UI; POST /keys/NAME one of its key browser, see `key_routes.py`
 
 A POST that repeats the Idempotency-Key of a recent one gets the same response, and is not carried out again.
 Those for keys only read, and are not remembered.
@@ -56,7 +56,7 @@ _TYPES = {
 
 
 class PageServer:
-    """The page's server. `changed` is an observer of the source. `is_anywhere`: see `guard.py`."""
+    """The web UI's HTTP server. `is_anywhere`: it listens beyond loopback, see `guard.py`."""
 
     def __init__(
         self, source: Source, port: int, *, is_anywhere: bool = False, has_keys: bool = True
@@ -95,7 +95,7 @@ class PageServer:
         return application
 
     def changed(self, _events: list[ViewEvent]) -> None:
-        """Sends new records to the open pages."""
+        """Sends new records to the connected browser tabs. The source calls it as an observer."""
         if self._woken_at != self._history.end:
             self._wake()
 
@@ -143,7 +143,7 @@ class PageServer:
         return stream
 
     async def _send(self, stream: web.WebSocketResponse) -> None:
-        """Sends a page the whole state, then each change, as fast as the page receives it."""
+        """Sends a browser tab the whole state, then each change, as fast as the tab receives it."""
         news, session = self._pages[stream], self._session
         sent = 0
         abilities: dict[str, object] = {}
@@ -174,7 +174,7 @@ class PageServer:
         for stream in list(self._pages):
             await stream.close(code=WSCloseCode.GOING_AWAY, message=b"the cluster is stopping")
 
-    # Requests of the page ------------------------------------------------------------------
+    # Requests of the web UI ----------------------------------------------------------------
     def _once(self, carry_out: Callable[[bytes], Awaitable[web.Response]]) -> Handler:
         async def handle(request: web.Request) -> web.StreamResponse:
             body, key = await request.read(), request.headers.get("Idempotency-Key")
@@ -222,7 +222,7 @@ def _reply(status: int, *, ok: bool, message: str) -> web.Response:
 
 @contextlib.asynccontextmanager
 async def serving(source: Source, listener: socket.socket, *, has_keys: bool = True) -> AsyncIterator[None]:
-    """Serves the page on a socket from `listen` while the body runs, and sets the source's `page_url`."""
+    """Serves the web UI on a socket from `listen` while the body runs, and sets `source.page_url`."""
     host, port = listener.getsockname()[:2]
     server = PageServer(source, port, is_anywhere=host != LOOPBACK, has_keys=has_keys)
     runner = web.AppRunner(

@@ -1,18 +1,18 @@
-"""The messages between a source and its pages, whatever carries them. Does no I/O.
+"""The protocol between a source and the web UI, independent of the transport. Does no I/O.
 
-To the page, first `hello` with the whole state, then `news` with each change. Both have `records`
+To the web UI, first `hello` with the whole state, then `news` with each change. Both have `records`
 (records.py) and the state of the `writer`. `hello` also has:
 
 source    cluster, compose, view or playground
 can       what the source carries out, see `Offer.can`
 commands  {command: a shell line with {name}}: what to type, also for commands that are not in `can`
-detail    full, or status if the members tell only that: then there are no raft, pulse or log records
+detail    full, or status if the members report only that: then there are no raft, pulse or log records
 modules   the URLs of further ES modules
 members   [{number, name, url, start}] so far; membership records are the truth from then on
 keys      whether the server answers the requests of the view "Keys" (key_routes.py); not in the playground
 nowMs     the viewer's clock; `sinceMs`: the records are complete from then on, 0 for all
 
-From the page:
+From the web UI:
 
 /member     {command, member}: kill, stop, pause, resume, restart, add, remove or replace
 /partition  {groups: [[names]]}, where members not named form one more group, or {link: [a, b], cut}
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 
 class Session:
-    """What all pages of a source share. Its records go to the history of the source's model."""
+    """Builds the web UI's messages and carries out its requests. All browser tabs of a source share one."""
 
     def __init__(self, source: Source) -> None:
         self.writes = CountedWrites()
@@ -64,12 +64,12 @@ class Session:
         self._members = Members(source.view, source.exchange, lambda: source.now_ms() / 1000)
 
     def abilities(self) -> dict[str, Any]:
-        """Returns the fields of `hello` that may change, after which a page needs a new one."""
+        """Returns the fields of `hello` that may change. When they do, the web UI needs a new `hello`."""
         source = self._source
         return {"can": list(source.offer.can), "detail": "full" if source.model.is_detailed else "status"}
 
     def hello(self) -> dict[str, Any]:
-        """Returns a page's first message."""
+        """Returns the first message for a browser tab, with the whole state."""
         source = self._source
         members = [
             {
@@ -101,7 +101,7 @@ class Session:
         return {"type": "news", "writer": self.writes.state, "records": records}
 
     async def post(self, path: str, body: bytes) -> dict[str, Any]:
-        """Carries out a request of the page, and returns the answer. Raises BadRequest, ClusterError."""
+        """Carries out a request of the web UI, and returns the answer. Raises BadRequest, ClusterError."""
         if path not in self.posts:
             raise BadRequest(f"there is no request {path!r}; send one of {', '.join(self.posts)}")
         return await self.posts[path](body)
@@ -166,7 +166,7 @@ async def carry_out(source: Source, command: str, arguments: str) -> str:
 
 
 async def cut(source: Source, links: Links) -> str:
-    """Cuts these links and mends all others. Returns a text with each side's sum. Raises ClusterError."""
+    """Cuts these links, restores all others, and returns a description of the sides. Raises ClusterError."""
     await source.cut(links)
     return partition_words(source.view()) or "healed: no link is cut"
 

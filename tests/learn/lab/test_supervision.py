@@ -70,7 +70,7 @@ def test_a_missing_program_is_named_with_the_remedy_and_nothing_is_created(tmp_p
     with pytest.raises(ClusterError, match=r"(?s)^kube-scheduler: not found in .*conda-forge.*dl\.k8s\.io"):
         find_programs(programs)
     refused = miniraft(tmp_path, "--kubernetes", "--programs=nowhere", check=False)
-    assert (refused.returncode, "nowhere is not a folder" in refused.stderr) == (1, True)
+    assert (refused.returncode, "nowhere is not a directory" in refused.stderr) == (1, True)
     refused = miniraft(tmp_path, "--no-kubernetes", "--topology=external", check=False)
     assert "--topology contradicts --no-kubernetes" in refused.stderr
     assert not (tmp_path / "cluster-data").exists()

@@ -40,7 +40,7 @@ def test_a_wrong_port_and_an_interrupted_build_end_without_a_traceback(monkeypat
 def test_the_users_files_are_neither_replaced_nor_deleted(tmp_path, capsys):
     (tmp_path / "index.html").write_text("mine")
     assert command.main(["--output", str(tmp_path), "--pyodide", URL]) == 1
-    assert "holds other files: name a new or empty folder" in capsys.readouterr().err
+    assert "holds other files: name a new or empty directory" in capsys.readouterr().err
     assert command.main(["--output", str(tmp_path / "index.html"), "--pyodide", URL]) == 1
     assert (tmp_path / "index.html").read_text() == "mine"
 

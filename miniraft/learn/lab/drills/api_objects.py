@@ -30,7 +30,10 @@ def timestamp(seconds: float) -> str:
 
 
 def contains(found: Any, expected: Any) -> bool:
-    """Returns whether an object says all that another does. The API server adds fields of its own."""
+    """Returns whether `found` has all the fields and values of `expected`, recursively.
+
+    It may have more, because the API server adds fields of its own.
+    """
     if isinstance(expected, dict):
         return isinstance(found, dict) and all(contains(found.get(key), expected[key]) for key in expected)
     if isinstance(expected, list):
@@ -66,7 +69,7 @@ def node_status(name: str, version: str, port: int, now: float) -> Object:
 
 
 def lease(name: str, now: float) -> Object:
-    """Returns a node's heartbeat."""
+    """Returns the Lease object that serves as a node's heartbeat."""
     renewed = timestamp(now).replace("Z", ".000000Z")
     return {
         "apiVersion": "coordination.k8s.io/v1",
@@ -143,7 +146,7 @@ def _status(pod: Object, phase: str, fields: Object, *, is_ready: bool) -> Objec
 
 
 def event(pod: Object, status: ContainerStatus) -> Object | None:
-    """Returns what `kubectl describe` shows about a container's present state, without times."""
+    """Returns the Event object for a container's current state, without times; None if there is none."""
     name, digest = pod["metadata"]["name"], pod["metadata"]["annotations"][MIRROR]
     container = pod["spec"]["containers"][0]["name"]
     if status.pid:

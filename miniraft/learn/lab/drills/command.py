@@ -36,7 +36,7 @@ _STALE_VARIABLES = "ETCDCTL_ENDPOINTS ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY ET
 _COMMAND = re.compile(r"`[^`]+`|(?<=: )miniraft drill .*")
 _data_dir = click.option(
     "--data-dir",
-    help=f"The drill's folder.  [default: ${sites.DIRECTORY_VARIABLE}, the drill that you are in, or "
+    help=f"The drill's directory.  [default: ${sites.DIRECTORY_VARIABLE}, the drill that you are in, or "
     f"{sites.DEFAULT_DIRECTORY}]",
     envvar=sites.DIRECTORY_VARIABLE,
 )
@@ -75,7 +75,7 @@ def command(context: click.Context) -> None:
 def start(name: str, data_dir: str | None, base_port: int | None, cause: str | None) -> None:
     """Prepare a drill and print its task.
 
-    This deletes all that the last drill left in the folder. The cluster runs in the background until
+    This deletes all that the last drill left in the directory. The cluster runs in the background until
     `stop`, or until two hours have passed without a `check` or `status`.
     """
     from miniraft.learn.lab.drills.session import begin
@@ -94,7 +94,7 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
 
 
 def _subcommand(function: Callable[..., None]) -> click.Command:
-    """Declares a command that takes the folder's drill as its first argument."""
+    """Registers a function as a subcommand with --data-dir, and passes it the loaded `Site`."""
 
     def run(data_dir: str | None, **values: object) -> None:
         site = sites.load(sites.find_directory(data_dir))
@@ -112,8 +112,8 @@ def env(site: Site) -> None:
     """Print the variables for a drill's terminal: eval "$(miniraft drill env)".
 
     They keep etcdctl and kubectl away from your other clusters, and provide etcdctl and etcdutl if you
-    have none. Until you close the terminal, /etc/kubernetes and the like mean the node's folders there, and
-    k, crictl, journalctl, systemctl, kubeadm, ssh and sudo are the drill's.
+    have none. Until you close the terminal, /etc/kubernetes and the like mean the node's directories there,
+    and k, crictl, journalctl, systemctl, kubeadm, ssh and sudo are the drill's.
     """
     click.echo(f"unset {_STALE_VARIABLES} {NODE_VARIABLE}")
     click.echo(f'export PATH="$PATH":{shlex.quote(str(site.tools))}')
@@ -256,9 +256,7 @@ def _opened(site: Site) -> AbstractContextManager[Drill]:
 def _show_task(site: Site) -> None:
     with _opened(site) as drill:
         paragraphs = textwrap.dedent(drill.task()).strip().split("\n\n")
-    note = (
-        f"Paths are relative to {site.directory}, in which each node has a folder that stands for its disk."
-    )
+    note = f"Paths are relative to {site.directory}, where a directory stands for each node's disk."
     notes = [note, _what_stands_in(site)] if site.has_stand_ins else [note]
     click.echo(
         "\n\n".join(
@@ -275,13 +273,13 @@ def _what_stands_in(site: Site) -> str:
     others = " (`ssh NODE` changes the node)" if site.node_count > 1 else ""
     return (
         f"In the drill's terminal, type as on cp1{others}: /etc/kubernetes, /var/lib and /var/log lead into "
-        f"its folder (for Tab or `>`, `cd` there first){moved}, and {'k, ' if site.version else ''}crictl, "
-        "journalctl, systemctl, kubeadm and sudo are stand-ins."
+        f"its directory (for Tab or `>`, `cd` there first){moved}, and {'k, ' if site.version else ''}"
+        "crictl, journalctl, systemctl, kubeadm and sudo are stand-ins."
     )
 
 
 def _container(site: Site, name: str) -> str:
-    """Returns the container of a name. Its pod's name will do, and on cp1 its program's."""
+    """Resolves a typed name to a container's name. Accepts its pod's name, and on cp1 its program's."""
     names = [*site.containers, *control.read_programs(site)]
     for candidate in (name, f"{name}-cp1", name.removeprefix("etcd-"), f"{name}-cp1".removeprefix("etcd-")):
         if candidate in names:

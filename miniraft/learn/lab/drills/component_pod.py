@@ -103,7 +103,10 @@ def _joined(words: Sequence[str]) -> Iterator[str]:
 
 
 def _obstacle(manifest: Manifest, program: str, version: str) -> tuple[str, str] | None:
-    """Returns what a container runtime would stumble over, which has one image for each program."""
+    """Returns the reason and message with which a real runtime would refuse to start the container.
+
+    That is a wrong image or a wrong command. Returns None if both are right.
+    """
     image = manifest.container.get("image")
     if image != image_of(program, version):
         return "ImagePullBackOff", f'Failed to pull image "{image}": not found'

@@ -1,6 +1,6 @@
 """Starts and ends a drill's kubelet, and asks it for the state of the containers.
 
-The files in the drill's private folder:
+The files in the drill's private directory:
 
 lock            locked as long as the kubelet runs
 control         see local/control.py. The kubelet ends when it is gone, or older than IDLE_SECONDS.
@@ -57,7 +57,7 @@ class ContainerStatus(NamedTuple):
 
 @contextlib.contextmanager
 def claim(directory: Path) -> Iterator[int]:
-    """Locks a drill's folder, and yields the lock for `start_kubelet`. Raises ClusterError."""
+    """Locks a drill's directory, and yields the lock for `start_kubelet`. Raises ClusterError."""
     with (directory / PRIVATE / LOCK_FILE).open("a") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -75,7 +75,7 @@ def start_kubelet(site: Site, lock: int) -> None:
 
 
 def is_running(directory: Path) -> bool:
-    """Returns whether a drill runs in a folder, or is being prepared."""
+    """Returns whether a drill runs in a directory, or is being prepared."""
     try:
         with (directory / PRIVATE / LOCK_FILE).open() as lock:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -100,9 +100,10 @@ def stop_kubelet(directory: Path) -> None:
 
 
 def ask(site: Site, *, restart: Sequence[str] = (), retry: bool = False) -> dict[str, ContainerStatus]:
-    """Waits until the kubelet has acted on the manifests as they are now. Raises ClusterError.
+    """Returns each container's status, once the kubelet has acted on the current manifests.
 
-    Before that, it stops the containers in `restart`, and with `retry` starts the failed ones at once.
+    The kubelet first restarts the containers in `restart`, and with `retry` starts failed ones at once.
+    Raises ClusterError.
     """
     if (site.private / _EARLIER_REQUEST_FILE).exists() and is_running(site.directory):
         stop_kubelet(site.directory)  # it has no socket; today's continues with the same files
@@ -120,7 +121,7 @@ def ask(site: Site, *, restart: Sequence[str] = (), retry: bool = False) -> dict
 
 
 def add_program(site: Site, name: str, command: Sequence[str], environment: Mapping[str, str]) -> None:
-    """Lets the kubelet keep a program running, with exactly this environment."""
+    """Makes the kubelet keep a program without a manifest running, with exactly this environment."""
     arguments = [json.dumps(environment), *command]
     write_json(site.private / _PROGRAMS_FILE, {**read_programs(site), name: arguments})
     ask(site)

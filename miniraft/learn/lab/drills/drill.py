@@ -1,4 +1,7 @@
-"""What a drill consists of, and the steps from which it prepares its cluster."""
+"""The base class of all drills, with the helpers that prepare a cluster, check it and build the texts.
+
+A cause is one of the faults that a drill can inject. It is chosen at random, and hidden from the learner.
+"""
 
 from __future__ import annotations
 
@@ -45,13 +48,13 @@ _SAMPLE_KEYS = (
 class Drill(ABC):
     """An exercise. Each command makes a new instance, so `prepare` leaves its notes in `site.facts`.
 
-    The texts may be indented as a whole. Their paths are relative to the drill's folder.
+    The texts may be indented as a whole. Their paths are relative to the drill's directory.
     """
 
     title: ClassVar[str]
     topic: ClassVar[str]  # one of TOPICS
     order: ClassVar[int]  # within the topic, easy ones first
-    causes: ClassVar[Sequence[str]] = ()  # one is drawn as `site.cause`; task and hints are the same for all
+    causes: ClassVar[Sequence[str]] = ()  # one becomes `site.cause`; task and hints are the same for all
     node_count: ClassVar[int] = 1
     etcd_host_count: ClassVar[int] = 0  # of the nodes
     needs_kubernetes: ClassVar[bool] = False
@@ -67,21 +70,21 @@ class Drill(ABC):
 
     @abstractmethod
     def prepare(self) -> None:
-        """Brings about the state that the task describes. The nodes have certificates, and nothing else."""
+        """Sets up the cluster that the task describes. The nodes start with only their certificates."""
 
-    def spoil(self) -> None:  # noqa: B027 (for drills with causes)
-        """Brings about `site.cause`, after `prepare`. Its progress must not tell which that is."""
+    def inject_fault(self) -> None:  # noqa: B027 (for drills with causes)
+        """Injects the fault `site.cause`, after `prepare`. Its progress messages must not reveal which."""
 
-    def draw(self) -> None:
-        """Calls `spoil`, and notes the files as the learner gets them."""
+    def apply_cause(self) -> None:
+        """Calls `inject_fault`, then records digests of cp1's files, to detect the learner's changes."""
         with self.judge.saying_only(""):
-            self.spoil()
+            self.inject_fault()
         if self.causes:
             self.site.facts["files"] = self._digests()
 
     @abstractmethod
     def task(self) -> str:
-        """Returns what is to be done, without saying how."""
+        """Returns the text of the task: what is to be done, without saying how."""
 
     @abstractmethod
     def hints(self) -> list[str]:
@@ -100,7 +103,10 @@ class Drill(ABC):
 
     # For checks --------------------------------------------------------------------------------
     def symptom(self, text: str) -> Unsolved:
-        """Returns the verdict while the cause is as it was drawn. `text` is the same for all causes."""
+        """Returns the Unsolved error for a cause that the learner has not removed yet.
+
+        `text` must be the same for all causes. The error also names the files that the learner has changed.
+        """
         changed = ", ".join(sorted(map(self.site.short, self._changed_files() or ()))[:_MAX_NAMED_FILES])
         own = f" Your changes to {changed} have not removed the cause." if changed else ""
         return Unsolved(f"{text}{own} For a hint: miniraft drill hint")
@@ -121,7 +127,10 @@ class Drill(ABC):
         return file in (self._changed_files() or ())
 
     def _changed_files(self) -> set[Path] | None:
-        """Returns those that are new, gone or different; None if an earlier release has begun the drill."""
+        """Returns cp1's manifests, kubeconfigs and certificates that the learner added, removed or edited.
+
+        Returns None if no digests were recorded, as when an earlier release began the drill.
+        """
         if "files" not in self.site.facts:
             return None
         differences = self.site.facts["files"].items() ^ self._digests().items()
@@ -169,7 +178,7 @@ class Drill(ABC):
         file.write_text(manifest_text(node, members, more_flags), encoding="utf-8")
 
     def put_keys(self, names: Sequence[str] = _SAMPLE_KEYS) -> None:
-        """Writes values that cannot be guessed through cp1, and notes them for `Judge.lost_keys`."""
+        """Writes keys with random values through cp1, and records them for `Judge.lost_keys`."""
         client = self.judge.client(self.cp1).idempotent()
         for name in names:
             value = f'{{"name":"{name.rpartition("/")[2]}","uid":"{secrets.token_hex(8)}"}}'
@@ -184,7 +193,7 @@ class Drill(ABC):
             saved.writelines(chunks)
 
     def destroy(self, *nodes: EtcdNode) -> None:
-        """Lets nodes vanish with their disks, while the cluster still lists their members."""
+        """Stops the nodes' members and deletes their disks, without removing the members from the cluster."""
         self.progress(f"destroying {', '.join(node.name for node in nodes)}")
         self.judge.close()
         for node in nodes:

@@ -27,7 +27,7 @@ SHARED_FILES = (
     *("ca.crt", "ca.key", "sa.key", "sa.pub", "front-proxy-ca.crt", "front-proxy-ca.key"),
     *("etcd/ca.crt", "etcd/ca.key"),
 )
-# The certificates that name their node, and their authorities
+# The certificates that name their node, and their CAs
 _OWN_FILES = {"apiserver.crt": "ca.crt", "etcd/server.crt": "etcd/ca.crt", "etcd/peer.crt": "etcd/ca.crt"}
 
 
@@ -109,7 +109,7 @@ def _check_files(drill: Drill, node: EtcdNode) -> None:
         else:
             continue
         raise Unsolved(
-            f"{site.short(directory / file)} {problem}. Delete all in that pki folder but "
+            f"{site.short(directory / file)} {problem}. Delete all in that pki directory but "
             f"{', '.join(SHARED_FILES)}"
         )
 

@@ -1,4 +1,4 @@
-"""Looks at a drill's cluster for the checks, and says what is wrong with it."""
+"""Inspects a drill's cluster for `miniraft drill check`, and says what is wrong with it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,10 @@ class NotYet(Unsolved):
 
 
 class Judge:
-    """Has its own copy of the certificates, so that it works whatever became of the nodes'."""
+    """Checks the members of a drill, and waits for conditions.
+
+    It has its own copy of the certificates, so it works whatever the learner does to the nodes' files.
+    """
 
     def __init__(self, site: Site, progress: Callable[[str], None]) -> None:
         self._site = site
@@ -72,7 +75,7 @@ class Judge:
         return self._clients[node.name]
 
     def close(self) -> None:
-        """Closes the clients so far. A member that is stopped would wait for them."""
+        """Closes all clients opened so far, because a member that is being stopped would wait for them."""
         while self._clients:
             self._clients.popitem()[1].close()
 
@@ -100,7 +103,7 @@ class Judge:
 
     @contextlib.contextmanager
     def saying_only(self, text: str) -> Iterator[None]:
-        """Lets long waits show this text, which may be empty, because their reasons would tell the cause."""
+        """Makes `wait_for` show only `text` while the body runs, as its reasons would reveal the cause."""
         self._cover = text
         try:
             yield
@@ -189,7 +192,10 @@ class Judge:
             raise NotYet(f"etcd on {node.name} does not serve", details) from None
 
     async def _observe(self, node: EtcdNode) -> State:
-        """Asks as a viewer, because a member that has had no leader since its start answers nobody else."""
+        """Returns a member's state from its Observe stream.
+
+        A member that has had no leader since its start answers no other RPC.
+        """
         caller = Caller(Access(TlsFiles(self._files(node), make_context)))
         try:
             _, message = await caller.observe(node.client_url)
@@ -212,7 +218,7 @@ class Judge:
             )
 
     def members(self, node: EtcdNode) -> list[pb.Member]:
-        """Returns the members that one of them knows of, with or without a majority."""
+        """Returns the member list as the member on `node` knows it. This needs no quorum."""
         return list(self.client(node).call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members)
 
     def lost_keys(self, node: EtcdNode) -> list[str]:
@@ -221,7 +227,7 @@ class Judge:
         return self.missing_from(found)
 
     def missing_from(self, pairs: Mapping[bytes, bytes]) -> list[str]:
-        """Returns the keys of `Drill.put_keys` that are not among these pairs, with their values."""
+        """Returns the keys of `Drill.put_keys` that `pairs` lacks, or has with another value."""
         keys: dict[str, str] = self._site.facts["keys"]
         return [key for key, value in keys.items() if pairs.get(key.encode()) != value.encode()]
 

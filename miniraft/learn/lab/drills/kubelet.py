@@ -1,10 +1,10 @@
 """A stand-in for the kubelet: one background process that runs the static pods of all nodes of a drill.
 
-Like the real one, it reads every file in a manifests folder whose name does not begin with a dot, starts the
-pod again when its meaning changes or the program exits, and stops it when the file is gone or invalid. No
+Like the real one, it reads every file in a manifests directory whose name does not begin with a dot, starts
+the pod again when its meaning changes or the program exits, and stops it when the file is gone or invalid. No
 probe restarts a pod. It also keeps the programs running that have no manifest, such as the load balancer.
 
-`reporter.py` tells the API server about all this, and `control.py` is the other end.
+`reporter.py` tells the API server about all this, and `control.py` is this process's client.
 """
 
 from __future__ import annotations
@@ -44,13 +44,13 @@ ROUND_SECONDS = 0.1
 RESTART = RestartPolicy(1.0, 8.0)  # the real kubelet waits up to five minutes
 # For a component to stop. An API server that waits for etcd, or has watchers, takes until it is killed.
 GRACE_SECONDS = 1.0
-MAX_MANIFESTS = 20  # in one folder
+MAX_MANIFESTS = 20  # in one directory
 _START_ERROR_CODE = 128  # the exit code that containerd reports for a program that does not exist
 Files = dict[str, bytes | str]  # for each name, the content or why it is unreadable
 
 
 class Container:
-    """Keeps one process running with the command that `want` gave last."""
+    """Keeps one process running, with the command last passed to `set_command`."""
 
     def __init__(
         self, site: Site, name: str, forks: ForkServer, environment: Mapping[str, str] | None = None
@@ -66,8 +66,11 @@ class Container:
         self._error = self._reason = ""
         self.last_run: tuple[int, float, float] | None = None  # of a failure: exit code, start and end
 
-    def want(self, spec: str | None, command: Sequence[str] = ()) -> None:
-        """Sets what is to run. A process that was started from another `spec` is stopped first."""
+    def set_command(self, spec: str | None, command: Sequence[str] = ()) -> None:
+        """Sets the command to run. `spec` identifies its manifest; None means that nothing is to run.
+
+        A process that was started from another `spec` is stopped first.
+        """
         self._command = command
         if spec != self._spec:
             self._spec, self._exits, self._error = spec, 0, ""
@@ -83,7 +86,7 @@ class Container:
             process.stop()
 
     def retry(self) -> None:
-        """Ends the wait after a failure."""
+        """Skips the back-off after a failure, so that the process starts again at once."""
         if self.process.state is ProcessState.RESTARTING:
             self.process.schedule()
 
@@ -142,7 +145,7 @@ class Balancer(Container):
 def read_manifests(directory: Path) -> Files:
     """Returns the files that a kubelet takes for manifests."""
     files: Files = {}
-    with contextlib.suppress(OSError):  # no folder, no pods
+    with contextlib.suppress(OSError):  # no directory, no pods
         paths = [path for path in directory.iterdir() if path.name[0] != "." and path.is_file()]
         for path in sorted(paths)[:MAX_MANIFESTS]:
             try:
@@ -154,7 +157,7 @@ def read_manifests(directory: Path) -> Files:
 
 
 class StaticPod(Container):
-    """One program of a node, as the manifests in its folder describe it."""
+    """One program of a node, as the manifests in its directory describe it."""
 
     def __init__(self, site: Site, node: EtcdNode, program: str, forks: ForkServer) -> None:
         environment = None if program == ETCD else {"HOME": str(site.scratch(node.container(program)))}
@@ -171,7 +174,7 @@ class StaticPod(Container):
         self._logs = PodLogs(site, node, program)
 
     def see(self, all_files: Files) -> None:
-        """Takes the manifests of the node, once in each round."""
+        """Picks this pod's manifests from the node's files, and applies them once stable for a round."""
         files = {
             name: content
             for name, content in all_files.items()
@@ -218,7 +221,7 @@ class StaticPod(Container):
             if self._file:
                 self._warnings.append(
                     f"{name} is used in place of {self._file}: the kubelet reads every file in the manifests "
-                    "folder, so keep copies elsewhere"
+                    "directory, so keep copies elsewhere"
                 )
             self.pod, self._file, self._hidden = pod, name, self._file
         if self.pod:
@@ -231,7 +234,7 @@ class StaticPod(Container):
             self.note(warning, is_error=True)
         self._logs.set_pod(static_pod_id(self.pod.spec, self.node.name) if self.pod else "")
         program = MINIRAFT if self.program == ETCD else (str(self.site.private / "programs" / self.program),)
-        self.want(*((self.pod.spec, [*program, *self.pod.arguments]) if self.pod else (None, ())))
+        self.set_command(*((self.pod.spec, [*program, *self.pod.arguments]) if self.pod else (None, ())))
 
     def _set_up(self) -> None:
         if self.pod is None:
@@ -278,7 +281,7 @@ class Kubelet:
         self._round = asyncio.Event()  # set for a moment after each
 
     async def run(self) -> None:
-        """Returns at the end; the processes end with the fork server."""
+        """Runs the pods until SIGTERM or the end of the drill. Their processes end with the fork server."""
         stop = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
         async with serving(self._site.private, self._answer), contextlib.AsyncExitStack() as stack:
@@ -288,7 +291,7 @@ class Kubelet:
                 for port in _often_unused_ports(self._site):
                     stack.enter_context(_reserved(port))
                 await stack.enter_async_context(reporting(self._site, self._pods))
-            while not stop.is_set() and self._is_wanted():
+            while not stop.is_set() and self._should_run():
                 files = {node: read_manifests(node.manifest.parent) for node in self._site.nodes}
                 for pod in self._pods:
                     pod.see(files[pod.node])
@@ -298,7 +301,7 @@ class Kubelet:
                 self._round.clear()
                 await asyncio.sleep(ROUND_SECONDS)
 
-    def _is_wanted(self) -> bool:
+    def _should_run(self) -> bool:
         try:
             return time.time() - self._address_file.stat().st_mtime < control.IDLE_SECONDS
         except OSError:
@@ -310,7 +313,7 @@ class Kubelet:
             if name not in self._containers:
                 kind = Balancer if name == BALANCER else Container
                 self._containers[name] = kind(self._site, name, self._forks, json.loads(environment))
-                self._containers[name].want(name, command)
+                self._containers[name].set_command(name, command)
         for name, container in self._containers.items():
             if name in request["restart"]:
                 container.restart()
@@ -343,7 +346,7 @@ def _reserved(port: int) -> Iterator[None]:
 
 
 def main(directory: str) -> None:
-    """Runs the kubelet of the drill in a folder."""
+    """Runs the kubelet of the drill in a directory."""
     system.set_title(("miniraft drill: kubelet of", directory))
     with contextlib.closing(ForkServer()) as forks:
         asyncio.run(Kubelet(load(Path(directory)), forks).run())

@@ -31,7 +31,7 @@ WAIT_SECONDS = 300.0  # Kubernetes starts slowly on a busy machine
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 _TIMEOUT_SECONDS = 10.0
 _GLANCE_SECONDS = 1.0  # an API server that waits for etcd accepts connections, and answers none
-# A component with a sound manifest exits like this while the one that it needs is away or slow.
+# A component with a correct manifest exits like this while the one that it needs is away or slow.
 _PASSING_FAILURE = re.compile(
     r"leader ?election lost|lost lease|failed to wait for apiserver|deadline exceeded|PostStartHook .* failed"
     r"|timed out|connection refused|handshake timeout|is forbidden",
@@ -74,7 +74,7 @@ class DrillKubernetes:
         return self._call("GET", path, None)
 
     def change(self, method: str, path: str, body: Object | None = None) -> None:
-        """Repeats a request until it has had its effect."""
+        """Sends a write request to cp1's API server, and retries until it has taken effect."""
         self._judge.wait_for(lambda: self._call(method, path, body), WAIT_SECONDS)
 
     def pods(self, namespace: str = "default") -> list[Object]:
@@ -181,12 +181,15 @@ class DrillKubernetes:
         return {url: nodes.get(url.replace("//localhost:", f"//{HOST}:").rstrip("/")) for url in urls}
 
     def expect_none(self, node: EtcdNode, problems: Mapping[str, str]) -> None:
-        """Raises the first of these `etcd_problems`."""
+        """Raises Unsolved with the first of `problems`, a result of `etcd_problems`, if there is any."""
         for problem in problems.values():
             raise Unsolved(f"{API_SERVER} on {node.name} cannot reach etcd: {problem}.")
 
     def etcd_problems(self, pod: Pod) -> dict[str, str]:
-        """Finds what an API server would take 20 seconds to fail over, by the flag that it is about."""
+        """Returns, by flag, what keeps this API server from reaching etcd: a wrong URL, CA or certificate.
+
+        It inspects the files, because the API server itself would take 20 seconds to fail.
+        """
         problems = {}
         for flag in ("etcd-servers", "etcd-cafile", "etcd-certfile", "etcd-keyfile"):
             if not pod.flags.get(flag):

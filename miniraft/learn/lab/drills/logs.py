@@ -1,4 +1,4 @@
-"""Reads a container's log as its owner would see it."""
+"""Reads the log of a drill's container, with paths as they would appear inside a real container."""
 
 from __future__ import annotations
 
@@ -49,6 +49,6 @@ def last_run(site: Site, name: str, *, of_failure: bool = False) -> list[str]:
 
 
 def last_words(site: Site, name: str, *, of_failure: bool = False) -> str:
-    """Returns the line of `last_run` with which a program gave up, or else the last."""
+    """Returns the fatal error in the log of a container's latest run, or else that log's last line."""
     lines = last_run(site, name, of_failure=of_failure)
     return next(filter(_FATAL.match, lines), lines[-1] if lines else "")

@@ -1,4 +1,4 @@
-"""Writes a node's /var/log as a kubelet and its container runtime do, from the logs in the private folder.
+"""Writes a node's /var/log as a kubelet and its container runtime do, from the logs in the private directory.
 
 pods/kube-system_POD_ID/CONTAINER/N.log   what a container wrote in its run N, each line after a time
 containers/POD_kube-system_….log          a link to the last of these
@@ -43,7 +43,7 @@ def container_id(pod_id: str, run: int) -> str:
 
 
 class PodLogs:
-    """The files of one static pod. The learner may delete them, so errors are ignored."""
+    """Writes one static pod's logs under /var/log. The learner may delete them, so errors are ignored."""
 
     def __init__(self, site: Site, node: EtcdNode, program: str) -> None:
         self.pod_id = ""
@@ -57,7 +57,7 @@ class PodLogs:
         self._copied_bytes = 0
 
     def set_pod(self, pod_id: str) -> None:
-        """Deletes the files of the last pod, if this is another one or none."""
+        """Switches to the pod with this id (empty: none), and deletes the previous pod's logs."""
         if pod_id != self.pod_id:
             self.pod_id, self.created_at, self.runs = pod_id, time.time(), []
             self._remove_link()
@@ -65,7 +65,7 @@ class PodLogs:
                 shutil.rmtree(directory, ignore_errors=True)
 
     def begin_run(self) -> None:
-        """Lets all further output go to a new file."""
+        """Starts a new log file for the container's next run, and deletes the oldest."""
         self.copy()
         run = self.runs[-1][0] + 1 if self.runs else 0
         self.runs = [*self.runs, (run, time.time())][-KEPT_RUNS:]
@@ -83,7 +83,7 @@ class PodLogs:
                 old.unlink()
 
     def copy(self) -> None:
-        """Passes on the whole lines that the container has written since the last call."""
+        """Appends the container's new complete output lines to the log file of its current run."""
         if not self.runs:
             return
         with contextlib.suppress(OSError), self._source.open("rb") as source:

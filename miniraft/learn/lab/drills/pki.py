@@ -37,7 +37,7 @@ def write_pki(site: Site) -> None:
 
 
 def new_etcd_ca(nodes: Sequence[EtcdNode], for_check: Path | None = None) -> None:
-    """Gives nodes a new authority for etcd, and all certificates from it. Raises CertificateError."""
+    """Gives nodes a new etcd CA, and certificates issued by it. Raises CertificateError."""
     key = new_key()
     issuer = Issuer(make_ca("etcd-ca", key, 10 * _DAYS), key)
     if for_check:
@@ -54,7 +54,7 @@ def new_etcd_ca(nodes: Sequence[EtcdNode], for_check: Path | None = None) -> Non
 
 
 def write_etcd_certificates(node: EtcdNode) -> None:
-    """Issues a node's certificates from the authority for etcd that it has. Raises CertificateError."""
+    """Issues a node's certificates from the etcd CA on that node. Raises CertificateError."""
     directory = CertificateDirectory(node.pki)
     issuer = Issuer(directory.certificate("ca.crt"), directory.key("ca.key"))
     _issue(
@@ -70,7 +70,7 @@ def write_etcd_certificates(node: EtcdNode) -> None:
 
 
 def write_api_credentials(site: Site) -> None:
-    """Fills `site.api_credentials` from cp1's authority. Raises CertificateError."""
+    """Issues the drill's own client and kubelet certificates from cp1's CA. Raises CertificateError."""
     source, own = CertificateDirectory(site.kubernetes.pki), CertificateDirectory(site.api_credentials)
     issuer = Issuer(source.certificate("ca.crt"), source.key("ca.key"))
     with own.locked():
@@ -95,7 +95,7 @@ def _issue(
 
 
 def expire(node: EtcdNode, path: Path) -> None:
-    """Replaces a certificate of etcd's authority with the same one, but valid only until yesterday."""
+    """Replaces a certificate of etcd's CA with the same one, but valid only until yesterday."""
     _sign_again(path, node.pki / "ca.crt", datetime.now(UTC) - timedelta(days=1 + _DAYS))
 
 
@@ -107,7 +107,7 @@ def renew(path: Path, ca: Path) -> None:
 def _sign_again(path: Path, ca: Path, start: datetime) -> None:
     directory, file, signers = CertificateDirectory(path.parent), path.name, CertificateDirectory(ca.parent)
     old, issuer = directory.certificate(file), signers.certificate(ca.name)
-    # The old signer's key id would be wrong if that was another authority.
+    # The old signer's key id would be wrong if that was another CA.
     extensions = [
         extension
         for extension in old.extensions
@@ -135,7 +135,7 @@ def read_certificates(file: Path) -> list[x509.Certificate]:
 
 
 def is_signed_by(certificate: x509.Certificate, ca_certificates: Path) -> bool:
-    """Returns whether one of the authorities in a file has signed a certificate."""
+    """Returns whether one of the CAs in a file has signed a certificate."""
     with contextlib.suppress(ValueError):
         for ca in read_certificates(ca_certificates):
             with contextlib.suppress(InvalidSignature, ValueError, TypeError):
@@ -145,7 +145,7 @@ def is_signed_by(certificate: x509.Certificate, ca_certificates: Path) -> bool:
 
 
 def client_certificate_problem(file: Path, key_file: Path, trusted: Path) -> str:
-    """Returns why a member that trusts these authorities would reject a client, or ""."""
+    """Returns why a member that trusts the CAs in `trusted` would reject this client certificate, or ""."""
     try:
         certificate = read_certificates(file)[0]
     except ValueError as error:

@@ -1,11 +1,11 @@
 """Turns a static pod manifest into a command line: a member's here, a component's in `component_pod.py`.
 
 There is no container. Instead, each path in a flag is replaced by the place on the host that a container
-would see there: in a volume, or else in a scratch folder. A node's file can be named as on the node, such as
-/etc/kubernetes/pki/ca.crt, or by its whole path on this machine.
+would see there: in a volume, or else in a scratch directory. A node's file can be named as on the node,
+such as /etc/kubernetes/pki/ca.crt, or by its whole path on this machine.
 
-A manifest can start nothing but these programs, on loopback, with files in the drill's folder; this guards
-against slips, not against the folder's owner.
+A manifest can start nothing but these programs, on loopback, with files in the drill's directory; this guards
+against slips, not against the directory's owner.
 """
 
 from __future__ import annotations
@@ -69,12 +69,12 @@ class Pod(NamedTuple):
     flags: dict[str, Any]  # the parsed values, with the paths in the container
     host_paths: dict[str, Path]  # for each flag with a path
     unmounted: tuple[str, ...]  # the flags whose paths are in no volume
-    links: Mapping[Path, Path] = {}  # to be made in the scratch folder, with their targets
+    links: Mapping[Path, Path] = {}  # to be made in the scratch directory, with their targets
     obstacle: tuple[str, str] | None = None  # why no container can be made: kubectl's word, and a message
 
 
 class Manifest(NamedTuple):
-    """What all static pods of a drill have."""
+    """The parts of a parsed manifest that etcd and the Kubernetes components have in common."""
 
     spec: str
     container: dict[str, Any]
@@ -84,7 +84,10 @@ class Manifest(NamedTuple):
 
 @functools.lru_cache(maxsize=256)
 def program_of(file_name: str, content: bytes | str, components: tuple[str, ...]) -> str:
-    """Returns the component that a file describes, or else etcd. An invalid file goes by its name."""
+    """Returns the program that a manifest file describes: one of `components`, or else etcd.
+
+    If the content is invalid, the file's name decides.
+    """
     try:
         name = _parse(content)["metadata"]["name"] if isinstance(content, bytes) else None
     except (ManifestError, KeyError, TypeError):
@@ -149,7 +152,10 @@ def mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount | None:
 
 
 def data_inode(pod: Pod) -> int:
-    """Returns a number that changes when a pod's data is replaced; 0 until the member has made it its own."""
+    """Returns the inode of the format file in a pod's data directory; 0 if there is none yet.
+
+    It changes when the data directory is replaced.
+    """
     try:
         return format_file(pod.host_paths["data-dir"]).stat().st_ino
     except OSError:
@@ -159,7 +165,7 @@ def data_inode(pod: Pod) -> int:
 def _parse(content: bytes) -> dict[str, Any]:
     if len(content) > MAX_MANIFEST_BYTES:
         raise ManifestError(
-            f"it has more than {MAX_MANIFEST_BYTES} bytes; keep only manifests in this folder"
+            f"it has more than {MAX_MANIFEST_BYTES} bytes; keep only manifests in this directory"
         )
     try:
         if any(isinstance(event, yaml.AliasEvent) for event in yaml.parse(content)):
@@ -171,7 +177,7 @@ def _parse(content: bytes) -> dict[str, Any]:
         line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
         raise ManifestError(f"invalid YAML{line}: {error.problem}") from None
     except (yaml.YAMLError, ValueError, RecursionError):
-        raise ManifestError("this is not YAML; keep only manifests in this folder") from None
+        raise ManifestError("this is not YAML; keep only manifests in this directory") from None
     return pod if isinstance(pod, dict) else {}
 
 
@@ -237,13 +243,16 @@ def _on_host(host_path: str, node: EtcdNode) -> Path:
 
 
 def absolute(path: str, node: EtcdNode) -> PurePosixPath:
-    """Returns a path in a container, whose working directory is its root, without the node's folder."""
+    """Returns a path as an absolute one inside the container, whose working directory is its root.
+
+    A leading path of the node's directory on this machine is removed.
+    """
     found = PurePosixPath(posixpath.normpath("/" + path.lstrip("/")))
     return "/" / found.relative_to(node.root) if found.is_relative_to(node.root) else found
 
 
 def confined(path: Path, directory: Path, what: str) -> Path:
-    """Returns a path without links. Raises ManifestError if that is not in `directory`."""
+    """Returns `path` with symbolic links resolved. Raises ManifestError if that is outside `directory`."""
     try:
         resolved = path.resolve()
     except (OSError, RuntimeError) as error:  # a loop of links

@@ -47,7 +47,7 @@ class Refused(Exception):
 
 @contextlib.asynccontextmanager
 async def reporting(site: Site, pods: Sequence[StaticPod]) -> AsyncIterator[None]:
-    """Reports while the body runs."""
+    """Reports the nodes and static pods to the API server in the background, while the body runs."""
     task = asyncio.create_task(_report(site, pods))
     try:
         yield
@@ -88,7 +88,7 @@ class Reporter:
         self._refusals: dict[str, str] = {}  # the last one that each container's log got
 
     async def report(self) -> None:
-        """Makes one round, through an API server that is ready."""
+        """Updates the API's nodes and mirror pods once. Does nothing if no API server is ready."""
         joined = self._site.joined_nodes
         pods = [pod for pod in self._pods if pod.node in joined and pod.pod]
         answers = await asyncio.gather(*map(self._is_ready, pods))
@@ -211,7 +211,7 @@ def _url(pod: StaticPod) -> str:
 
 @contextlib.asynccontextmanager
 async def _serving_logs(site: Site, pods: Sequence[StaticPod]) -> AsyncIterator[None]:
-    """Answers `kubectl logs`, which an API server passes on, to those with a certificate of the cluster."""
+    """Serves the kubelet's endpoint for `kubectl logs` while the body runs, to the cluster's certificates."""
     containers = {_pod_name(pod): pod for pod in pods}
 
     async def logs(request: web.Request) -> web.Response:

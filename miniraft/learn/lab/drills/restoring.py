@@ -1,4 +1,4 @@
-"""What the drills share in which a snapshot is restored on one node."""
+"""Shared parts of the drills that restore a snapshot on one node."""
 
 from __future__ import annotations
 
@@ -41,9 +41,7 @@ def why_not_restored(drill: Drill) -> str:
             "volume that is mounted at --data-dir."
         )
     if used == node.data:
-        return (
-            f"etcd still uses {site.short(used)}, and no restored data directory lies in the drill's folder."
-        )
+        return f"etcd still uses {site.short(used)}, and the drill has no restored data directory."
     return (
         f"Nothing was restored into {site.short(used)} before etcd started there. A restore needs a "
         "directory that is empty or new: restore into another one first, and change the manifest afterwards."

@@ -1,4 +1,4 @@
-"""Begins a drill in a folder, and opens the one that is there."""
+"""Begins a drill in a directory, and opens the one that is there."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def begin(
     progress: Callable[[str], None],
     cause: str | None = None,
 ) -> Site:
-    """Prepares a drill in place of the folder's last one, and leaves it running. Raises ClusterError."""
+    """Prepares a drill in place of the directory's last one, and leaves it running. Raises ClusterError."""
     kind = find_drill(name)
     if cause is not None and cause not in kind.causes:
         remedy = f"use one of {', '.join(kind.causes)}" if kind.causes else "leave --cause out"
@@ -83,7 +83,7 @@ def begin(
                 write_api_credentials(site)
             with opened(site, progress) as drill:
                 drill.prepare()
-                drill.draw()
+                drill.apply_cause()
         except (Unsolved, EtcdError, CertificateError) as error:
             raise ClusterError(f"the drill could not be prepared; try again. {error}") from None
         site.is_prepared = True
@@ -93,13 +93,13 @@ def begin(
 
 @contextlib.contextmanager
 def opened(site: Site, progress: Callable[[str], None]) -> Iterator[Drill]:
-    """Yields the drill of a site. Raises ClusterError."""
+    """Yields the `Drill` object of a site, with a `Judge` that is closed afterwards. Raises ClusterError."""
     with contextlib.closing(Judge(site, progress)) as judge:
         yield find_drill(site.drill)(site, judge, progress)
 
 
 def _clear(site: Site) -> None:
-    """Deletes the last drill. The folder itself stays, because a shell may be in it."""
+    """Deletes the last drill. The directory itself stays, because a shell may be in it."""
     for path in (*site.directory.iterdir(), *site.private.iterdir()):
         if path.is_dir() and not path.is_symlink():
             if path != site.private:

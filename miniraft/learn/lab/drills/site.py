@@ -1,4 +1,4 @@
-"""The folder of a drill, and its nodes with their ports and files.
+"""The directory of a drill, and its nodes with their ports and files.
 
 drill-data/
   cp1/ cp2/ ...     each node's disk: etc/kubernetes/manifests/, etc/kubernetes/pki/, var/lib/etcd/, var/log/
@@ -41,8 +41,8 @@ API_SERVER, CONTROLLER_MANAGER, SCHEDULER = COMPONENTS = (
 )
 BALANCER = "haproxy"
 ETCD_IMAGE = "registry.k8s.io/etcd:3.6.5-0"
-FORMAT = 2  # of a drill's folder. In 1, manifests have the paths of this machine, and there is no terminal/.
-# In a manifest and in the drill's terminal, these mean the folders of a node, never this machine's.
+FORMAT = 2  # of a drill's directory. In 1, manifests have this machine's paths, and there is no terminal/.
+# In a manifest and in the drill's terminal, these mean the directories of a node, never this machine's.
 NODE_DIRECTORIES = ("/etc/kubernetes", "/var/lib", "/var/log", "/opt/backup")
 USUAL_ETCD_PORT, USUAL_API_PORT = 2379, 6443
 _DEFAULT_BASE_PORTS = (USUAL_ETCD_PORT, *range(13379, 14379, 100))
@@ -57,7 +57,7 @@ class EtcdNode(NamedTuple):
     has_kubeadms_paths: bool = True  # in its manifests
 
     def as_in_manifest(self, text: object) -> str:
-        """Returns a path in the node's folder, or a flag with one, as the node's manifests have it."""
+        """Returns a path in the node's directory, or a flag with one, as the node's manifests have it."""
         return str(text).replace(f"{self.root}/", "/", 1) if self.has_kubeadms_paths else str(text)
 
     @property
@@ -85,12 +85,12 @@ class EtcdNode(NamedTuple):
         return self.manifest.with_name(f"{program}.yaml")
 
     def container(self, program: str) -> str:
-        """Returns the name of a program's container. etcd's has that of the node."""
+        """Returns the name of a program's container on this node. For etcd, that is the node's name."""
         return self.name if program == ETCD else f"{program}-{self.name}"
 
     @property
     def pki(self) -> Path:
-        """The folder of etcd's certificates."""
+        """The directory of etcd's certificates."""
         return self.root / "etc/kubernetes/pki/etcd"
 
     @property
@@ -101,7 +101,7 @@ class EtcdNode(NamedTuple):
 
 @dataclass
 class Site:
-    """A drill that was started in a folder. `facts` is what its preparation noted, as JSON."""
+    """A started drill: its directory, nodes and ports. `facts` is what its preparation recorded, as JSON."""
 
     directory: Path  # absolute, without links
     drill: str
@@ -165,7 +165,7 @@ class Site:
 
     @property
     def kubelet_port(self) -> int:
-        """Where API servers fetch logs."""
+        """The kubelet's port, from which API servers fetch logs."""
         return self.base_port + self.port_count - 2
 
     @property
@@ -181,32 +181,32 @@ class Site:
 
     @property
     def kubernetes(self) -> Node:
-        """The rest of cp1's control plane, in drills that have one."""
+        """cp1's /etc/kubernetes and API server, in drills with Kubernetes."""
         return self.kubernetes_of(self.nodes[0])
 
     def etcd_credentials(self, node: EtcdNode) -> Path:
-        """Returns the check's own ca.crt, client.crt and client.key for a member."""
+        """Returns the directory with the ca.crt, client.crt and client.key that checks use for a member."""
         own = self.private / f"pki-{node.name}"
         return own if own.exists() else self.private / "pki"
 
     @property
     def api_credentials(self) -> Path:
-        """The folder with ca.crt, client.crt and client.key for API servers, and the kubelet's own pair."""
+        """The directory of the drill's own certificates for API servers: a client's and the kubelet's."""
         return self.private / "kubernetes"
 
     @property
     def private(self) -> Path:
-        """The folder for what a learner is not meant to change."""
+        """The directory for what a learner is not meant to change."""
         return self.directory / PRIVATE
 
     @property
     def tools(self) -> Path:
-        """The folder that `miniraft drill env` puts at the end of the PATH."""
+        """The directory that `miniraft drill env` puts at the end of the PATH."""
         return self.private / "bin"
 
     @property
     def stand_ins(self) -> Path:
-        """The folder that `miniraft drill env` puts at the beginning of the PATH."""
+        """The directory that `miniraft drill env` puts at the beginning of the PATH."""
         return self.private / STAND_INS
 
     @property
@@ -223,7 +223,7 @@ class Site:
         return self.private / "containers" / name
 
     def short(self, path: Path) -> str:
-        """Returns a path as it is typed in the drill's folder."""
+        """Returns a path relative to the drill's directory if it is inside, else unchanged."""
         return str(path.relative_to(self.directory) if path.is_relative_to(self.directory) else path)
 
     def save(self) -> None:
@@ -240,14 +240,14 @@ def image_of(program: str, version: str) -> str:
 
 
 def write_json(file: Path, content: Any) -> None:
-    """Replaces a file at once, so that another process never reads half of it."""
+    """Writes JSON to a file atomically, so that another process never reads half of it."""
     temporary = file.with_name(f"{file.name}.{os.getpid()}.tmp")
     temporary.write_text(json.dumps(content))
     temporary.replace(file)
 
 
 def find_directory(given: str | None) -> Path:
-    """Returns the folder that was named, or the drill that contains the working directory, or the default."""
+    """Returns the drill's directory: `given`, or the drill around the working directory, or the default."""
     if given:
         return Path(given).resolve()
     here = Path.cwd()
@@ -257,7 +257,7 @@ def find_directory(given: str | None) -> Path:
 
 
 def load(directory: Path) -> Site:
-    """Reads the drill in a folder. Raises ClusterError."""
+    """Reads the drill in a directory. Raises ClusterError."""
     try:
         fields = {"format": 1} | json.loads((directory / PRIVATE / "drill.json").read_text())
         if "drawn" in fields:
@@ -269,12 +269,16 @@ def load(directory: Path) -> Site:
         ) from None
     except (ValueError, TypeError):
         raise ClusterError(
-            f"the drill in {directory} is damaged; begin again: miniraft drill stop, miniraft drill start NAME"
+            f"the drill in {directory} is damaged; "
+            "begin again: miniraft drill stop, miniraft drill start NAME"
         ) from None
 
 
 def choose_base_port(requested: int | None, count: int) -> int:
-    """Returns the first of `count` free ports: `wanted`, or etcd's own if possible. Raises ClusterError."""
+    """Returns the first of `count` consecutive free ports: `requested`, or else 2379 if possible.
+
+    Raises ClusterError.
+    """
     if requested is not None and not 1 <= requested <= MAX_PORT + 1 - count:
         raise ClusterError(
             f"--base-port {requested}: this drill needs {count} ports from there on; "
@@ -288,7 +292,7 @@ def choose_base_port(requested: int | None, count: int) -> int:
 
 
 def choose_api_port(requested_base_port: int | None) -> int:
-    """Returns `Site.api_port`: kubeadm's, if that is free and the user has not chosen the ports."""
+    """Returns 6443 for cp1's API server if it is free and no base port was requested; else 0."""
     return 0 if requested_base_port is not None or why_taken(USUAL_API_PORT) else USUAL_API_PORT
 
 

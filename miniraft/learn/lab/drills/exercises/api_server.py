@@ -26,7 +26,10 @@ miniraft drill restart kube-apiserver-cp1"""
 
 
 class ApiServer(Drill):
-    """Any certificate that etcd accepts will do, but etcd must go on asking for one."""
+    """The API server has a wrong etcd address, CA or client certificate, or an expired certificate.
+
+    Any certificate that etcd accepts solves it, but etcd must still require one.
+    """
 
     title = "Repair a cluster on which kubectl fails"
     topic = TROUBLESHOOTING
@@ -37,7 +40,7 @@ class ApiServer(Drill):
     def prepare(self) -> None:
         self.start_control_plane()
 
-    def spoil(self) -> None:
+    def inject_fault(self) -> None:
         self.progress("breaking something")
         self.put_keys(["/registry/drill/witness"])
         if change := self._change():
@@ -48,11 +51,11 @@ class ApiServer(Drill):
 
     @property
     def _unused_url(self) -> str:
-        """Has a port that is the drill's, so that no other program gets the API server's requests."""
+        """A URL at which nothing listens. Its port is the drill's, so no other program gets requests."""
         return f"https://{HOST}:{self.site.balancer_port}"
 
     def _change(self) -> tuple[str, str] | None:
-        """Returns the right and the wrong text in the manifest, if the cause is there."""
+        """Returns the right and the wrong manifest text for this cause; None if it is not in the manifest."""
         files = "file={0}/apiserver-{1}-client.crt\n    - --etcd-keyfile={0}/apiserver-{1}-client.key"
         pki = self.cp1.as_in_manifest(self.site.kubernetes.pki)
         return {
@@ -105,15 +108,15 @@ class ApiServer(Drill):
         self.judge.expect_keys(self.cp1)
         pod = self.judge.pod(self.cp1, API_SERVER)
         problems = self.kubernetes.etcd_problems(pod)
-        if problems.pop(self._flag_as_drawn(pod), None):
+        if problems.pop(self._faulty_flag(pod), None):
             self.kubernetes.expect_none(self.cp1, problems)  # those are of the learner's making
             raise self.symptom(SYMPTOM)
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.expect_controllers_unharmed()
         return "The API server reaches etcd again, with TLS in both directions."
 
-    def _flag_as_drawn(self, pod: Pod) -> str:
-        """Returns the flag that has the fault; empty once the learner has found it, and tried a repair."""
+    def _faulty_flag(self, pod: Pod) -> str:
+        """Returns the name of the flag with the injected fault; empty once the learner has tried a repair."""
         pki, cause = self.site.kubernetes.pki, self.site.cause
         if cause == "address":
             return "etcd-servers" if pod.flags.get("etcd-servers") == self._unused_url else ""
@@ -121,5 +124,5 @@ class ApiServer(Drill):
             return "etcd-cafile" if pod.host_paths.get("etcd-cafile") == pki / "ca.crt" else ""
         name = "apiserver-kubelet-client" if cause == "client-certificate" else "apiserver-etcd-client"
         pair = [pod.host_paths.get(flag) for flag in ("etcd-certfile", "etcd-keyfile")]
-        is_as_drawn = pair == [pki / f"{name}.crt", pki / f"{name}.key"]
-        return "etcd-certfile" if is_as_drawn and not self.has_changed(pki / f"{name}.crt") else ""
+        is_unchanged = pair == [pki / f"{name}.crt", pki / f"{name}.key"]
+        return "etcd-certfile" if is_unchanged and not self.has_changed(pki / f"{name}.crt") else ""

@@ -20,7 +20,7 @@ FILE = "cp1/opt/backup/etcd.db"
 
 
 class Backup(Drill):
-    """An older snapshot lies in the same folder."""
+    """The learner saves a snapshot of cp1. An older snapshot in the same directory does not count."""
 
     title = "Back up etcd, with the TLS flags from its manifest"
     topic = BACKUP

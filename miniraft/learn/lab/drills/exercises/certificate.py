@@ -11,7 +11,7 @@ MIN_DAYS = 90
 
 
 class Certificate(Drill):
-    """The new certificate may have a new key, or another file name."""
+    """The learner renews etcd's expired server certificate. A new key or file name is accepted."""
 
     title = "Renew an expired certificate"
     topic = TROUBLESHOOTING

@@ -16,7 +16,7 @@ _KEY = "/registry/deployments/default/web"
 
 
 class Deployment(Drill):
-    """Scaling it afterwards shows that Kubernetes has noticed the restore."""
+    """The learner restores a deleted Deployment, then scales it to show that Kubernetes has noticed."""
 
     title = "Bring back a deleted Deployment"
     topic = BACKUP
@@ -94,7 +94,7 @@ class Deployment(Drill):
             self._expect_pods(3, f"if they do not come, see `miniraft drill logs {CONTROLLER_MANAGER}`")
 
     def _expect_fresh(self, program: str, symptom: str) -> None:
-        """Raises Unsolved if a program has run since before a restore that gave it no sign."""
+        """Raises Unsolved if a component has stale caches: no restart or revision bump since the restore."""
         containers = self.judge.containers()
         status = (
             containers.get(program) or containers[self.cp1.container(program)]

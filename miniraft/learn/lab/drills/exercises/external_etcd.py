@@ -16,7 +16,10 @@ _SECRETS = "namespaces/default/secrets"
 
 
 class ExternalEtcd(Drill):
-    """A snapshot solves it. With the same authority, so does adding the hosts as members and removing cp1."""
+    """The learner moves cp1's data to three etcd hosts, which have their own CA or leftover data.
+
+    A snapshot solves it. With the same CA, so does adding the hosts as members and removing cp1.
+    """
 
     title = "Move from stacked to external etcd"
     topic = AVAILABILITY
@@ -29,13 +32,13 @@ class ExternalEtcd(Drill):
     def prepare(self) -> None:
         self.start_control_plane()
 
-    def spoil(self) -> None:
+    def inject_fault(self) -> None:
         self.progress("preparing the hosts")
         hosts = self.nodes[1:]
         first, *others = (self.site.private / f"pki-{host.name}" for host in hosts)
         if self.site.cause == "own-authority":
             new_etcd_ca(hosts, first)
-        else:  # so that the names of the folders tell nothing
+        else:  # so that the names of the directories tell nothing
             shutil.copytree(self.site.etcd_credentials(self.cp1), first)
         for directory in others:
             shutil.copytree(first, directory)
@@ -145,7 +148,7 @@ class ExternalEtcd(Drill):
                 "are named there, so it would fail although etcd has a majority."
             )
         if self.judge.containers()[self.cp1.name].state != control.ABSENT:
-            raise Unsolved("etcd still runs on cp1. Move its manifest out of the manifests folder.")
+            raise Unsolved("etcd still runs on cp1. Move its manifest out of the manifests directory.")
         ca = self.cp1.pki / "ca.crt"
         is_untouched = pod.host_paths.get("etcd-cafile") == ca and not self.has_changed(ca)
         if is_untouched and "etcd-cafile" in self.kubernetes.etcd_problems(pod):

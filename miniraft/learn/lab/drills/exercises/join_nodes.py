@@ -54,7 +54,7 @@ _CONNECTIONS = 30  # enough for round robin to reach each of three, while others
 
 
 class JoinNodes(Drill):
-    """An earlier attempt has left something behind, in etcd or on a node."""
+    """The learner joins cp2 and cp3, after a failed attempt that left a member in etcd or files on cp3."""
 
     title = "Add a second and a third control plane node"
     topic = AVAILABILITY
@@ -85,7 +85,7 @@ class JoinNodes(Drill):
         control.add_program(self.site, BALANCER, command, {"HOME": str(file.parent)})
         self.judge.wait_for(lambda: self._expect_balanced([self.cp1]))
 
-    def spoil(self) -> None:
+    def inject_fault(self) -> None:
         self.progress("preparing cp2 and cp3")
         cp3 = self.nodes[2]
         if self.site.cause == "old-member":
@@ -112,7 +112,7 @@ class JoinNodes(Drill):
     def hints(self) -> list[str]:
         return [
             "All control plane nodes share three CAs and the key for service accounts. Copy only "
-            f"these from cp1's pki folder: {', '.join(SHARED_FILES)}.",
+            f"these from cp1's pki directory: {', '.join(SHARED_FILES)}.",
             "A failed attempt can leave files on a node, which `kubeadm reset` would delete, and a member in "
             "etcd, which `etcdctl member list` shows.",
             f"Joining does not tell the load balancer. Add a `server` line for each node to {CONFIGURATION}, "
@@ -180,7 +180,10 @@ class JoinNodes(Drill):
             raise Unsolved(f"cp1's admin.conf must lead to the load balancer, at {self._url}.")
 
     def _expect_balanced(self, nodes: list[EtcdNode]) -> None:
-        """Tells the API servers by their certificates, so the form of the configuration does not matter."""
+        """Raises Unsolved or NotYet unless the load balancer reaches the API server of each of the nodes.
+
+        It recognises the servers by their certificates, so the form of the configuration does not matter.
+        """
         status = self.judge.containers()[BALANCER]
         if status.state == control.FAILING:
             raise Unsolved(f"{BALANCER} {status.error}. {last_words(self.site, BALANCER, of_failure=True)}")

@@ -9,7 +9,10 @@ OLD_SNAPSHOT = "cp1/opt/backup/last-week.db"
 
 
 class LostMajority(Drill):
-    """--force-new-cluster solves it, and so does a new snapshot of the survivor. The old one does not."""
+    """The learner turns the only surviving member into a cluster of one, without losing a key.
+
+    --force-new-cluster solves it, and so does restoring a new snapshot. The old snapshot lacks keys.
+    """
 
     title = "Recover from a lost majority"
     topic = AVAILABILITY
@@ -25,7 +28,7 @@ class LostMajority(Drill):
 
     def task(self) -> str:
         return f"""
-            An etcd cluster ran on cp1, cp2 and cp3. The nodes cp2 and cp3 are lost for good, with their
+            An etcd cluster ran on cp1, cp2 and cp3. The nodes cp2 and cp3 are permanently lost, with their
             disks, and cp1 accepts no writes. The last backup is {OLD_SNAPSHOT}.
 
             Make cp1 serve as a cluster of one, without losing a key. Leave it ready for new members to be
@@ -45,7 +48,7 @@ class LostMajority(Drill):
         return f"""
             {self.exports(self.cp1)}
             MANIFEST=cp1/etc/kubernetes/manifests/etcd.yaml
-            echo "The copy stays out of the manifests folder, where the kubelet would run it."
+            echo "The copy stays out of the manifests directory, where the kubelet would run it."
             cp $MANIFEST etcd.yaml
             awk '{{print}} /- etcd$/ {{print "    - --force-new-cluster"}}' etcd.yaml > $MANIFEST
             until etcdctl endpoint health; do sleep 1; done

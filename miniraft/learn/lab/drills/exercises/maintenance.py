@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 class Maintenance(Drill):
-    """Four vote and one of those is lost, so only the learner may go, unless it is promoted first."""
+    """The user must stop one more of five members without losing the quorum.
+
+    Four vote and one of those is lost, so only the Raft learner may be stopped, unless it is promoted first.
+    """
 
     title = "Find which of five members may be stopped"
     topic = AVAILABILITY
@@ -54,7 +57,7 @@ class Maintenance(Drill):
             "Look at `etcdctl member list -w table`. The endpoint and certificates are in the manifests.",
             "A write needs more than half of the members that vote, counting those that are down. "
             "Do all five vote?",
-            "A static pod stops when its manifest is moved out of the manifests folder.",
+            "A static pod stops when its manifest is moved out of the manifests directory.",
         ]
 
     def solution(self) -> str:

@@ -14,7 +14,7 @@ _VALUE_BYTES = 128 << 10
 
 
 class Quota(Drill):
-    """The history of a single key fills the database."""
+    """One key's history has filled the database. The learner compacts, defragments and disarms the alarm."""
 
     title = "Free a database that has reached its quota"
     topic = TROUBLESHOOTING

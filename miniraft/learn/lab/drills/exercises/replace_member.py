@@ -10,7 +10,10 @@ TEMPLATE = "cp4/root/etcd.yaml"
 
 
 class ReplaceMember(Drill):
-    """The new node has the manifest that `kubeadm init` would write, for a cluster of its own."""
+    """The learner removes the dead member cp3 and adds cp4.
+
+    cp4 has the manifest that `kubeadm init` would write, which bootstraps a cluster of its own.
+    """
 
     title = "Replace a dead member"
     topic = AVAILABILITY
@@ -28,7 +31,7 @@ class ReplaceMember(Drill):
 
     def task(self) -> str:
         return f"""
-            An etcd cluster ran on cp1, cp2 and cp3. The node cp3 is lost for good, with its disk. The new
+            An etcd cluster ran on cp1, cp2 and cp3. The node cp3 is permanently lost, with its disk. The new
             node cp4 has its certificates, and {TEMPLATE} is a manifest to begin from.
 
             Replace the dead member with one on cp4, so that the cluster can again survive the loss of any one

@@ -14,7 +14,10 @@ _ZEROS_BYTES = 32 << 10  # both meta pages, whatever their size
 
 
 class Rescue(Drill):
-    """The backup lacks the latest keys, and the database cannot be restored. The log has them all."""
+    """The only member's database is damaged. The learner recovers its keys with `miniraft rescue`.
+
+    The backup lacks the latest keys, but the member's log has them all.
+    """
 
     title = "Save the data of an etcd that does not start"
     topic = BEYOND

@@ -12,7 +12,7 @@ FILE = "cp1/opt/backup/etcd.db"
 
 
 class Restore(Drill):
-    """The keys can be read from the history and put back, but they then have new revisions."""
+    """The learner restores a snapshot. Putting the keys back does not pass: their revisions would differ."""
 
     title = "Restore a snapshot, and point the manifest at it"
     topic = BACKUP

@@ -22,7 +22,10 @@ FAULTS = {
 
 
 class Scheduling(Drill):
-    """The task is the same for both programs: whether there are pods at all tells which has failed."""
+    """The manifest of the scheduler or of the controller manager is broken, and the learner repairs it.
+
+    The task is the same for both. Whether the pods exist at all shows which one has failed.
+    """
 
     title = "Find out why a Deployment's new pods reach no node"
     topic = TROUBLESHOOTING
@@ -33,7 +36,7 @@ class Scheduling(Drill):
     def prepare(self) -> None:
         self.start_control_plane()
 
-    def spoil(self) -> None:
+    def inject_fault(self) -> None:
         self.progress("creating a Deployment")
         self.kubernetes.create_deployment("registry.example/web:1", on_control_plane=True)
         self.site.facts.setdefault("replicas", 1)
@@ -85,24 +88,27 @@ class Scheduling(Drill):
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         program = FAULTS[self.site.cause][0]
         self.kubernetes.expect_ready([self.cp1], [SCHEDULER if program != SCHEDULER else CONTROLLER_MANAGER])
-        if self._has_drawn_line():
-            self._expect_ready_in_secret(program)
+        if self._has_faulty_line():
+            self._expect_ready_without_hints(program)
         self.kubernetes.expect_ready([self.cp1], [program])
         self.judge.wait_for(self._expect_placed, WAIT_SECONDS)
         return "The controller manager and the scheduler run, and every pod has its node."
 
-    def _has_drawn_line(self) -> bool:
+    def _has_faulty_line(self) -> bool:
         """Returns whether the learner has yet to touch the line that is wrong."""
         program, right, wrong = FAULTS[self.site.cause]
         correct = component_text(self.site, self.cp1, program)
-        drawn = set(correct.replace(right, wrong).splitlines()) - set(correct.splitlines())
+        faulty = set(correct.replace(right, wrong).splitlines()) - set(correct.splitlines())
         try:
-            return drawn <= set(self.cp1.manifest_of(program).read_text("utf-8", "replace").splitlines())
+            return faulty <= set(self.cp1.manifest_of(program).read_text("utf-8", "replace").splitlines())
         except OSError:
             return False
 
-    def _expect_ready_in_secret(self, program: str) -> None:
-        """The line need not change: the learner may have put a file where it points."""
+    def _expect_ready_without_hints(self, program: str) -> None:
+        """Waits until the broken component is ready; else raises only the symptom, to keep the cause hidden.
+
+        It may be ready with the faulty line unchanged, if the learner has put a file where that points.
+        """
         if self.site.cause != "controller-manager-yaml":
             self.judge.pod(self.cp1, program)  # if there is none, that is of the learner's making
         try:

@@ -13,7 +13,10 @@ _AFTER_ACCIDENT = ("/registry/namespaces/blog", f"{_SECRETS}blog/admin")
 
 
 class Undo(Drill):
-    """A restore loses the latest keys, and the backup alone lacks one Secret."""
+    """The learner brings back deleted keys with `miniraft history`, `open` and `revert`.
+
+    A restore would lose the latest keys, and the backup alone lacks one Secret.
+    """
 
     title = "Bring back deleted keys without a restore"
     topic = BEYOND
@@ -52,7 +55,7 @@ class Undo(Drill):
     def solution(self) -> str:
         past = f'{_SECRETS} --prefix --from "unix://$past/socket"'
         # Without `env`, `miniraft` is a function of the drill's terminal, and `kill` would miss the program.
-        # The drill's folder may be on a Windows drive, which holds no socket.
+        # The drill's directory may be on a Windows drive, which holds no socket.
         return f"""
             {self.exports(self.cp1)}
             past=$(mktemp -d)

@@ -1,1 +1,1 @@
-"""What makes the learner's terminal answer like a kubeadm node's, without root and without a container."""
+"""Stand-ins for crictl, systemctl and the like, so that the learner's shell feels like a kubeadm node's."""

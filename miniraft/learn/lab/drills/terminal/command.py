@@ -1,4 +1,4 @@
-"""Installs the stand-ins for a node's programs in a drill's folder, and runs them."""
+"""Installs the stand-ins for a node's programs in a drill's directory, and runs them."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from miniraft.local.state import ClusterError
 if TYPE_CHECKING:
     from miniraft.learn.lab.drills.site import EtcdNode, Site
 
-CONTAINER_PATH = "container"  # the folder of stand-ins that is the PATH in etcd's container
+CONTAINER_PATH = "container"  # the directory of stand-ins that is the PATH in etcd's container
 FUNCTIONS_FILE = "functions.sh"
 ENDPOINT_VARIABLE = "MINIRAFT_DRILL_ENDPOINT"  # what the functions give etcdctl in place of its default
 NODE_VARIABLE = "MINIRAFT_DRILL_NODE"  # set by the stand-in for ssh
-_KUBELET_FILE = "var/lib/kubelet/config.yaml"  # where one looks for the manifests' folder
+_KUBELET_FILE = "var/lib/kubelet/config.yaml"  # where one looks for the manifests' directory
 _KUBELET_TEXT = """\
 # The drill's stand-in for the kubelet has no configuration, and does not read this file.
 staticPodPath: /etc/kubernetes/manifests
@@ -34,7 +34,7 @@ _PROGRAMS = {
     "service": "systemd",
     "kubeadm": "kubeadm",
 }
-# The same for those in folders that are not on the terminal's PATH
+# The same for those in directories that are not on the terminal's PATH
 _HIDDEN = {
     "exec/kubectl": "container",
     **{f"{CONTAINER_PATH}/{name}": "container" for name in ("etcd", "etcdctl", "etcdutl", "locate")},
@@ -42,7 +42,10 @@ _HIDDEN = {
 
 
 def install(site: Site) -> None:
-    """Fills `site.stand_ins`. They are programs, so that `watch` and `xargs` find them too."""
+    """Writes the stand-in programs and shell functions into `site.stand_ins`, and each node's extra files.
+
+    The stand-ins are programs, not functions, so that `watch` and `xargs` find them too.
+    """
     site.stand_ins.mkdir()
     functions = site.stand_ins / FUNCTIONS_FILE
     functions.write_bytes(Path(__file__).with_name(FUNCTIONS_FILE).read_bytes())

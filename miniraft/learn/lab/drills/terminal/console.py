@@ -17,10 +17,10 @@ _POLL_SECONDS = 0.2
 
 
 class Parser(argparse.ArgumentParser):
-    """Answers whatever it does not know with one line, which says what the stand-in can do."""
+    """A stand-in's argument parser. On any error it raises `offer`, a line that lists what is supported."""
 
     def __init__(self, offer: str, switches: Sequence[str] = (), values: Sequence[str] = ()) -> None:
-        """Each of `switches` and `values` has the names of one flag, such as "-a --all"."""
+        """Declares the flags. Each item of `switches` and `values` is one flag's names, as in "-a --all"."""
         super().__init__(add_help=False, allow_abbrev=False)
         self._offer = offer
         self.add_argument("words", nargs="*")
@@ -33,7 +33,7 @@ class Parser(argparse.ArgumentParser):
         raise ClusterError(self._offer)
 
     def count(self, text: str | None) -> int | None:
-        """Returns a flag's number of lines; None for all."""
+        """Parses a number of lines, such as the value of --tail. Returns None for all lines."""
         if text in (None, "all", "-1"):
             return None
         if not (text and text.isdecimal() and len(text) < 10):
@@ -48,7 +48,7 @@ def print_table(*rows: Sequence[object]) -> None:
 
 
 def ago(moment: float) -> str:
-    """Returns how long ago something was."""
+    """Formats the time since a Unix timestamp, such as "5 minutes ago"."""
     seconds = max(0, int(time.time() - moment))
     for unit, length in (("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * length:

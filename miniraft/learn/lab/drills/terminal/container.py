@@ -63,7 +63,10 @@ def run_kubectl(site: Site, node: EtcdNode, words: list[str]) -> int:
 
 
 def _node_of(site: Site, current: EtcdNode, pod: str) -> EtcdNode:
-    """Returns the node of etcd's pod. One of a course's cluster, such as etcd-master, is the current one."""
+    """Returns the node that runs the etcd pod of this name.
+
+    A name copied from a course, such as etcd-master, means the current node.
+    """
     if not pod.startswith("etcd-"):
         _KUBECTL.error()
     nodes = {f"etcd-{node.name}": node for node in site.nodes if node.root.exists()}
@@ -127,12 +130,15 @@ def _run(line: list[str], variables: dict[str, str], directory: Path | None, std
 
 # The programs in the container -------------------------------------------------------------
 def run_etcd(_site: Site, _node: EtcdNode, _words: list[str]) -> None:
-    """Raises ClusterError: courses run it only for its version."""
+    """Stands in for `etcd` in the container. Always raises ClusterError, with how to see the version."""
     raise ClusterError("a drill's pod runs miniraft; for a version, see: etcdctl version, or crictl images")
 
 
 def run_etcdctl(site: Site, node: EtcdNode, words: list[str]) -> int:
-    """Runs etcdctl, for which etcd's usual port is that of the node's member, unless it is another's."""
+    """Runs etcdctl as if in the container, with its paths translated, and returns the exit code.
+
+    Port 2379 means the node's own member, unless a member of the drill really has that port.
+    """
     variables, own = dict(os.environ), f"{HOST}:{node.client_port}"
     usual = r"\g<0>" if USUAL_ETCD_PORT in site.ports else own
     words = _with_paths(site, node, words)
@@ -148,7 +154,7 @@ def run_etcdctl(site: Site, node: EtcdNode, words: list[str]) -> int:
 
 
 def run_etcdutl(site: Site, node: EtcdNode, words: list[str]) -> int:
-    """Runs etcdutl."""
+    """Runs etcdutl as if in the container, with its paths translated, and returns the exit code."""
     return _run([str(site.tools / "etcdutl"), *_with_paths(site, node, words)], dict(os.environ), None, None)
 
 
@@ -158,7 +164,10 @@ def run_locate(site: Site, node: EtcdNode, words: list[str]) -> None:
 
 
 def _with_paths(site: Site, node: EtcdNode, words: list[str]) -> list[str]:
-    """Locates the files among the arguments. Keys look like paths too, but `snapshot` takes none."""
+    """Returns the arguments with container paths replaced by paths on this machine.
+
+    Keys look like paths too, so it replaces only the values of file flags, and any path after `snapshot`.
+    """
     found = []
     for last, word in zip(["", *words], words, strict=False):
         flag, equals, value = word.partition("=")

@@ -30,7 +30,7 @@ _LISTED_RUNS = 2  # as on a real node, the last one that has exited stays beside
 
 
 class Run(NamedTuple):
-    """A container."""
+    """One run of a static pod's program, which crictl shows as a container."""
 
     program: str
     pod_id: str
@@ -40,7 +40,7 @@ class Run(NamedTuple):
 
     @property
     def id(self) -> str:
-        """The id, of which any beginning will do."""
+        """The container's id. Commands accept any unique prefix."""
         return container_id(self.pod_id, self.number)
 
     @property
@@ -50,7 +50,7 @@ class Run(NamedTuple):
 
 
 def run_crictl(site: Site, node: EtcdNode, words: list[str]) -> int:
-    """Runs a command on a node, and returns its exit code. Raises ClusterError."""
+    """Runs the stand-in for crictl on a node, and returns its exit code. Raises ClusterError."""
     if words[:1] == ["exec"]:
         return _execute(site, node, words[1:])
     flags = _PARSER.parse_intermixed_args(words)
@@ -65,8 +65,8 @@ def run_crictl(site: Site, node: EtcdNode, words: list[str]) -> int:
                 *(image_of(component, site.version) for component in COMPONENTS if site.version),
             ]
             print_table(("IMAGE", "TAG"), *(image.split(":") for image in images))
-        case ["logs", wanted]:
-            _print_log(site, node, wanted, flags)
+        case ["logs", target]:
+            _print_log(site, node, target, flags)
         case ["stop" | "rm" as verb, *ids] if ids:
             found = [_find(_pods(site, node), id_prefix) for id_prefix in ids]
             running = [node.container(run.program) for run in found if run.is_running]
@@ -74,13 +74,13 @@ def run_crictl(site: Site, node: EtcdNode, words: list[str]) -> int:
                 raise ClusterError("the container is running; stop it first, or use rm -f")
             control.ask(site, restart=running)
             print(*ids, sep="\n")
-        case ["stopp" | "rmp", wanted]:
+        case ["stopp" | "rmp", target]:
             pods = _pods(site, node).items()
-            names = [node.container(program) for program, pod in pods if pod.pod_id.startswith(wanted)]
+            names = [node.container(program) for program, pod in pods if pod.pod_id.startswith(target)]
             if len(names) != 1:
-                raise ClusterError(f"{wanted!r} is not the id of one pod; see: crictl pods")
+                raise ClusterError(f"{target!r} is not the id of one pod; see: crictl pods")
             control.ask(site, restart=names)
-            print(wanted)
+            print(target)
         case _:
             _PARSER.error()
     return 0
@@ -168,7 +168,7 @@ def _list_pods(node: EtcdNode, pods: dict[str, ContainerStatus], flags: Namespac
 
 
 def _find(pods: dict[str, ContainerStatus], id_prefix: str) -> Run:
-    """Returns the container whose id begins so. For one that is removed, the oldest of its pod."""
+    """Returns the container with this id prefix; if its log is gone, the oldest kept run of its pod."""
     found = []
     for program, pod in pods.items():
         kept = {run.number: run for run in _runs(program, pod)}

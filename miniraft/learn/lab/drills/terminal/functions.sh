@@ -1,5 +1,5 @@
 # Read by bash or zsh in `eval "$(miniraft drill env)"`. In the arguments of the usual programs, the paths of a
-# kubeadm node then mean those in the node's folder. Only typed commands change; scripts see no functions.
+# kubeadm node then mean those in the node's directory. Only typed commands change; scripts see no functions.
 #
 # `function NAME` is used because `NAME()` would expand an alias such as ls='ls --color'.
 

@@ -19,7 +19,7 @@ _PARSER = Parser(
     "stands for join, and rm for reset",
     values=("--cert-dir", "--kubeconfig", "--config"),
 )
-# Each certificate and its authority, by kubeadm's names
+# Each certificate and its CA, by kubeadm's names
 _CA_NAMES = {
     "apiserver": "ca",
     "apiserver-etcd-client": "etcd-ca",
@@ -32,7 +32,7 @@ _CA_NAMES = {
 
 
 def run_kubeadm(site: Site, node: EtcdNode, words: list[str]) -> None:
-    """Runs a command on a node. Raises ClusterError."""
+    """Runs `kubeadm certs check-expiration` or `certs renew` for a node. Raises ClusterError."""
     flags = _PARSER.parse_intermixed_args(words)
     if flags.cert_dir:  # that of any node, as the real kubeadm needed it in a drill
         node = _owner(site, node, flags.cert_dir)
@@ -41,12 +41,12 @@ def run_kubeadm(site: Site, node: EtcdNode, words: list[str]) -> None:
         case ["certs", "check-expiration"]:
             heads = ("CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY")
             print_table(heads, *((name, *_expiry(node, name), _CA_NAMES[name]) for name in present))
-        case ["certs", "renew", wanted]:
-            if wanted not in (*present, "all"):
+        case ["certs", "renew", target]:
+            if target not in (*present, "all"):
                 raise ClusterError(
-                    f"a drill cannot renew {wanted!r}; use one of {', '.join(['all', *present])}"
+                    f"a drill cannot renew {target!r}; use one of {', '.join(['all', *present])}"
                 )
-            for name in present if wanted == "all" else [wanted]:
+            for name in present if target == "all" else [target]:
                 _renew(node, name)
                 print(f"certificate {name} renewed")
         case _:
@@ -60,7 +60,7 @@ def _owner(site: Site, current: EtcdNode, directory: str) -> EtcdNode:
     for node in site.nodes:
         if given.resolve() == node.pki.parent:
             return node
-    raise ClusterError(f"{directory} is no node's pki folder; leave --cert-dir out")
+    raise ClusterError(f"{directory} is no node's pki directory; leave --cert-dir out")
 
 
 def _file(node: EtcdNode, name: str) -> Path:

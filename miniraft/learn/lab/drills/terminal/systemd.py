@@ -32,7 +32,7 @@ _STATUS_LINES = 10
 
 
 def run_systemctl(site: Site, node: EtcdNode, words: list[str]) -> None:
-    """Runs a command on a node. Raises ClusterError."""
+    """Runs the stand-in for systemctl on a node. Raises ClusterError."""
     flags = _SYSTEMCTL.parse_intermixed_args(words)
     match flags.words:
         case ["daemon-reload"]:
@@ -65,7 +65,7 @@ def run_service(site: Site, node: EtcdNode, words: list[str]) -> None:
 
 
 def run_journalctl(site: Site, node: EtcdNode, words: list[str]) -> None:
-    """Runs a command on a node. Raises ClusterError."""
+    """Prints the log of the kubelet or HAProxy, as journalctl would. Raises ClusterError."""
     flags = _JOURNALCTL.parse_intermixed_args(words)
     if flags.words:
         _JOURNALCTL.error()
