@@ -26,7 +26,7 @@ class AutoTlsCluster(TlsCluster):
         return [endpoints, "--insecure-skip-tls-verify", "--insecure-transport=false"]
 
     def fixtures(self):
-        """Returns the content of every certificate and key file by its path in the cluster's folder."""
+        """Returns the content of every certificate and key file by its path in the cluster's directory."""
         return {
             str(path.relative_to(self.directory)): path.read_bytes()
             for path in sorted(self.directory.glob("*/fixtures/*/*.pem"))

@@ -1,4 +1,4 @@
-"""--self-heal on a cluster that was founded without it."""
+"""--self-heal on a cluster that was bootstrapped without it."""
 
 import shutil
 

@@ -74,7 +74,7 @@ def test_members_follow_the_pods(pods):
 
 
 def test_nothing_is_guessed_without_a_majority(pods):
-    """The pods also come back at other addresses, as after a takeover."""
+    """The pods also come back at other addresses, as after an in-place migration."""
     pods.domain = "old.test"
     first = install(pods)
     with Writer(pods) as writer:

@@ -1,4 +1,4 @@
-"""The gate: all that a change must pass, in stages. `make test-all ARGS='...'` runs it.
+"""The full test suite, which a change must pass, in stages. `make test-all ARGS='...'` runs it.
 
 First it says which programs are missing. Their tests are skipped; with MINIRAFT_REQUIRE_ALL=1 it stops there.
 """

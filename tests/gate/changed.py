@@ -1,8 +1,8 @@
 """Runs the tests that a change can affect. `make test-changed ARGS='...'` runs it.
 
 Of the files near the change, all tests run: those that import a changed module, and those of its part.
-Of the files that use it through other modules, the quick tests run; their slow ones are left to the gate.
-A change to a file such as pyproject.toml runs the whole gate.
+Of the files that use it through other modules, the quick tests run; only the full suite runs their slow ones.
+A change to a file such as pyproject.toml runs the full test suite.
 """
 
 import argparse
@@ -29,7 +29,7 @@ def changed_since(commit: str) -> set[str]:
 def stages_for(changed: set[str]) -> list[stages.Stage]:
     """Also says how it chose."""
     if general := sorted(filter(affects_everything, changed)):
-        say(f"{general[0]} can affect any test, so the whole gate runs.")
+        say(f"{general[0]} can affect any test, so the full test suite runs.")
         return stages.all_stages()
     texts = {
         path: Path(path).read_text(errors="replace") for path in checkout.files() if path.endswith(".py")

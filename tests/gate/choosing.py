@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from miniraft.cli.overview import COMMANDS
 
-# Where a part is tested, besides the folder of its own name
+# Where a part is tested, besides the directory of its own name
 _TESTED_IN = {
     "miniraft/view/": ("learn/cluster/", "learn/playground/"),
     "miniraft/local/": ("learn/cluster/",),
@@ -80,7 +80,7 @@ def _places(path: str) -> tuple[str, ...]:
     first, *rest = path.split("/")
     if len(rest) > 2 and rest[0] in ("learn", "tools"):  # these only group packages
         rest[0] += f"/{rest[1]}"
-    if first == "tests":  # Data and plugins serve their folder; of other modules the users are known.
+    if first == "tests":  # Data and plugins serve their directory; of other modules the users are known.
         is_imported = path.endswith(".py") and rest[-1] not in ("conftest.py", "sitecustomize.py")
         return () if is_imported else (f"tests/{rest[0]}/",)
     others = [place for start, places in _TESTED_IN.items() if path.startswith(start) for place in places]

@@ -1,4 +1,4 @@
-"""The stages of the gate, in their order. Together they have every test once."""
+"""The stages of the full test suite, in their order. Together they have every test once."""
 
 import os
 import shlex
@@ -16,7 +16,7 @@ _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
 PYTEST = str(Path(sys.executable).with_name("pytest"))
 _WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))
 _MAKE = ("make", "--no-print-directory")
-# More workers than processors, because most of these tests wait for other processes. They take whole files,
+# More workers than CPUs, because most of these tests wait for other processes. They take whole files,
 # in the order of `durations`.
 _IN_PARALLEL = (
     "--numprocesses",
@@ -69,7 +69,7 @@ def all_stages() -> list[Stage]:
             (*long_tests, *_IN_PARALLEL, *_WITH_BROWSER),
             (needs.browser, *needs.programs("tmux", "zsh")),
         ),
-        # A control plane needs the processors for itself, so these run one at a time.
+        # A control plane needs the CPUs for itself, so these run one at a time.
         Stage(
             "kubernetes",
             "a control plane on miniraft",
@@ -88,7 +88,7 @@ def all_stages() -> list[Stage]:
 
 
 def stages_of(whole: list[str], quick: list[str], *, has_javascript: bool) -> list[Stage]:
-    """Stages for all tests of some files and the quick tests of others, kept apart as in the gate."""
+    """Stages for all tests of some files and the quick tests of others, split as in the full suite."""
 
     def under(*starts: str) -> list[str]:
         return [file for file in whole if file.startswith(starts)]

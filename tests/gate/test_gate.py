@@ -1,4 +1,4 @@
-"""The gate's command, with small stages in a checkout of its own."""
+"""The command of the full test suite, with small stages in a checkout of its own."""
 
 import os
 import signal
@@ -77,12 +77,12 @@ def test_stages_are_chosen_by_name(capsys):
 
 
 def test_resume_runs_only_what_has_not_passed():
-    stages = [stage("a"), stage("b", "test -e build/mended")]
+    stages = [stage("a"), stage("b", "test -e build/fixed")]
     assert run(stages, "--resume") == (1, ["a", "b"])
-    Path("build/mended").touch()
+    Path("build/fixed").touch()
     assert run(stages, "--resume") == (0, ["b"])
     assert run(stages, "--resume") == (0, [])
-    Path("build/mended").unlink()
+    Path("build/fixed").unlink()
     assert run(stages) == (1, ["a", "b"])
     assert run(stages, "--resume") == (1, ["b"]), "a failure cancels an earlier pass"
 

@@ -28,7 +28,7 @@ def wait(condition, what=""):
 
 
 class Lab:
-    """The cluster, and a shell that has evaluated `miniraft cluster env`. Its home is an empty folder."""
+    """The cluster, and a shell that has evaluated `miniraft cluster env`. Its home is an empty directory."""
 
     def __init__(self, cluster, home):
         self.cluster, self.directory, self.home = cluster, cluster.directory, home

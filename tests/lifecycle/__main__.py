@@ -24,8 +24,8 @@ Each member's disk is a tmpfs, mounted under `unshare -rm`, which needs no root.
 limit on the size of the member's files stands in for a full disk (Linux only).
 
 The real etcd may panic on a full disk and leave temporary files. Actions that it does not promise to survive
-are skipped on it: wrong and old directories, partitions on request, and new addresses for all. So is moving a
-learner, which 3.5.30 then lists as a voter (https://github.com/etcd-io/etcd/issues/21694).
+are skipped on it: wrong and stale directories, partitions on request, and new addresses for all. So is moving
+a learner, which 3.5.30 then lists as a voter (https://github.com/etcd-io/etcd/issues/21694).
 """
 
 import argparse
@@ -59,12 +59,14 @@ def _parse(words):
     tested.add_argument("--plant", choices=BUGS, help="put a bug into miniraft, to see that it is found")
     tested.add_argument("--self-heal", action="store_true", help="give the members this flag, and wipe them")
     parser.add_argument("--keep", action="store_true", help="keep the logs of seeds that pass, too")
-    parser.add_argument("--no-tmpfs", action="store_true", help="use folders and a file size limit as disks")
+    parser.add_argument(
+        "--no-tmpfs", action="store_true", help="use directories and a file size limit as disks"
+    )
     options = parser.parse_args(words)
     found = shutil.which("etcdutl", path=os.environ.get("MINIRAFT_REAL_ETCD"))
     options.etcd_directory = found and str(Path(found).absolute().parent)
     if options.etcd and not found:
-        parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their folder")
+        parser.error("put etcd and etcdutl 3.5 on the PATH, or set MINIRAFT_REAL_ETCD to their directory")
     if options.seed is None:
         options.seed = SystemRandom().randrange(1_000_000_000)
     options.namespace = () if options.no_tmpfs else namespace_command()
@@ -133,7 +135,7 @@ def _run_seed(seed, options):
             )
         )
         return outcome
-    took = f"{time.monotonic() - began:.0f} s, {outcome['cpu_seconds']:.0f} s of processor time"
+    took = f"{time.monotonic() - began:.0f} s, {outcome['cpu_seconds']:.0f} s of CPU time"
     calls = f"{outcome['writes']} writes, {outcome['refusals']} forbidden calls refused"
     logs = f"; logs: {directory}" if options.keep else ""
     _say(f"{place} passed: {calls}, {took}{logs}")
@@ -149,12 +151,12 @@ def _clock():
 def main(words=None):
     options = _parse(words)
     seeds = range(options.seed, options.seed + options.runs)
-    disks = "a tmpfs each" if options.namespace else "folders with a file size limit"
+    disks = "a tmpfs each" if options.namespace else "directories with a file size limit"
     _say(
         f"{'etcd' if options.etcd else 'miniraft'}, from seed {options.seed}; the members' disks are {disks}"
     )
     if not options.etcd_directory:
-        _say("the real etcd is not installed, so takeovers are skipped")
+        _say("the real etcd is not installed, so in-place migrations are skipped")
     with ThreadPoolExecutor(options.jobs) as jobs:
         outcomes = list(jobs.map(lambda seed: _run_seed(seed, options), seeds))
     failed = [str(seed) for seed, outcome in zip(seeds, outcomes, strict=True) if outcome["failure"]]
@@ -162,7 +164,7 @@ def main(words=None):
     failures = f"; failed: {', '.join(failed)}" if failed else ""
     _say(
         f"{len(seeds) - len(failed)} of {len(seeds)} seeds passed, with {writes} acknowledged writes and "
-        f"{seconds:.0f} s of processor time{failures}"
+        f"{seconds:.0f} s of CPU time{failures}"
     )
     return 1 if failed else 0
 

@@ -1,4 +1,4 @@
-"""What must hold after every action. Each check raises Fault."""
+"""What must hold after every action. Each check raises Violation."""
 
 import os
 import re
@@ -6,7 +6,7 @@ import zlib
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from tests.lifecycle.cluster import NO_SPACE, Fault
+from tests.lifecycle.cluster import NO_SPACE, Violation
 from tests.lifecycle.model import AUTHENTICATION, KeyState, Record
 from tests.lifecycle.traffic import PROBE
 
@@ -45,7 +45,7 @@ class LogCheck:
                 text = b"".join(log.read().rpartition(b"\n")[:2])
             self._read_bytes[file] = self._read_bytes.get(file, 0) + len(text)
             if line := alarming_line(text.decode(errors="replace"), self._cluster.programs.is_etcd):
-                raise Fault(f"{file.name} has: {line[:3000]}")
+                raise Violation(f"{file.name} has: {line[:3000]}")
 
 
 def alarming_line(log, is_etcd):
@@ -62,16 +62,16 @@ def _ask(cluster, member, rpc, request):
     return cluster.until(lambda: member.call(rpc, request), f"{member.name} to answer {rpc.path}")
 
 
-def _report(member, faults):
-    if faults:
-        more = f"; and {len(faults) - 5} more" if len(faults) > 5 else ""
-        raise Fault(f"on {member.name}: {'; '.join(faults[:5])}{more}")
+def _report(member, problems):
+    if problems:
+        more = f"; and {len(problems) - 5} more" if len(problems) > 5 else ""
+        raise Violation(f"on {member.name}: {'; '.join(problems[:5])}{more}")
 
 
 def _check_writable(cluster, model, member):
     revision = _ask(cluster, member, rpcs.PUT, pb.PutRequest(key=PROBE)).header.revision
     if revision <= model.revision:
-        raise Fault(f"{member.name} wrote revision {revision} after {model.revision} was acknowledged")
+        raise Violation(f"{member.name} wrote revision {revision} after {model.revision} was acknowledged")
     model.revision = revision
     return revision
 
@@ -140,7 +140,7 @@ def _check_hashes(cluster, model, voters, revision):
 
     cluster.until(are_comparable, lambda: f"one compaction on all, at {model.compacted} or later: {shown()}")
     if len({answer.hash for answer in answers.values()}) > 1:
-        raise Fault(f"the hashes at revision {revision} differ: {shown()}")
+        raise Violation(f"the hashes at revision {revision} differ: {shown()}")
 
 
 def _check_leftovers(cluster, member):

@@ -27,7 +27,7 @@ _EXPERIMENTAL_IN_ETCD = re.compile("^--(?=snapshot-catchup-entries|compaction-ba
 NO_SPACE = "(?i)no space left|out of space|disk is full|file too large"
 
 
-class Fault(AssertionError):
+class Violation(AssertionError):
     """The cluster did something wrong."""
 
 
@@ -48,8 +48,8 @@ MINIRAFT = Programs(
 )
 
 
-def planted(fault):
-    return MINIRAFT._replace(server=(sys.executable, "-m", "tests.lifecycle.planted", fault))
+def planted(bug):
+    return MINIRAFT._replace(server=(sys.executable, "-m", "tests.lifecycle.planted", bug))
 
 
 def real_etcd(directory):
@@ -116,14 +116,14 @@ class Member:
             cluster.on_start(self)
 
     def check_exit(self, expected=()):
-        """Raises Fault if the process has exited without a reason."""
+        """Raises Violation if the process has exited without a reason."""
         code = self.process and self.process.exit_code()
         if code is None:
             return
         output, self.process = self.process.output(), None
         if code not in expected and (code < 0 or not self.excuse or not re.search(self.excuse, output)):
             last_lines = "\n".join(line[:700] for line in output.splitlines()[-3:])
-            raise Fault(f"{self.name} exited with status {code}:\n{last_lines}")
+            raise Violation(f"{self.name} exited with status {code}:\n{last_lines}")
 
     def wipe(self):
         shutil.rmtree(self.data, ignore_errors=True)

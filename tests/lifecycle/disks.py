@@ -1,6 +1,6 @@
 """A disk for each member, which can be filled without root.
 
-Where Linux allows `unshare -rm`, it is a tmpfs. Elsewhere it is a folder, and a limit on the size of the
+Where Linux allows `unshare -rm`, it is a tmpfs. Elsewhere it is a directory, and a limit on the size of the
 member's files stands in for the full disk.
 """
 

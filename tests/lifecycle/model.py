@@ -97,19 +97,19 @@ class Model:
 
     def observe(self, kind, found, mod_revisions=None):
         """Returns what is wrong with all records of a kind on one member. What was seen once must stay."""
-        faults = [f"{record} was never written" for record in found if record not in self._states]
+        problems = [f"{record} was never written" for record in found if record not in self._states]
         for record, states in self._states.items():
             if record.kind != kind:
                 continue
             state, possible = found.get(record, ABSENT), states[self._oldest[record] :]
             if state not in possible:
-                faults.append(f"{record} is {_shown(state)}, not {' or '.join(map(_shown, possible))}")
+                problems.append(f"{record} is {_shown(state)}, not {' or '.join(map(_shown, possible))}")
                 continue
             self._oldest[record] += possible.index(state)
             revision = self._revisions.get((record, self._oldest[record]))
             if revision and state is not ABSENT and mod_revisions[record] != revision:
-                faults.append(f"{record} was written at revision {revision}, not {mod_revisions[record]}")
-        return faults
+                problems.append(f"{record} was written at revision {revision}, not {mod_revisions[record]}")
+        return problems
 
     def mark(self):
         with self.lock:

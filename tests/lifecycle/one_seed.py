@@ -28,7 +28,7 @@ def _tell(**fields):
     print(json.dumps(fields), flush=True)
 
 
-def _found(operator, plan):
+def _bootstrap(operator, plan):
     cluster = operator.cluster
     cluster.members = {name: cluster.machine(name) for name in plan.first_members}
     for member in cluster.members.values():
@@ -44,7 +44,7 @@ def _found(operator, plan):
 
 def _run(plan, operator):
     check_logs = LogCheck(operator.cluster)
-    _found(operator, plan)
+    _bootstrap(operator, plan)
     for number, planned in enumerate(plan.sequence, 1):
         _tell(action=number)
         if planned.why_skipped:

@@ -32,7 +32,7 @@ ACTIONS = (
     *(access.Expel, access.EnableAuthentication, access.DisableAuthentication),
     *(partitions.Partition, rollbacks.RollBack, in_place.MigrateInPlace),
 )
-# With --self-heal: none that changes which members are wanted, or expects a member to stay out.
+# With --self-heal: none that changes which members are desired, or expects a member to stay out.
 HEALING_ACTIONS = (
     *(healing.LoseVolume, healing.RemoveDesired, membership.MoveLeader, partitions.Partition),
     *(maintenance.Defragment, maintenance.Compact, recovery.BackUp, recovery.Restore),
@@ -83,8 +83,8 @@ def make_plan(seed, count, is_etcd=False, has_etcd=True, self_heal=False):
 
 
 def _why_skipped(action, is_etcd, has_etcd):
-    if is_etcd and action.fault_of_etcd:
-        return f"on etcd, because {action.fault_of_etcd}"
+    if is_etcd and action.why_etcd_fails:
+        return f"on etcd, because {action.why_etcd_fails}"
     return "because the real etcd is not installed" if action.needs_etcd and not has_etcd else None
 
 

@@ -1,4 +1,4 @@
-"""miniraft with a fault put in: `python -m tests.lifecycle.planted FAULT FLAGS`."""
+"""miniraft with a planted bug: `python -m tests.lifecycle.planted BUG FLAGS`."""
 
 import os
 import runpy
@@ -43,7 +43,7 @@ def _kill_before_setting_etcds_data_aside():
 BUGS = {
     "serve-before-catching-up": _serve_before_catching_up,
     "watch-by-old-rules": _watch_by_old_rules,
-    "use-a-failed-takeover": _use_a_failed_migration,
+    "use-a-failed-migration": _use_a_failed_migration,
 }
 _FAULTS = BUGS | {"kill-before-setting-etcds-data-aside": _kill_before_setting_etcds_data_aside}
 

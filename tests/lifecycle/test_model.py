@@ -16,7 +16,7 @@ def write(model, state, revision=None, record=KEY):
         model.acknowledge({record: state}, revision)
 
 
-def faults(model, state, revision=0):
+def problems(model, state, revision=0):
     return model.observe("key", {} if state is ABSENT else {KEY: state}, {KEY: revision})
 
 
@@ -28,10 +28,10 @@ def model():
 
 
 def test_an_acknowledged_write_must_be_there_once_and_at_its_revision(model):
-    assert faults(model, FIRST, 2) == []
-    assert faults(model, ABSENT) == [f"key a is absent, not {FIRST}"]
-    assert faults(model, FIRST._replace(version=2), 2)
-    assert faults(model, FIRST, 3) == ["key a was written at revision 2, not 3"]
+    assert problems(model, FIRST, 2) == []
+    assert problems(model, ABSENT) == [f"key a is absent, not {FIRST}"]
+    assert problems(model, FIRST._replace(version=2), 2)
+    assert problems(model, FIRST, 3) == ["key a was written at revision 2, not 3"]
 
 
 @pytest.mark.parametrize(("record", "state"), [(Record("lease", "1"), "granted"), (Record("user", "1"), ())])
@@ -48,9 +48,9 @@ def test_leases_and_users_neither_vanish_nor_return(record, state):
 def test_a_write_without_an_answer_may_appear_late_but_must_then_stay(model):
     write(model, SECOND)
     assert model.certain("key") == {}
-    assert not faults(model, FIRST, 2)
-    assert not faults(model, SECOND, 9)
-    assert faults(model, FIRST, 2)
+    assert not problems(model, FIRST, 2)
+    assert not problems(model, SECOND, 9)
+    assert problems(model, FIRST, 2)
     assert model.certain("key") == {KEY: SECOND}
 
 
@@ -63,8 +63,8 @@ def test_a_backup_has_the_writes_up_to_its_revision_and_none_from_after_its_end(
     backup = model.copy(mark)
     write(model, ABSENT, revision=4)
     model.go_back(backup, revision)
-    assert faults(model, ABSENT)
-    assert (not faults(model, FIRST, 2)) == may_lack_second
+    assert problems(model, ABSENT)
+    assert (not problems(model, FIRST, 2)) == may_lack_second
 
 
 def test_a_write_that_one_restore_has_undone_is_not_expected_after_the_next(model):
@@ -72,7 +72,7 @@ def test_a_write_that_one_restore_has_undone_is_not_expected_after_the_next(mode
     write(model, SECOND, revision=3)
     model.go_back(model.copy(mark), revision=2)
     model.go_back(model.copy(model.mark()), revision=50)
-    assert not faults(model, FIRST, 2)
+    assert not problems(model, FIRST, 2)
 
 
 def test_a_user_is_banned_only_while_that_is_certain(model):

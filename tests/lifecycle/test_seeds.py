@@ -108,8 +108,8 @@ def test_a_deleted_users_way_in_is_found_within_three_seeds(bug, state, finding,
 @pytest.mark.slow
 def test_a_failed_in_place_migration_that_is_used_later_is_found(tmp_path):
     real_binary("etcd")
-    seed = next(seeds_that_begin_with(MigrateInPlace, "is killed .* take over m1$"))
-    output = find("use-a-failed-takeover", seed, tmp_path)
+    seed = next(seeds_that_begin_with(MigrateInPlace, "is killed .* migrate m1$"))
+    output = find("use-a-failed-migration", seed, tmp_path)
     assert re.search(r"on m1: key \S+ is |m1 wrote revision \d+ after|was written at revision", output), (
         output
     )

@@ -23,7 +23,7 @@ _LIMITS = {"key": 120, "lease": 6, "user": 4}  # all are read from every member 
 
 
 class Traffic:
-    """Writes slowly, to save processor time, except while `hurry` asks for more."""
+    """Writes slowly, to save CPU time, except while `hurry` asks for more."""
 
     def __init__(self, cluster, model, seed):
         self.acknowledged = 0

@@ -14,7 +14,7 @@ import grpc
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from tests.lifecycle.cluster import Fault
+from tests.lifecycle.cluster import Violation
 from tests.lifecycle.security import with_token
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -93,7 +93,7 @@ class Visitors:
         self._cluster.until(lambda: voter.call(rpcs.PUT, put), "a write of the secret")
 
     def check(self, member):
-        """Raises Fault if a knock got in, or a forbidden client now gets in at a voter that has caught up."""
+        """Raises Violation if a knock got in, or a forbidden client gets in at an up-to-date voter."""
         running = [member.process for member in self._cluster.running()]
         waiting = [call for knock in self._knocks if knock.process in running for call in knock.calls]
         wait(waiting, _LATE_ANSWER_SECONDS)
@@ -111,7 +111,7 @@ class Visitors:
         self._threads.shutdown()
 
     def _end_knocks(self):
-        """Ends the calls that still wait. Raises Fault if one got in."""
+        """Ends the calls that still wait. Raises Violation if one got in."""
         knocks, self._knocks = self._knocks, []
         for knock in knocks:
             knock.channel.close()
@@ -136,17 +136,17 @@ class Visitors:
             self._knocks.append(_Knock(member.process, channel, sent))
 
     def _try(self, *attempt):
-        """Returns whether a call was refused: it may get no answer instead. Raises Fault."""
+        """Returns whether a call was refused: it may get no answer instead. Raises Violation."""
         try:
             return self._is_refused(*attempt)
         except (grpc.RpcError, ValueError):  # the latter: its channel was closed
             return False
 
     def _is_refused(self, channel, visitor, ban, call, where):
-        """Raises Fault if the call got in and was forbidden throughout; grpc.RpcError."""
+        """Raises Violation if the call got in and was forbidden throughout; grpc.RpcError."""
         is_admitted = _is_admitted(channel, visitor, call)
         if is_admitted and self._model.ban(visitor.name) == ban:
-            raise Fault(f"a forbidden client got in: the {call.name} of {visitor.name}, at {where}")
+            raise Violation(f"a forbidden client got in: the {call.name} of {visitor.name}, at {where}")
         return not is_admitted
 
 

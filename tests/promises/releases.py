@@ -14,7 +14,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def export(commit, directory):
-    """Writes the files of a release into a new folder, and returns it. Skips the test without the history."""
+    """Writes the files of a release into a new directory, and returns it. Skips without git's history."""
     is_there = (ROOT / ".git").exists()
     archive = is_there and subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True).stdout
     require(bool(archive), f"the release {commit}", "run the tests in a git clone with its whole history")
@@ -29,7 +29,7 @@ def launcher(release, python=sys.executable):
 
 
 def assert_local_cluster_continues(old, directory):
-    """Runs `miniraft cluster` of the release that `old` launches, and then today's on the same folder."""
+    """Runs `miniraft cluster` of the release that `old` launches, and then today's on the same directory."""
     base_port = free_ports(6)[0]
     certificates = directory / "cluster-data" / "certs"
     etcdctl = [sys.executable, "-m", "etcdctl_py", f"--endpoints=https://127.0.0.1:{base_port}"]

@@ -24,7 +24,7 @@ def _archive(number):
 
 
 def unpack(number, directory):
-    """Writes the files of a format into a folder, and returns the folder."""
+    """Writes the files of a format into a directory, and returns the directory."""
     write_files(_archive(number), directory)
     return directory
 
@@ -35,7 +35,7 @@ def expected(number, name):
 
 
 def files_in(directory):
-    """Returns the contents of each file by its relative path, and None for each folder. Omits the lock."""
+    """Returns the contents of each file by its relative path, and None for each directory. Omits the lock."""
     files = {}
     for path in sorted(directory.rglob("*")):
         if path.is_dir():

@@ -1,4 +1,4 @@
-"""The folder of an embedded member of 702f3490 opens whole, also while that release still runs in it.
+"""The directory of an embedded member of 702f3490 opens whole, also while that release still runs in it.
 
 data/embedded/702f3490.tar.xz is what that commit left after it had run as `a`, the only member, with SECRET
 and the writes of HISTORY. Only embed/member.log is left out.

@@ -1,4 +1,4 @@
-"""What `miniraft cluster` and `miniraft drill` of the release 8ce5d93 left in their folders goes on today."""
+"""What `miniraft cluster` and `miniraft drill` of the release 8ce5d93 left on disk still works today."""
 
 import json
 import subprocess

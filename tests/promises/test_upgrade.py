@@ -1,4 +1,4 @@
-"""An upgrade loses nothing when it is killed, runs out of space, or is given the wrong folder."""
+"""An upgrade loses nothing when it is killed, runs out of space, or is given the wrong directory."""
 
 import json
 import os
@@ -24,7 +24,7 @@ _WRITING |= {"putmulti", "commit", "__exit__", "fsync", "fdatasync"}
 
 
 def with_log_elsewhere(number, name, directory):
-    """Returns a folder with a data directory `data` and its --wal-dir `wal`."""
+    """Returns a directory with a data directory `data` and its --wal-dir `wal`."""
     (directory / "member").mkdir()
     root = (unpack(number, directory / "unpacked") / name).rename(directory / "member" / "data")
     (root / "member" / "wal").rename(directory / "member" / "wal")
@@ -138,7 +138,7 @@ def test_an_upgrade_shows_its_progress(tmp_path, monkeypatch):
 
 @pytest.fixture
 def small_disk(tmp_path, other_programs):
-    """A file system with room for one preallocated segment of the log, and a little more."""
+    """A file system with space for one preallocated segment of the log, and a little more."""
     require(os.geteuid() == 0, "mounting", "run the tests as root in a machine that allows it")
     directory = tmp_path / "small"
     directory.mkdir()

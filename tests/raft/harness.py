@@ -49,7 +49,7 @@ class Disk:
         keep = entries[0].index - self.snapshot.index - 1
         if not 0 <= keep <= len(self.entries):
             raise AssertionError(
-                f"a hole on disk: {entries[0].index} after {self.snapshot.index + len(self.entries)}"
+                f"a gap on disk: {entries[0].index} after {self.snapshot.index + len(self.entries)}"
             )
         if self.listener:
             self.listener(self.entries[keep - 1].term if keep else self.snapshot.term, entries)

@@ -55,15 +55,15 @@ def test_5_1_the_term_never_decreases():
 
 def test_5_2_each_election_has_a_new_random_timeout():
     raft = member(election_ticks=10)
-    drawn = set()
+    timeouts = set()
     for _ in range(300):
         before = raft.term
         ticks = 0
         while raft.term == before:
             raft.tick()
             ticks += 1
-        drawn.add(ticks)
-    assert drawn == set(range(10, 20))
+        timeouts.add(ticks)
+    assert timeouts == set(range(10, 20))
 
 
 def test_5_2_a_candidate_that_cannot_win_any_more_waits_as_a_follower():

@@ -41,7 +41,7 @@ def take_out(names):
 def main():
     parser = argparse.ArgumentParser(prog="python -m tests.search", description=__doc__)
     parser.add_argument("words", nargs="*", help="only the scenarios or conditions with one of these")
-    parser.add_argument("--minutes", type=float, default=30, help="of processor time, in all (default 30)")
+    parser.add_argument("--minutes", type=float, default=30, help="of CPU time, in all (default 30)")
     parser.add_argument("--seed", type=int, help="take random steps, further than breadth first gets")
     parser.add_argument(
         "--conditions", action="store_true", help="take out each condition, and see who notices"

@@ -64,120 +64,129 @@ CONDITIONS = {
         Raft.is_quorum,
         "max(self.log.committed, self.replication.term_start_index)",
         "self.log.committed",
-        "a copy and an inherited promotion",
+        "a stale member and an inherited promotion",
     ),
     "a candidate doubts its voters while it has an unapplied change": C(
-        election._has_quorum, "is_settled=is_settled", "is_settled=True", "a copy after a promotion"
+        election._has_quorum, "is_settled=is_settled", "is_settled=True", "a stale member after a promotion"
     ),
-    "a copy says that it is one when it votes": C(
+    "a stale member says so when it votes": C(
         election._granted_vote,
         "VoteResult.GRANTED_WHILE_RECOVERING",
         "VoteResult.GRANTED",
-        "a copy of a follower",
+        "a stale follower",
     ),
-    "a copy is elected only by all": C(
-        election._has_quorum, "if raft.recovery is None else voters", "", "a copy that has voted among five"
+    "a stale member is elected only by all": C(
+        election._has_quorum,
+        "if raft.recovery is None else voters",
+        "",
+        "a stale member that has voted among five",
     ),
-    "all voters decide, copies or not": C(
-        election.is_quorum, "return is_settled and", "return False and", "a copy among two"
+    "all voters decide, stale or not": C(
+        election.is_quorum, "return is_settled and", "return False and", "a stale member among two"
     ),
-    "a sole voter on a copy does not campaign": C(
-        election.may_campaign, "== 1", "== 0", "a copy of a former sole voter"
+    "a stale sole voter does not campaign": C(
+        election.may_campaign, "== 1", "== 0", "a stale former sole voter"
     ),
-    "a copy begins with a pre-vote": C(
-        election.campaign, "raft.recovery is not None or ", "", "a copy of a leader whose entries are late"
+    "a stale member begins with a pre-vote": C(
+        election.campaign, "raft.recovery is not None or ", "", "a stale leader whose entries are late"
     ),
     "a vote counts only for the process that asked": C(
-        election.handle_vote_reply, "not raft.is_own(message.start_id)", "False", "a copy and late votes"
+        election.handle_vote_reply,
+        "not raft.is_own(message.start_id)",
+        "False",
+        "a stale member and late votes",
     ),
-    "a copy acknowledges nothing before the leader knows": C(
-        Raft.step, "self.must_not_confirm and", "False and", "a copy and a deposed leader"
+    "a stale member acknowledges nothing before the leader knows": C(
+        Raft.step, "self.must_not_confirm and", "False and", "a stale member and a deposed leader"
     ),
-    "a copy forwards no read before the leader knows": C(
-        read_index.request, " or raft.must_not_confirm", "", "a copy and a deposed leader"
+    "a stale member forwards no read before the leader knows": C(
+        read_index.request, " or raft.must_not_confirm", "", "a stale member and a deposed leader"
     ),
-    "a copy does not count for a commit": C(
-        replication.advance_commit, "if raft.barriers", "if False", "a copy and a deposed leader"
+    "a stale member does not count for a commit": C(
+        replication.advance_commit, "if raft.barriers", "if False", "a stale member and a deposed leader"
     ),
-    "a copy does not confirm its forwarded read": C(
+    "a stale member does not confirm its forwarded read": C(
         read_index.handle_read_index,
         "message.sender not in raft.barriers",
         "True",
-        "a copy and a deposed leader",
+        "a stale member and a deposed leader",
     ),
-    "a copy does not confirm a round of reads": C(
-        read_index._is_confirmed, "if raft.barriers", "if False", "a copy and a deposed leader"
+    "a stale member does not confirm a round of reads": C(
+        read_index._is_confirmed, "if raft.barriers", "if False", "a stale member and a deposed leader"
     ),
-    "a copy does not keep a leader in office": C(
+    "a stale member does not keep a leader in office": C(
         liveness._is_quorum,
         "raft.is_quorum(own + [follower.member_id for follower in followers])",
         "2 * len(own + followers) > len(raft.config.voters)",
         "tests/raft/test_recovery.py",
     ),
-    "a copy accepts no leadership transfer": C(
+    "a stale member accepts no leadership transfer": C(
         election.handle_timeout_now, " and raft.recovery is None", "", "tests/raft/test_recovery.py"
     ),
-    "a copy acknowledges no snapshot before the leader knows": C(
+    "a stale member acknowledges no snapshot before the leader knows": C(
         following.snapshot_installed, " and not raft.must_not_confirm", "", "tests/raft/test_recovery.py"
     ),
     # Recovery
-    "a copy drops the acknowledgement that it was about to send": C(
+    "a stale member drops the acknowledgement that it was about to send": C(
         recovery.start, "raft.following.drop_ack()", "pass", "tests/raft/test_recovery.py"
     ),
-    "a leader that finds itself a copy steps down": C(
+    "a leader that finds itself stale steps down": C(
         recovery.start, "raft.role != Role.FOLLOWER", "False", "tests/raft/test_recovery.py"
     ),
-    "a copy takes only the reply to its own request": C(
-        recovery.handle_reply, " and recovery.nonce == message.nonce", "", "a second copy"
+    "a stale member takes only the reply to its own request": C(
+        recovery.handle_reply, " and recovery.nonce == message.nonce", "", "a second rollback"
     ),
     "a leader makes a barrier for each recovery": C(
-        recovery.handle_request, " or barrier.nonce != message.nonce", "", "a copy that syncs slowly"
+        recovery.handle_request, " or barrier.nonce != message.nonce", "", "a stale member that syncs slowly"
     ),
     "a barrier holds only in its term": C(
-        recovery.Recovery.is_known_in, " and self.term == term", "", "a copy and a deposed leader"
+        recovery.Recovery.is_known_in, " and self.term == term", "", "a stale member and a deposed leader"
     ),
     "a recovery ends only when the barrier is committed": C(
-        recovery.finish_if_caught_up, "raft.durability.commit", "raft.durable", "a copy and a deposed leader"
+        recovery.finish_if_caught_up,
+        "raft.durability.commit",
+        "raft.durable",
+        "a stale member and a deposed leader",
     ),
     "a recovery ends only when that commit is durable": C(
         recovery.finish_if_caught_up,
         "raft.durability.commit",
         "min(raft.committed, raft.durable)",
-        "a copy that syncs slowly",
+        "a stale member that syncs slowly",
     ),
-    "a leader counts a copy only when the barrier is committed": C(
+    "a leader counts a stale member only when the barrier is committed": C(
         recovery.count_recovered,
         "min(raft.log.committed, raft.replication.followers[member_id].match)",
         "raft.replication.followers[member_id].match",
-        "a copy and a deposed leader",
+        "a stale member and a deposed leader",
     ),
-    "a leader counts a copy only when it has the barrier": C(
+    "a leader counts a stale member only when it has the barrier": C(
         recovery.count_recovered,
         "min(raft.log.committed, raft.replication.followers[member_id].match)",
         "raft.log.committed",
-        "a copy of a follower",
+        "a stale follower",
     ),
-    "a leader starts over with a copy that rejects what it had acknowledged": C(
+    "a leader starts over with a stale member that rejects what it had acknowledged": C(
         replication.handle_append_rejection,
         "message.sender in raft.barriers",
         "False",
-        "a copy of a follower",
+        "a stale follower",
     ),
     "a heartbeat commits no entry of an earlier leader": C(
-        following.handle_heartbeat, "log.last_term == message.term", "True", "a copy with a long tail"
+        following.handle_heartbeat, "log.last_term == message.term", "True", "a stale member with a long tail"
     ),
     # Recognition
     "a report is compared with the commit index": C(
-        stale_directories.is_stale, "subject.held_index is None", "True", "a copy with a long tail"
+        stale_directories.is_stale, "subject.held_index is None", "True", "a stale member with a long tail"
     ),
     "a heartbeat shows a log that is too short": C(
-        following._has_forgotten, "> log.last_index", "< 0", "a copy that only its leader knows"
+        following._has_forgotten, "> log.last_index", "< 0", "a stale member that only its leader knows"
     ),
     "a heartbeat shows an entry of another term": C(
         following._has_forgotten,
         "message.match_term != 0",
         "False",
-        "a copy with a long tail that only its leader knows",
+        "a stale member with a long tail that only its leader knows",
     ),
     # Changes of members
     "a change is answered when the new voters know of it": C(

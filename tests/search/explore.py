@@ -24,7 +24,7 @@ class Outcome(NamedTuple):
 
 
 def search(scenario, max_depth=math.inf, seconds=math.inf):
-    """Progress is checked in the states from which steps are taken. `seconds`: of processor time."""
+    """Progress is checked in the states from which steps are taken. `seconds`: of CPU time."""
     cluster, until = Cluster(scenario), time.process_time() + seconds
     try:
         frontier = [cluster.replay(scenario.beginning)]

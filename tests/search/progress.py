@@ -80,7 +80,7 @@ def _bare_majorities(whole, choices):
 
 
 def check(cluster, state):
-    """Raises Violation if a bare majority elects no leader, or if old copies do not recover among all."""
+    """Raises Violation if a bare majority elects no leader, or stale members do not recover among all."""
     history = cluster.histories[state.history]
     choices = voters_in_force(cluster, state, history.answered_changes)
     whole = tuple(member_id for member_id in cluster.ids if member_id not in history.forgetful)

@@ -11,7 +11,7 @@ from miniraft.raft import message as rpc
 
 
 class Scenario(NamedTuple):
-    actions: str  # a pattern for the words of the actions that are drawn
+    actions: str  # a pattern for the words of the actions that the search may take
     beginning: tuple = ()
     quick_depth: int = 2  # the number of steps that `test_search.py` exhausts
     voters: str = "abc"
@@ -78,7 +78,7 @@ SCENARIOS = {
     "overtaken entries": Scenario(
         "b times out|heartbeats|[ab] takes a|hands over to b", led("abc"), **SLOW_ENTRIES
     ),
-    "overtaken entries and an old copy": Scenario(
+    "overtaken entries and a stale member": Scenario(
         "b times out|heartbeats|a takes a write|rolled back", COPY_OF_C, **SLOW_ENTRIES
     ),
     "probes without entries": Scenario(USUAL, led("ab"), settings={"max_probe_bytes": 0}),
@@ -151,61 +151,61 @@ SCENARIOS = {
         keeps=FORWARDING,
         max_requests=2,
     ),
-    # Old copies
-    "a copy of a follower": Scenario(
+    # Stale members: rolled back to an earlier copy of their data directory
+    "a stale follower": Scenario(
         USUAL + "|rolled back|c crashes", (*COPY_OF_C, "a takes a write; all in ac")
     ),
-    "a copy of the leader": Scenario(USUAL + "|rolled back", (*led("abc"), *reported("a", "abc"))),
-    "a copy at any time": Scenario("times out|a takes a write|c is|c reports", led("abc")),
-    "a copy among two": Scenario(
+    "a stale leader": Scenario(USUAL + "|rolled back", (*led("abc"), *reported("a", "abc"))),
+    "a rollback at any time": Scenario("times out|a takes a write|c is|c reports", led("abc")),
+    "a stale member among two": Scenario(
         USUAL + "|is rolled|crashes", (*led("ab"), *reported("b", "ab")), voters="ab"
     ),
-    "a copy and a deposed leader": Scenario("heartbeats|write|read|c crashes", DEPOSED),
-    "a copy after a promotion": Scenario(
+    "a stale member and a deposed leader": Scenario("heartbeats|write|read|c crashes", DEPOSED),
+    "a stale member after a promotion": Scenario(
         "times out|heartbeats|read|rolled back",
         (*HALF_PROMOTED, "c takes a write; all in ac"),
         **TWO_AND_A_LEARNER,
     ),
-    "a copy and an inherited promotion": Scenario(
+    "a stale member and an inherited promotion": Scenario(
         "[ac] times out|b sends|rolled back",
         (*HALF_PROMOTED, "b times out; 4 waves in ab", "c times out; 2 waves in ac"),
         **TWO_AND_A_LEARNER,
     ),
-    "a copy with a long tail": Scenario(
+    "a stale member with a long tail": Scenario(
         "times out|b takes a write|rolled back",
         (*LONG_TAIL, "a reports; all in abc", "b takes a write; all in ab"),
     ),
-    "a copy with a long tail that only its leader knows": Scenario(
+    "a stale member with a long tail that only its leader knows": Scenario(
         "times out|b takes a write|rolled back", (*LONG_TAIL, "b takes a write; all in ab")
     ),
-    "a copy and snapshots": Scenario(
+    "a stale member and snapshots": Scenario(
         "heartbeats|times out|c stops|c syncs|c crashes|rolled back", (*COPY_OF_C, "a compacts its log")
     ),
-    "a copy and late messages": Scenario(
+    "a stale member and late messages": Scenario(
         "heartbeats|a takes a write|b times out|rolled back|c crashes",
         COPY_OF_C,
         keeps=(rpc.RecoveryRequest, rpc.RecoveryReply),
     ),
-    "a copy and late votes": Scenario(
+    "a stale member and late votes": Scenario(
         "b times out",
         (*led("abc"), *reported("b", "abc"), "b times out; 3 waves in abc", "b is rolled back", "b meets a"),
         5,
         keeps=(rpc.RequestVoteReply,),
         has_waves=False,
     ),
-    "a copy among five": Scenario(
+    "a stale member among five": Scenario(
         "[de] times out|heartbeats|rolled back", (*led("abcde"), *reported("e", "abcde")), 1, "abcde"
     ),
-    "a copy of a former sole voter": Scenario(
+    "a stale former sole voter": Scenario(
         "times out|heartbeats",
         (*led("abc"), *reported("a", "abc"), "a promotes b; all in ab", "a is rolled back", "a meets c"),
         voters="a",
         learners="bc",
     ),
-    "a copy that only its leader knows": Scenario(
+    "a stale member that only its leader knows": Scenario(
         "times out|a takes a write|rolled back", (*led("abc"), "c is copied")
     ),
-    "a copy that has voted among five": Scenario(
+    "a stale member that has voted among five": Scenario(
         "e sends",
         (
             *led("abcde"),
@@ -220,10 +220,10 @@ SCENARIOS = {
         keeps=(rpc.RequestVote,),
         settings=NO_PRE_VOTE,
     ),
-    "a copy that campaigns before it is told": Scenario(
+    "a stale member that campaigns before it is told": Scenario(
         "c times out|b times out", (*COPY_OF_C, "c is rolled back"), keeps=VOTES, settings=NO_PRE_VOTE
     ),
-    "a copy of a leader whose entries are late": Scenario(
+    "a stale leader whose entries are late": Scenario(
         "b times out|b sends|b takes a write",
         (
             *led("abc"),
@@ -237,15 +237,15 @@ SCENARIOS = {
         keeps=(rpc.AppendEntries,),
         settings=NO_PRE_VOTE,
     ),
-    "a copy that syncs slowly": Scenario(
+    "a stale member that syncs slowly": Scenario(
         "heartbeats|c stops|c syncs|c crashes", (*COPY_OF_C, "c is rolled back")
     ),
-    "a second copy": Scenario(
+    "a second rollback": Scenario(
         "times out|a sends|a takes a write",
         (*COPY_OF_C, "c is rolled back", *["a sends heartbeats; all in abc"] * 3, "c is rolled back"),
         keeps=(rpc.RecoveryReply,),
     ),
-    "copies of a majority": Scenario(
+    "a stale majority": Scenario(
         USUAL + "|crashes",
         (*COPY_OF_C, *reported("b", "abc"), "b is rolled back, and hears a", "c is rolled back, and hears a"),
     ),

@@ -45,7 +45,7 @@ class Cluster:
         self.ids = tuple(sorted(config.members))
         self.histories, self._history_numbers = [], {}
         self._follow = cache(self._follow)
-        self._is_drawn = cache(lambda words: re.search(scenario.actions, words) is not None)
+        self._is_in_scenario = cache(lambda words: re.search(scenario.actions, words) is not None)
         self.elections = {}  # see `progress.py`
         members = [
             self.numbering.state_of(Member(member_id, config, **scenario.settings)) for member_id in self.ids
@@ -112,12 +112,15 @@ class Cluster:
         return [number for number in sent if not isinstance(self.messages[number][0], self.scenario.keeps)]
 
     # Actions ------------------------------------------------------------------------------------
-    def actions(self, state, *, is_drawn=True):
-        """Yields words, member id and event of each action. Those that are drawn keep to the manual."""
+    def actions(self, state, *, is_in_scenario=True):
+        """Yields words, member id and event of each action.
+
+        With `is_in_scenario`, only those that the scenario allows and that keep to the manual's limits.
+        """
         history = self.histories[state.history]
         for own in self.ids:
-            for words, *event in self._actions_of(state, own, history, is_drawn):
-                if not is_drawn or self._is_drawn(f"{NAMES[own]} {words}"):
+            for words, *event in self._actions_of(state, own, history, is_in_scenario):
+                if not is_in_scenario or self._is_in_scenario(f"{NAMES[own]} {words}"):
                     yield f"{NAMES[own]} {words}", own, event
         for number in sorted(state.kept):
             message = self.messages[number][0]
@@ -127,7 +130,7 @@ class Cluster:
         message = self.messages[number][0]
         return f"{NAMES[message.receiver]} receives {message}"
 
-    def _actions_of(self, state, own, history, is_drawn):
+    def _actions_of(self, state, own, history, is_in_scenario):
         view = self.views[state.members[own]]
         if not view.leads:
             yield "times out", "time_out"
@@ -137,10 +140,10 @@ class Cluster:
         yield "compacts its log", "compact"
         yield "is copied", "copy"
         if own in dict(history.copies):
-            yield from self._rollbacks(state, own, history, is_drawn)
-        for other in self.ids if not is_drawn else ():
+            yield from self._rollbacks(state, own, history, is_in_scenario)
+        for other in self.ids if not is_in_scenario else ():
             yield f"meets {NAMES[other]}", "meet", self.views[state.members[other]].introduction
-        if not view.leader or (is_drawn and history.requests >= self.scenario.max_requests):
+        if not view.leader or (is_in_scenario and history.requests >= self.scenario.max_requests):
             return
         yield from (("takes a write", "write"), ("takes a read", "read"), ("reports", "report"))
         for other in self.ids:
@@ -150,18 +153,18 @@ class Cluster:
             elif view.leads and other != own:
                 yield f"hands over to {NAMES[other]}", "hand_over", other
 
-    def _rollbacks(self, state, own, history, is_drawn):
-        """Only a minority forgets, and a copy is recognised in one of the ways that the manual names."""
+    def _rollbacks(self, state, own, history, is_in_scenario):
+        """Yields the rollbacks of a member: only of a minority, and detectable in a way the manual names."""
         disk, forgetful = dict(history.copies)[own], history.forgetful | {own}
         views = {member_id: self.views[state.members[member_id]] for member_id in self.ids}
         choices = progress.voters_in_force(self, state, since=0)
-        if is_drawn and any(
+        if is_in_scenario and any(
             len(forgetful.intersection(voters)) >= majority(len(voters)) for voters in choices
         ):
             return
         committed = commit_at_start(disk.hard_state.commit, disk.keyspace.position.index, disk.entries)
         records = [views[other].introduction.record_of(own) for other in self.ids if other != own]
-        if not is_drawn or all(record and record.held_index > committed for record in records):
+        if not is_in_scenario or all(record and record.held_index > committed for record in records):
             yield "is rolled back", "roll_back", 0
         held = {(entry.index, entry.term) for entry in disk.entries}
         for leader, view in views.items():
@@ -212,7 +215,7 @@ class Cluster:
         state = self.first
         for position, line in enumerate(lines):
             words, waves, group = re.fullmatch(r"(.*?)(?:; (\d+|all)(?: waves?)? in (\w+))?", line).groups()
-            possible = {words: action for words, *action in self.actions(state, is_drawn=False)}
+            possible = {words: action for words, *action in self.actions(state, is_in_scenario=False)}
             if words not in possible:
                 raise ValueError(f"{line!r} is not possible here, only {[*possible]}")
             state, sent = self.act(state, *possible[words])

@@ -31,7 +31,7 @@ def test_no_execution_breaks_a_guarantee(name):
         ("a heartbeat shows an entry of another term", "a write is lost"),
         ("a change is answered when the new voters know of it", "no progress"),
         ("a candidate learns of the commit from a vote request too", "no progress"),
-        ("a copy does not confirm its forwarded read", "a read is stale"),
+        ("a stale member does not confirm its forwarded read", "a read is stale"),
         ("a leader accepts no number twice", "a request is applied twice"),
     ],
 )
@@ -51,8 +51,8 @@ def test_a_printed_execution_can_be_replayed():
     Cluster(scenario).replay(execution)
 
 
-def test_a_random_walk_finds_a_fault_too():
-    condition = CONDITIONS["a copy does not count for a commit"]
+def test_a_random_walk_finds_a_bug_too():
+    condition = CONDITIONS["a stale member does not count for a commit"]
     with condition.taken_out():
         assert walk(SCENARIOS[condition.noticed_by], Random(1), walks=5, length=5).violation
 

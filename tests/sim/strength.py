@@ -1,6 +1,6 @@
 """Measures the simulator's strength: prints, for each planted bug, the first default seed that finds it.
 
-A seed finds a bug if its run, with the options that `python -m miniraft.sim` draws for it, reports a
+A seed finds a bug if its run, with the options that `python -m miniraft.sim` generates for it, reports a
 violation with the bug and none without it. A bug in healing gets `--self-heal`, and one in defragmentation
 `--auto-defragment`. Fails if one is not found.
 """

@@ -5,7 +5,7 @@ import shutil
 
 from tests.support.requirements import require
 
-# These save processor time.
+# These save CPU time.
 _FLAGS = (
     *("--disable-gpu", "--disable-software-rasterizer", "--in-process-gpu"),  # no emulated graphics card
     "--force-prefers-reduced-motion",  # a spinner would be drawn sixty times a second
@@ -15,7 +15,7 @@ _FLAGS = (
 
 @contextlib.contextmanager
 def running_browser():
-    """Prefers the headless shell: the same engine without the browser around it, for less processor time."""
+    """Prefers the headless shell: the same engine without the browser around it, for less CPU time."""
     from playwright.sync_api import sync_playwright
 
     program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
@@ -28,7 +28,7 @@ def running_browser():
 
 
 def open_panels(page):
-    """Opens all that the page keeps closed at first."""
+    """Opens all that the web UI keeps closed at first."""
     page.locator("#scenario option").first.wait_for(state="attached")
     page.locator("details.panel, details.options").evaluate_all("all => all.forEach(one => one.open = true)")
 

@@ -24,7 +24,7 @@ class Files(NamedTuple):
 
 
 class Maker:
-    """Makes certificates in a folder; NAME.crt and NAME.key. Subjects differ between folders."""
+    """Makes certificates in a directory; NAME.crt and NAME.key. Subjects differ between directories."""
 
     def __init__(self, directory):
         require_program("openssl")
@@ -69,7 +69,7 @@ class Maker:
 
 
 def direct(leaf=(), ca=(), ca_options=(), **leaf_options):
-    """A leaf that the trusted authority has issued."""
+    """A leaf that the trusted CA has issued."""
 
     def make(m):
         m.leaf(m.make_ca(extensions=ca, **dict(ca_options)), leaf, **leaf_options)
@@ -79,7 +79,7 @@ def direct(leaf=(), ca=(), ca_options=(), **leaf_options):
 
 
 def indirect(leaf=(), middle=(), ca=(), presented=("leaf", "middle"), trusted=("ca",), **middle_options):
-    """A leaf that an intermediate authority has issued."""
+    """A leaf that an intermediate CA has issued."""
 
     def make(m):
         m.leaf(m.make_ca("middle", m.make_ca(extensions=ca), middle, **middle_options), leaf)
@@ -89,7 +89,7 @@ def indirect(leaf=(), middle=(), ca=(), presented=("leaf", "middle"), trusted=("
 
 
 def namesake(trusted, leaf=NO_IDS):
-    """Another authority has the subject of the one that issued the leaf."""
+    """Another CA has the subject of the one that issued the leaf."""
 
     def make(m):
         m.make_ca("other", subject="ca")
@@ -138,14 +138,14 @@ ACCEPTED = {
     "key-encipherment-only": direct(ENCIPHERS, key="rsa:2048"),
     "data-encipherment": direct({"keyUsage": "keyEncipherment,dataEncipherment"}, key="rsa:2048"),
     "ecdsa-may-not-sign": direct(ENCIPHERS),
-    "subject-of-its-authority": direct(NO_IDS, subject="ca"),
+    "subject-of-its-ca": direct(NO_IDS, subject="ca"),
     "namesake-first": namesake(("other", "ca")),
     "namesake-last": namesake(("ca", "other")),
     "netscape-client": direct({"nsCertType": "client"}),
     "netscape-server": direct({"nsCertType": "server"}),
     "any-usage": direct(ANY),
     "no-usage": direct({"extendedKeyUsage": None}),
-    "any-usage-of-authority": direct(ca=ANY),
+    "any-usage-of-ca": direct(ca=ANY),
     "any-usage-of-both": direct(ANY, ANY),
     "any-usage-of-intermediate": indirect(middle=ANY),
     "odd-leaf-of-intermediate": indirect(ANY, presented=("leaf", "middle", "ca")),
@@ -154,10 +154,10 @@ ACCEPTED = {
     "trusted-intermediate": indirect(ANY, presented=("leaf",), trusted=("middle",)),
     "trusted-leaf": indirect(ANY, presented=("leaf",), trusted=("leaf",)),
     "trusted-self-signed": self_signed(ANY, ("leaf",)),
-    "renewed-authority": renewed_ca,
-    "expired-copy-of-authority": expired_copy_of_the_ca,
-    "version-1-authority": direct(ANY, dict.fromkeys(_CA)),
-    "sha1-authority": direct(ANY, ca_options={"options": "-sha1"}),
+    "renewed-ca": renewed_ca,
+    "expired-copy-of-ca": expired_copy_of_the_ca,
+    "version-1-ca": direct(ANY, dict.fromkeys(_CA)),
+    "sha1-ca": direct(ANY, ca_options={"options": "-sha1"}),
     "within-constraints": direct(ANY, limited_to("permitted;DNS:localhost,permitted;IP:127.0.0.0/255.0.0.0")),
     "wildcard-and-mail-within-constraints": direct(
         {"subjectAltName": "IP:127.0.0.1,DNS:*.c.test,email:a@c.test"} | NOT_DER,
@@ -172,7 +172,7 @@ ACCEPTED = {
         " -sigopt rsa_pss_saltlen:digest"),
     "serial-zero": direct(options="-set_serial 0"),
     "serial-negative": direct(options="-set_serial -5"),
-    "serial-zero-of-authority": direct(ANY, ca_options={"options": "-set_serial 0"}),
+    "serial-zero-of-ca": direct(ANY, ca_options={"options": "-set_serial 0"}),
     "explicit-default": direct(NOT_DER),
     "commented-files": commented_files,
 }  # fmt: skip
@@ -180,18 +180,18 @@ ACCEPTED = {
 # Most leaves have a form that OpenSSL refuses anyway, so that the decision is left to miniraft's own rules.
 REFUSED = {
     "expired": direct(ANY, options="-days -1"),
-    "expired-authority": direct(ANY, ca_options={"options": "-days -1"}),
+    "expired-ca": direct(ANY, ca_options={"options": "-days -1"}),
     "expired-intermediate": indirect(ANY, options="-days -1"),
     "only-the-namesake-trusted": namesake(("other",), NO_IDS | ANY),
     "untrusted-self-signed": self_signed(ANY, ("ca",)),
     "missing-intermediate": indirect(ANY, presented=("leaf",)),
     "for-mail": direct(FOR_MAIL | ENCIPHERS),
-    "authority-for-mail": direct(ANY, FOR_MAIL),
+    "ca-for-mail": direct(ANY, FOR_MAIL),
     "intermediate-for-mail": indirect(ANY, FOR_MAIL, ANY),
     "issued-by-a-leaf": indirect(ANY, {"basicConstraints": "CA:FALSE"}),
     "issued-by-a-trusted-leaf": direct(ANY, {"basicConstraints": "CA:FALSE"}),
     "issued-by-version-1": indirect(ANY, dict.fromkeys(_CA)),
-    "authority-may-not-sign": direct(ANY, {"keyUsage": "digitalSignature"}),
+    "ca-may-not-sign": direct(ANY, {"keyUsage": "digitalSignature"}),
     "path-too-long": indirect(ANY, ca={"basicConstraints": "CA:TRUE,pathlen:0"}),
     "name-not-permitted": indirect(ANY, ca=limited_to("permitted;DNS:host")),
     "name-excluded": direct(ANY, limited_to("excluded;DNS:LOCALHOST")),
@@ -214,7 +214,7 @@ REFUSED = {
     ),
     "policy-required": indirect(ANY, {"policyConstraints": "requireExplicitPolicy:0"}),
     "unknown-critical-extension": direct(ANY | UNKNOWN_CRITICAL),
-    "unknown-critical-extension-of-authority": direct(ANY, UNKNOWN_CRITICAL),
+    "unknown-critical-extension-of-ca": direct(ANY, UNKNOWN_CRITICAL),
     "sha1": direct(ANY, options="-sha1"),
     "plain-sha1": direct(options="-sha1"),
     "sha224": direct(ANY, options="-sha224"),
@@ -224,11 +224,11 @@ REFUSED = {
 # The differences: see docs/operating/certificates.md, Existing etcd certificates.
 ONLY_GO_ACCEPTS = {
     "rsa-1024": direct(key="rsa:1024"),
-    "rsa-1024-authority": direct(ca_options={"key": "rsa:1024"}),
+    "rsa-1024-ca": direct(ca_options={"key": "rsa:1024"}),
     "any-usage-of-leaf-and-intermediate": indirect(ANY, ANY),
 }
 ONLY_OPENSSL_ACCEPTS = {
     "plain-policy-required": indirect(middle={"policyConstraints": "requireExplicitPolicy:0"}),
     "plain-sha224": direct(options="-sha224"),
-    "authority-without-basic-constraints": direct(ca={"basicConstraints": None}),
+    "ca-without-basic-constraints": direct(ca={"basicConstraints": None}),
 }

@@ -41,7 +41,7 @@ class NotAcknowledged(Exception):
 class ComposeCluster:
     """A Compose project with members n1, n2, ...; `destroy` also removes its volumes.
 
-    Docker's health checks are disabled, because they would use more processor time than the members.
+    Docker's health checks are disabled, because they would use more CPU time than the members.
     """
 
     def __init__(self, project, files, ports, page_port, directory):

@@ -1,4 +1,4 @@
-"""Clusters of etcd or miniraft that a test can harm, examine with `doctor`, and mend as it says."""
+"""Clusters of etcd or miniraft that a test can harm, examine with `doctor`, and fix as it says."""
 
 import contextlib
 import datetime as dt
@@ -138,7 +138,7 @@ class Member:
 
 
 class Patient:
-    """A cluster. `flags` are for every member; `certificates` is a folder that miniraft-certs has filled."""
+    """A cluster. `flags` are for every member; `certificates` is a directory filled by miniraft-certs."""
 
     def __init__(self, directory, program, count, *flags, certificates=None, links=False, syncs=False):
         self._member = lambda name: Member(

@@ -32,7 +32,7 @@ def run_drill(*words, **options):
 
 @contextlib.contextmanager
 def started(name, tmp_path, tools=None, cause=None):
-    """Starts a drill and yields its Learner. `tools`: a folder with the real etcdctl and etcdutl."""
+    """Starts a drill and yields its Learner. `tools`: a directory with the real etcdctl and etcdutl."""
     directory = tmp_path.resolve() / "my drill"
     try:
         flags = ["--data-dir", directory, "--base-port", free_ports(_MAX_PORTS)[0]]
@@ -45,7 +45,7 @@ def started(name, tmp_path, tools=None, cause=None):
 
 
 class Learner:
-    """Types in the drill's folder. `drill` runs in this process, which saves half a second each time."""
+    """Types in the drill's directory. `drill` runs in this process, which saves half a second each time."""
 
     def __init__(self, directory, tools):
         self.directory = directory

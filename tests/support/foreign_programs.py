@@ -10,7 +10,7 @@ from tests.support.requirements import require
 
 @contextmanager
 def running(directory, *command):
-    """Runs a program in a folder; a failure shows the end of its log."""
+    """Runs a program in a directory; a failure shows the end of its log."""
     program = shutil.which(command[0])
     require(program is not None, command[0], "put it on the PATH (github.com has releases of it)")
     log = directory / f"{command[0]}.log"

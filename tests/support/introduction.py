@@ -1,4 +1,4 @@
-"""Goes through the page's introduction unattended, and checks that its picture shows what its text says."""
+"""Goes through the web UI's introduction unattended, and checks that its picture shows what its text says."""
 
 import re
 
@@ -29,7 +29,7 @@ def run_introduction(page, look=lambda _step, _when: None):
 
 
 _SEEN = "part('.result').textContent"
-# Presses what the page offers to prepare a screen.
+# Presses what the web UI offers to prepare a screen.
 _READY_OR_PREPARING = """
     part(".note").textContent ? part(".do").click() : part(".do").ariaDisabled === "false"
 """

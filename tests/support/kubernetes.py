@@ -21,7 +21,7 @@ def require_kubernetes():
 
 
 def components(directory):
-    """Returns the state of each component of the cluster that was started in a folder, by its name."""
+    """Returns the state of each component of the cluster that was started in a directory, by its name."""
     plane = status(directory)["kubernetes"]
     of_nodes = {
         f"{node['name']}/{kind}": component

@@ -98,7 +98,7 @@ class LossyDisk:
     def after_power_loss(self, keep):
         """Returns the disk after a power loss.
 
-        `keep()` is called for each unsynced sector and folder change, and decides whether it survives.
+        `keep()` is called for each unsynced sector and directory change, and decides whether it survives.
         """
         after = LossyDisk(
             reserve=self.reserve,

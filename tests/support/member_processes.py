@@ -33,7 +33,7 @@ _CHANNEL_OPTIONS = (
 
 
 class MemberProcess:
-    """One member: its ports, folder and flags, and the process while it runs."""
+    """One member: its ports, directory and flags, and the process while it runs."""
 
     def __init__(self, directory, name):
         self.name = name

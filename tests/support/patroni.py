@@ -29,7 +29,7 @@ _PASSWORD = "only-for-this-test"
 
 
 def postgres_programs() -> Path:
-    """Returns the folder of PostgreSQL's programs; skips (or fails, see `require`) without it."""
+    """Returns the directory of PostgreSQL's programs; skips (or fails, see `require`) without it."""
     directories = sorted(
         Path("/usr/lib/postgresql").glob("*/bin"), key=lambda directory: int(directory.parent.name)
     )
@@ -62,7 +62,7 @@ class Account:
         return [*user, *(str(word) for word in words)]
 
     def give(self, path):
-        """Makes that user the owner of a file or folder."""
+        """Makes that user the owner of a file or directory."""
         if self._is_root:
             shutil.chown(path, self.name, self.name)
 

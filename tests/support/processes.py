@@ -1,6 +1,6 @@
 """Starts the tests' servers through the fork server of `miniraft.local`, so that none outlives the tests.
 
-That also saves Python's startup time. A new interpreter needs half a second of processor time until it
+That also saves Python's startup time. A new interpreter needs half a second of CPU time until it
 serves; a fork with the code already loaded needs 40 ms. From `__main__` on, both run the same code. Tests of
 startup itself do not use this.
 """

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.requirements import require
 
-_REMEDY = "install etcd, or set MINIRAFT_REAL_ETCD to the folder its programs are in"
+_REMEDY = "install etcd, or set MINIRAFT_REAL_ETCD to the directory its programs are in"
 
 
 def real_binary(name: str, old: bool = False) -> Path:

@@ -1,4 +1,4 @@
-"""Runs the scenarios of the page unattended, by pressing each of their buttons once."""
+"""Runs the scenarios of the web UI unattended, by pressing each of their buttons once."""
 
 import pytest
 
@@ -9,7 +9,7 @@ _PREPARED = """() => {
     const button = shown("#guide .repair button:enabled");
     return shown("#guide .steps") ? "ready" : button && (shown("#guide .repair .bad") ? "failed" : "prepare");
 }"""
-# In one go, because the page disables its buttons whenever it lacks news.
+# In one go, because the web UI disables its buttons whenever it lacks news.
 _PRESSED = """(index) => {
     const button = document.querySelectorAll(".steps > li")[index].querySelector("button:enabled");
     return button?.checkVisibility() && (button.click(), true);
@@ -17,13 +17,13 @@ _PRESSED = """(index) => {
 
 
 def titles(page):
-    """The scenarios that the page offers."""
+    """The scenarios that the web UI offers."""
     page.locator("#scenario option").first.wait_for(state="attached")
     return page.locator("#scenario option:not([value=introduction])").all_text_contents()
 
 
 def prepare_scenario(page, title):
-    """Chooses a scenario, and has the page give the cluster what that needs."""
+    """Chooses a scenario, and has the web UI give the cluster what that needs."""
     page.locator("#scenario").select_option(label=title)
     while (state := page.wait_for_function(_PREPARED, polling=200).json_value()) != "ready":
         assert state != "failed", page.locator("#guide").inner_text()
@@ -31,12 +31,12 @@ def prepare_scenario(page, title):
 
 
 def press_step(page, index):
-    """Presses the button of a step, as soon as the page offers it."""
+    """Presses the button of a step, as soon as the web UI offers it."""
     page.wait_for_function(_PRESSED, arg=index, polling=100)
 
 
 def run_step(page, index):
-    """Carries out a step, waits until the page has observed the expected result, and returns its words."""
+    """Carries out a step, waits until the web UI has observed the expected result, and returns its words."""
     from playwright.sync_api import TimeoutError as TimedOut
 
     try:
@@ -54,6 +54,6 @@ def run_step(page, index):
 
 
 def run_scenario(page, title):
-    """Returns what the page has observed after each step. Fails if one does not have its expected result."""
+    """Returns what the web UI has observed after each step. Fails if one lacks its expected result."""
     prepare_scenario(page, title)
     return [run_step(page, index) for index in range(page.locator(".steps > li").count())]

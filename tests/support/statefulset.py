@@ -22,7 +22,7 @@ PATH = "/apis/apps/v1/namespaces/shop/statefulsets/db"
 
 
 class ApiServer:
-    """Answers `status` with `body`, to the token in the folder `account`. `others`: objects by name."""
+    """Answers `status` with `body`, to the token in the directory `account`. `others`: objects by name."""
 
     def __init__(self, directory):
         ca, self.account = CertificateAuthority(directory / "kubernetes"), directory / "account"

@@ -47,7 +47,7 @@ class Terminal:
         os.close(self._ours)
 
     def expect(self, expected, seconds=PATIENCE_SECONDS):
-        """Waits until `wanted` appears after the previous match; returns the text between the two."""
+        """Waits until `expected` appears after the previous match; returns the text between the two."""
         deadline = time.monotonic() + seconds
         while (found := self.text.find(expected, self._expected_up_to)) < 0:
             left = deadline - time.monotonic()

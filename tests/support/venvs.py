@@ -19,7 +19,7 @@ _INSTALL_TIMEOUT_SECONDS = 500
 
 
 def cache_directory() -> Path:
-    """Returns the folder the environments are kept in."""
+    """Returns the directory the environments are kept in."""
     if os.geteuid() == 0:
         return Path("/var/cache/miniraft-tests")
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "miniraft-tests"

@@ -1,4 +1,4 @@
-"""The page keeps the colours of health and trouble for those."""
+"""The web UI keeps the colours of health and trouble for those."""
 
 import colorsys
 import re

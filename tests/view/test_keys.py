@@ -1,4 +1,4 @@
-"""The page's view "Keys": its requests on miniraft and etcd with TLS and users, and the view in a browser."""
+"""The key browser ("Keys"): its requests on miniraft and etcd with TLS and users, and its UI in a browser."""
 
 import asyncio
 import contextlib

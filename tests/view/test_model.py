@@ -1,4 +1,4 @@
-"""The model: from what members tell, to the view, its events and the page's records."""
+"""The model: from what members tell, to the view, its events and the web UI's records."""
 
 import random
 from collections import Counter
@@ -374,7 +374,7 @@ def test_once_late_repeated_and_reordered_reports_stop_the_truth_is_shown():
             ]
             for member in view.members
         }, f"seed {seed}"
-        # The page takes the latest time for the present.
+        # The web UI takes the latest time for the present.
         by_time = sorted(run.model.history.all(), key=lambda record: record["time"])
         last = {(record["kind"], record.get("member")): record for record in by_time}
         assert [member["name"] for member in last["membership", None]["members"]] == list(truth), (

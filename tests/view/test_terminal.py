@@ -73,7 +73,7 @@ def test_the_help_and_the_members_with_their_urls_fit_on_80_columns():
     assert not [line for line in lines[2:] if line.endswith("…")]
     assert lines[3].endswith("client URL")
     assert lines[4].endswith("https://127.0.0.1:12379")
-    assert render(VIEW, 100, 24, colour=False)[4].endswith("101"), "the process id, where there is room"
+    assert render(VIEW, 100, 24, colour=False)[4].endswith("101"), "the process id, where there is space"
 
 
 def test_colours_do_not_change_the_text():

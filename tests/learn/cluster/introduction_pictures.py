@@ -1,6 +1,6 @@
 """Takes a screenshot before and after the action of each step of the introduction, on a desktop and a phone.
 
-python -m tests.learn.cluster.introduction_pictures FOLDER [--playground] [WIDTHxHEIGHT ...]
+python -m tests.learn.cluster.introduction_pictures DIRECTORY [--playground] [WIDTHxHEIGHT ...]
 
 Those two pictures alone should show what the step teaches. Contact sheets put them side by side.
 """

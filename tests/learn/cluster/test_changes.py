@@ -30,7 +30,7 @@ from tests.support.waiting import eventually
 
 @contextlib.asynccontextmanager
 async def cluster(directory, nodes=None, tls=False):
-    """Runs a new cluster, or without `nodes` the one in the folder."""
+    """Runs a new cluster, or without `nodes` the one in the directory."""
     options = Options(directory, nodes, free_ports(14)[0], tls) if nodes else Options(directory)
     supervisor = Supervisor(LocalCluster(prepare(options), fork_server()))
     await supervisor.start()

@@ -213,7 +213,7 @@ def test_changing_the_size_requires_confirmation(tmp_path):
 
 
 def test_members_that_cannot_run_end_the_cluster_with_their_reason(tmp_path):
-    base = free_ports(3)[0] + 1  # the page takes the port below
+    base = free_ports(3)[0] + 1  # the web UI takes the port below
     (tmp_path / "d").mkdir()
     with running(
         tmp_path, "--nodes", "1", "--no-tls", "--base-port", str(base), "--data-dir", "d"

@@ -1,4 +1,4 @@
-"""Members that refuse the viewer are not dead: what the page, the terminal and the commands say then."""
+"""Members that refuse the viewer are not dead: what the web UI, the terminal and the commands say then."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""The page in a real browser, on a real cluster of three: what it shows is what happens."""
+"""The web UI in a real browser, on a real cluster of three: what it shows is what happens."""
 
 import contextlib
 import re
@@ -42,7 +42,7 @@ def tab(browser):
 
 @pytest.fixture
 def page(cluster, tab):
-    """The page, with all members up. Teardown fails on console output or a request to another origin."""
+    """The web UI, with all members up. Teardown fails on console output or a request to another origin."""
     tab.set_viewport_size({"width": 1440, "height": 900})
     tab.set_default_timeout(PATIENCE_MS)
     console, requested = [], []

@@ -1,4 +1,4 @@
-"""The page's picture on a real cluster: timers, writes, partitions, and members that come and go."""
+"""The web UI's picture on a real cluster: timers, writes, partitions, and members that come and go."""
 
 import contextlib
 import re
@@ -35,7 +35,7 @@ def browser():
 
 @contextlib.contextmanager
 def opened(cluster, browser, **options):
-    """The page, once all members are up and connected."""
+    """The web UI, once all members are up and connected."""
     options = {"viewport": {"width": 1300, "height": 800}, "reduced_motion": "reduce"} | options
     with contextlib.closing(browser.new_page(**options)) as page:
         page.set_default_timeout(PATIENCE_MS)
@@ -260,7 +260,7 @@ def test_votes_and_writes_of_a_scenario_are_gone_when_the_next_is_chosen(page):
     put(page, "earlier")
     first = leader(page)
     page.locator(f"[data-member={first}] [data-command=kill]").click()
-    # Votes fade after a few seconds, so the page is asked as soon as it shows them.
+    # Votes fade after a few seconds, so the web UI is asked as soon as it shows them.
     before, left = page.evaluate(LEFT_AFTER_CHOOSING, first)
     assert "put earlier" in before
     assert left == []
@@ -311,7 +311,7 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
         miniraft(cluster.directory, "kill", name)
         result = wait_for_text(page, "#introduction .result", "won the election")
-        # After two split votes, the winner does wait for its timer. The page must say what happened.
+        # After two split votes, the winner does wait for its timer. The web UI must say what happened.
         leaders = [record for record in hello_of(cluster.url)["records"] if record.get("role") == "leader"]
         why = max(leaders, key=lambda record: (record["term"], record["time"]))["why"]
         told = {"disconnected": "sees its connection close", "timeout": "timer runs out"}[why]

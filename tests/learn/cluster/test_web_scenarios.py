@@ -1,4 +1,4 @@
-"""Every scenario of the page, unattended, on real processes. One cluster grows and shrinks for them."""
+"""Every scenario of the web UI, unattended, on real processes. One cluster grows and shrinks for them."""
 
 import re
 
@@ -13,7 +13,7 @@ from tests.support.scenarios import run_scenario, titles
 pytestmark = pytest.mark.programs
 
 AGREE = r"all logs end with entry \d+ of term \d+"
-# In the order that needs the fewest changes of size, with what the page has to observe on the way.
+# In the order that needs the fewest changes of size, with what the web UI has to observe on the way.
 SCENARIOS = {
     "Grow from one to three": [
         "2 members, quorum 2, can lose 0",

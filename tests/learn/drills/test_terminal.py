@@ -1,4 +1,4 @@
-"""The functions of a drill's terminal, on a folder in which nothing runs."""
+"""The functions of a drill's terminal, on a directory in which nothing runs."""
 
 import os
 import shlex
@@ -10,7 +10,7 @@ from miniraft.learn.lab.drills.site import NODE_DIRECTORIES, Site
 from miniraft.learn.lab.drills.terminal.command import ENDPOINT_VARIABLE, FUNCTIONS_FILE, install
 from tests.support.requirements import require_program
 
-# What is typed, and what it prints. ROOT is the drill's folder.
+# What is typed, and what it prints. ROOT is the drill's directory.
 SESSION = (
     (f"sudo -E echo {' '.join(NODE_DIRECTORIES)}", " ".join(f"ROOT/cp1{path}" for path in NODE_DIRECTORIES)),
     (

@@ -9,13 +9,13 @@ START_MS = 1_800_000_000_000.0
 
 
 class Tab:
-    """A fake of the page's JavaScript side. `frames_ms` are the times between its frames, repeated."""
+    """A fake of the web UI's JavaScript side. `frames_ms` are the times between its frames, repeated."""
 
     def __init__(self, *, seed=1, members=3, link="", frames_ms=(50,)):
         self.clock_ms = START_MS
         self.records, self.answers, self.notices, self.actions, self.printed = [], {}, [], [], ""
         self.writer, self.time = {}, {}
-        self.while_waiting = []  # actions of the page while etcdctl runs, one in each frame
+        self.while_waiting = []  # actions of the web UI while etcdctl runs, one in each frame
         self._frames_ms = itertools.cycle(frames_ms)
         self._numbers = itertools.count(1)
         self.page = Page(self._receive, self.clock_ms, START_MS, seed, link)

@@ -17,7 +17,7 @@ def test_the_extra_is_the_pyodide_that_the_builder_expects():
 
 
 def test_nothing_is_built_when_the_port_is_taken(tmp_path, capsys):
-    """The process that uses the port may be serving the folder."""
+    """The process that uses the port may be serving the directory."""
     with ThreadingHTTPServer(("127.0.0.1", 0), command.Files) as other:
         assert command.main(["--output", str(tmp_path), "--port", "0", str(other.server_port)]) == 1
     output = capsys.readouterr().err

@@ -61,14 +61,14 @@ def browser():
 
 @pytest.fixture(scope="module")
 def page(url, browser):
-    """The page, with a leader. Teardown fails after console output or a request to another host."""
+    """The web UI, with a leader. Teardown fails after console output or a request to another host."""
     page = browser.new_page(viewport={"width": 1440, "height": 900})
     page.set_default_timeout(TIMEOUT_MS)
     output, requested = [], []
     page.on("console", lambda message: output.append(message.text))
     page.on("pageerror", lambda error: output.append(str(error)))
     page.on("request", lambda request: requested.append(request.url))
-    # Fail one download, as a network change does: the page has to retry.
+    # Fail one download, as a network change does: the web UI has to retry.
     page.route("**/code.zip", lambda route: route.abort(), times=1)
     page.add_init_script(NOTE_RED_HEADLINES)
     page.goto(url)

@@ -63,7 +63,7 @@ def random_run(seed, requests=40):
 
 
 def story(tab):
-    """All that the page knows, but for the pulses and messages, which are left out while seeking."""
+    """All that the web UI knows, but for the pulses and messages, which are left out while seeking."""
     return (
         [record for record in tab.records if record["kind"] not in ("pulse", "message")],
         tab.printed,

@@ -89,9 +89,9 @@ class _Forbidding(Action):
         return () if self._is_cut_off else ("revocation", "start") if self.away else ("revocation",)
 
     @property
-    def fault_of_etcd(self):
-        faults = {"cut off": Partition.fault_of_etcd, "copied": RollBack.fault_of_etcd}
-        return faults.get(self.state) if self.away else None
+    def why_etcd_fails(self):
+        reasons = {"cut off": Partition.why_etcd_fails, "copied": RollBack.why_etcd_fails}
+        return reasons.get(self.state) if self.away else None
 
     def _meanwhile(self):
         if self.away and self.state == "copied":

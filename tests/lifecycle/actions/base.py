@@ -12,7 +12,7 @@ import grpc
 
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from tests.lifecycle.cluster import Fault
+from tests.lifecycle.cluster import Violation
 from tests.support.patience import PATIENCE_SECONDS
 
 _WRITES_AROUND_A_STEP = 20
@@ -56,7 +56,7 @@ class Action:
     """
 
     steps = ()
-    fault_of_etcd = None  # why etcd 3.5.30 would fail in this action, which is therefore skipped on it
+    why_etcd_fails = None  # why etcd 3.5.30 would fail in this action, which is therefore skipped on it
     needs_etcd = False
 
 
@@ -135,7 +135,7 @@ class Operator:
         """Returns the output of a command that must succeed."""
         process = self.cluster.etcdutl(*arguments)
         if code := process.wait():
-            raise Fault(f"etcdutl exited with status {code}: {process.output()[-1500:]}")
+            raise Violation(f"etcdutl exited with status {code}: {process.output()[-1500:]}")
         return process.output()
 
     def kill_etcdutl(self, step, arguments, has_begun):

@@ -1,4 +1,4 @@
-"""What members with --self-heal mend by themselves. The operator waits, or does what their log says."""
+"""What members with --self-heal repair by themselves. The operator waits, or does what their log says."""
 
 from dataclasses import dataclass
 
@@ -23,7 +23,7 @@ def _members(operator, but):
     return operator.any_voter(but).call(rpcs.MEMBER_LIST, request).members
 
 
-def _is_unwanted_by_some(operator, member):
+def _is_undesired_by_some(operator, member):
     return any(member.peer_url not in " ".join(other.flags) for other in operator.cluster.members.values())
 
 
@@ -37,7 +37,7 @@ def _wait_for_new_voter(operator, member):
         listed = _members(operator, member)
         is_listed = any(member.peer_url in entry.peerURLs for entry in listed)
         # If the leader's flags lack the member, and that leader has not removed it itself
-        if not is_listed and _is_unwanted_by_some(operator, member) and _asks_to_be_added(member):
+        if not is_listed and _is_undesired_by_some(operator, member) and _asks_to_be_added(member):
             request = pb.MemberAddRequest(peerURLs=[member.peer_url])
             operator.any_voter(member).call(rpcs.MEMBER_ADD, request)
         return any(
@@ -101,7 +101,7 @@ class RemoveDesired(_Healed):
     steps = ("removal", "healing")
 
     def __str__(self):
-        return f"remove {self.name}, which is wanted, let it join anew"
+        return f"remove {self.name}, which is desired, let it join anew"
 
     def run(self, operator):
         member = operator.cluster.members[self.name]

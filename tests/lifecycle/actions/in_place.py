@@ -1,4 +1,4 @@
-"""The way to the real etcd and back: a takeover that fails, more writes to etcd, and one that succeeds."""
+"""To the real etcd and back: an in-place migration that fails, more writes, and one that succeeds."""
 
 import shutil
 import signal
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tests.lifecycle.actions.base import Action
 from tests.lifecycle.actions.recovery import Backup, begin_anew, restore, take_snapshot
-from tests.lifecycle.cluster import Fault, planted
+from tests.lifecycle.cluster import Violation, planted
 
 _QUOTA, _RENAME, _KILL = _FAILURES = (
     "is refused for its quota",
@@ -22,7 +22,7 @@ class MigrateInPlace(Action):
     number: signal.Signals
     order: list
     steps = ("start",)
-    fault_of_etcd = "it is what is taken over"
+    why_etcd_fails = "it is the source of the migration"
     needs_etcd = True
 
     @staticmethod
@@ -37,8 +37,8 @@ class MigrateInPlace(Action):
 
     def __str__(self):
         return (
-            f"move to etcd; a takeover on {self.name} {self.failure}, go back to etcd; send "
-            f"{self.number.name} to all, take over {', '.join(self.order)}"
+            f"move to etcd; a migration on {self.name} {self.failure}, go back to etcd; send "
+            f"{self.number.name} to all, migrate {', '.join(self.order)}"
         )
 
     def run(self, operator):
@@ -72,7 +72,9 @@ class MigrateInPlace(Action):
         process.wait()
         member.check_exit(expected=(expected,))
         if self.failure != _KILL and "Nothing was changed" not in process.output():
-            raise Fault(f"{member.name} does not say that nothing was changed: {process.output()[-1500:]}")
+            raise Violation(
+                f"{member.name} does not say that nothing was changed: {process.output()[-1500:]}"
+            )
         in_the_way.unlink(missing_ok=True)
         member.start()
 

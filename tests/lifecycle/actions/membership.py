@@ -216,7 +216,7 @@ def _update(operator, member, url):
 class MovePeerUrl(Action):
     name: str
     when: str  # the cluster is told: "before its stop", "before its start" or "after its start"
-    fault_of_etcd: str | None = None
+    why_etcd_fails: str | None = None
     steps = ("update", "start")
 
     @staticmethod
@@ -229,8 +229,8 @@ class MovePeerUrl(Action):
         times = ["before its stop"]
         if shape.can_spare(name):
             times += ["before its start", "after its start"]
-        fault = "it lists an updated learner as a voter (etcd issue 21694)" if name == shape.learner else None
-        return cls(name, random.choice(times), fault)
+        bug = "it lists an updated learner as a voter (etcd issue 21694)" if name == shape.learner else None
+        return cls(name, random.choice(times), bug)
 
     def __str__(self):
         return f"move {self.name} to a new peer URL, update the member list {self.when}"
@@ -254,7 +254,7 @@ class MoveAll(Action):
     """The members find each other through --initial-cluster."""
 
     steps = ("update", "start")
-    fault_of_etcd = "its members would not find each other"
+    why_etcd_fails = "its members would not find each other"
 
     @staticmethod
     def weight(shape):

@@ -13,13 +13,13 @@ from tests.lifecycle.actions.base import Action
 from tests.lifecycle.actions.membership import add, remove
 from tests.lifecycle.actions.recovery import restore
 from tests.lifecycle.actions.rollbacks import put_back_copy, take_copy
-from tests.lifecycle.cluster import Fault, initial_cluster
+from tests.lifecycle.cluster import Violation, initial_cluster
 
 _REPLACE = re.compile(r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --peer-urls=([^']+)'")
 
 
 class _Mistake(Action):
-    fault_of_etcd = "it does not tell one data directory from another"
+    why_etcd_fails = "it does not tell one data directory from another"
 
     @staticmethod
     def weight(shape):
@@ -31,13 +31,13 @@ def _replace(operator, member, log=None):
     if log is not None:
         printed = _REPLACE.search(log)
         if not printed or printed.groups() != (f"{member.id:x}", member.name, member.peer_url):
-            raise Fault(f"{member.name} ({member.id:x}) does not say how to replace it: {log[-1500:]}")
+            raise Violation(f"{member.name} ({member.id:x}) does not say how to replace it: {log[-1500:]}")
     remove(operator, member)
     add(operator, member, member.is_learner)
 
 
 def _exchange(member, directory):
-    """Puts another folder in the place of the member's data directory."""
+    """Puts another directory in the place of the member's data directory."""
     member.wipe()
     directory.rename(member.data)
 
@@ -63,7 +63,7 @@ class Wipe(_Mistake):
         must_stop = not listed or any(other.peer_url in listed for other in cluster.running())
         if listed:
             log = operator.start_wrongly(member, must_stop=must_stop)
-        else:  # a member that founded the cluster alone serves clients until the others have called it
+        else:  # a member that bootstrapped the cluster alone serves clients until the others have called it
             with operator.traffic.avoiding(member):
                 log = operator.start_wrongly(member, must_stop=True)
         _replace(operator, member, log if must_stop else None)
@@ -81,7 +81,7 @@ class StartStaleDirectory(_Mistake):
 
     def __str__(self):
         remedy = "let it catch up" if self.is_current_lost else "let it catch up, put back the other one"
-        return f"start {self.name} on an old copy of its directory, {remedy}"
+        return f"start {self.name} on a stale copy of its directory, {remedy}"
 
     def run(self, operator):
         cluster, member = operator.cluster, operator.cluster.members[self.name]
@@ -99,7 +99,7 @@ class StartStaleDirectory(_Mistake):
         )
         if self.is_current_lost:
             shutil.rmtree(current)
-        else:  # which is an old copy by now
+        else:  # which is stale by now
             cluster.stop([member], signal.SIGTERM)
             _exchange(member, current)
             operator.start(member)

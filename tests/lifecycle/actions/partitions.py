@@ -9,7 +9,7 @@ import grpc
 from miniraft.client import rpcs
 from miniraft.pb import observer_pb2
 from tests.lifecycle.actions.base import Action
-from tests.lifecycle.cluster import Fault
+from tests.lifecycle.cluster import Violation
 
 _CUT = rpcs.Rpc("/miniraft.observer.Observer/Cut", lambda: observer_pb2.CutResponse, needs_leader=False)
 
@@ -38,7 +38,7 @@ class Partition(Action):
     has_leader: bool
     missed_writes: int
     is_restarted: bool
-    fault_of_etcd = "it cannot cut its links"
+    why_etcd_fails = "it cannot cut its links"
 
     @staticmethod
     def weight(shape):
@@ -74,6 +74,6 @@ class Partition(Action):
                 operator.write(20)
             with contextlib.suppress(grpc.RpcError):
                 if (revision := read.result()) < acknowledged:
-                    raise Fault(
+                    raise Violation(
                         f"{first.name} read revision {revision} after {acknowledged} was acknowledged"
                     )

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.lifecycle.actions.base import Action
-from tests.lifecycle.cluster import Fault, initial_cluster
+from tests.lifecycle.cluster import Violation, initial_cluster
 from tests.lifecycle.model import Copy
 
 _BUMP = ("--bump-revision=1000000", "--mark-compacted")
@@ -133,7 +133,7 @@ class Restore(Action):
             if self.last == "forgotten" and not operator.cluster.programs.is_etcd:
                 log = operator.start_wrongly(member, must_stop=True)
                 if "snapshot restore" not in log:
-                    raise Fault(f"{member.name} does not advise a restore: {log[-1500:]}")
+                    raise Violation(f"{member.name} does not advise a restore: {log[-1500:]}")
             restore(operator, backup, member, _BUMP * self.is_bumped)
             operator.start(member)
         for member in members:

@@ -55,7 +55,7 @@ class RollBack(Action):
     names: list  # in the order of their copies
     order: list  # of their starts
     steps = ("start",)
-    fault_of_etcd = "it does not tell one data directory from another"
+    why_etcd_fails = "it does not tell one data directory from another"
 
     @staticmethod
     def weight(shape):
