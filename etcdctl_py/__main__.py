@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def main(run: Callable[[list[str], Console], int] = run, words: list[str] | None = None) -> NoReturn:
-    """Runs the command line of this process, by etcdctl-py or another program, and exits."""
+    """Runs etcdctl-py, or the program given as `run`, on `words` or this process's arguments, and exits."""
     run_process(run, words)
 
 

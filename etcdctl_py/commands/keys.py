@@ -85,7 +85,10 @@ def range_request(arguments: list[str], flags: dict[str, Any], *, listing: bool 
 
 
 def _sorting(order: str, target: str, flags: dict[str, Any]) -> dict[str, Any]:
-    """Returns the sort fields of a range request. The default order is ascending; by key, that needs none."""
+    """Returns the sort fields of a range request for --order and --sort-by.
+
+    The default order is ascending. If the order is not given and the target is the key, no field is set.
+    """
     if order not in {"", *_ORDERS}:
         raise CommandError(f"bad sort order {flags['order']}", ExitCode.BAD_FEATURE)
     if target not in {"", *_TARGETS}:
@@ -145,7 +148,7 @@ def _show_values(output: Output, answer: pb.RangeResponse) -> None:
 
 
 def show_range_fields(output: Output, answer: pb.RangeResponse) -> None:
-    """Writes header, pairs, more and count."""
+    """Writes a range response for `-w fields`: its header, its key-value pairs, `More` and `Count`."""
     output.header_fields(answer)
     for pair in answer.kvs:
         output.pair_fields(pair)
@@ -225,14 +228,14 @@ def _put_with_ttl(call: Invocation, request: pb.PutRequest) -> pb.PutResponse:
 
 
 def show_done(output: Output, answer: pb.PutResponse) -> None:
-    """Writes `OK` and the previous pair."""
+    """Writes `OK` for a put, and the previous key and value if the response has them."""
     output.line("OK")
     if answer.HasField("prev_kv"):
         output.pair(answer.prev_kv)
 
 
 def show_put_fields(output: Output, answer: pb.PutResponse) -> None:
-    """Writes header and previous pair."""
+    """Writes a put response for `-w fields`: its header, and the previous key-value pair if any."""
     output.header_fields(answer)
     if answer.HasField("prev_kv"):
         output.pair_fields(answer.prev_kv, "Prev")
@@ -275,7 +278,7 @@ def show_deleted(output: Output, answer: pb.DeleteRangeResponse) -> None:
 
 
 def show_delete_fields(output: Output, answer: pb.DeleteRangeResponse) -> None:
-    """Writes header, number and deleted pairs."""
+    """Writes a delete response for `-w fields`: its header, the number of deleted keys, and their pairs."""
     output.header_fields(answer)
     output.field("Deleted", answer.deleted)
     for pair in answer.prev_kvs:

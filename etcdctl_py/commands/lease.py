@@ -180,7 +180,7 @@ def _show_lease_fields(output: Output, answer: Any) -> None:
 
 
 def _json(output: Output, answer: Any, **own: Any) -> None:
-    """Writes the JSON of etcd's client library, which puts the header's fields next to the others."""
+    """Writes one JSON object with the fields of the response's header and `own`, as etcd's client does."""
     output.json({**plain(answer.header), **own})
 
 

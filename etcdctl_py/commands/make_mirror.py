@@ -51,7 +51,7 @@ class Mirror:
         return self._target_prefix + key.removeprefix(self._prefix)
 
     def copy_all(self) -> int:
-        """Copies the current state; returns its revision."""
+        """Copies all keys with the prefix to the other cluster; returns the revision that it has read."""
         request = pb.RangeRequest(key=self._keys.start, range_end=self._keys.end, limit=_PAGE)
         while True:
             answer = self._send(self._call.cluster, rpcs.RANGE, request)

@@ -46,7 +46,7 @@ _COLUMNS = ("ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner")
 
 
 def _row(member: pb.Member) -> tuple[str, ...]:
-    """Returns a member's cells. A member that has never started has no name."""
+    """Returns a member's row in `member list`. A member without a name is shown as unstarted."""
     return (
         f"{member.ID:x}",
         "started" if member.name else "unstarted",

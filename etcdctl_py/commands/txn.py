@@ -73,7 +73,7 @@ def _show(output: Output, answer: pb.TxnResponse) -> None:
 
 
 def _show_fields(output: Output, answer: pb.TxnResponse) -> None:
-    """Writes header, branch and all fields of each response."""
+    """Writes a transaction's response for `-w fields`: its header, `Succeeded`, and each inner response."""
     output.header_fields(answer)
     output.field("Succeeded", answer.succeeded)
     for operation in answer.responses:

@@ -123,7 +123,10 @@ def change_password(call: Invocation) -> None:
 
 
 def _new_password(call: Invocation, name: str) -> str:
-    """Prompts twice. With --interactive=false, reads the first word of a line of standard input."""
+    """Asks twice for a user's new password, and returns it.
+
+    With --interactive=false, it returns the first word of a line of standard input instead.
+    """
     if not call.flags["interactive"]:
         words = to_text(call.console.read_line()).split()
         return words[0] if words else ""

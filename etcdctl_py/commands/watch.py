@@ -202,7 +202,10 @@ def _show_fields(output: Output, response: pb.WatchResponse) -> None:
 
 
 def _show_json(output: Output, response: pb.WatchResponse) -> None:
-    """Writes the JSON of etcd's client library, with zero values; a refused watch has null for its events."""
+    """Writes a watch response as JSON, in the form of etcd's client library.
+
+    Zero values are included, and a refused watch has null for its events.
+    """
     header = plain(response.header)
     output.json(
         {
@@ -216,7 +219,7 @@ def _show_json(output: Output, response: pb.WatchResponse) -> None:
 
 
 def _show_protobuf(output: Output, response: pb.WatchResponse) -> None:
-    """Writes only the fields that etcd's client library keeps."""
+    """Writes a watch response as protobuf, without the fields that etcd's client library drops."""
     kept = pb.WatchResponse()
     kept.CopyFrom(response)
     for name in ("watch_id", "cancel_reason", "fragment"):

@@ -44,12 +44,12 @@ _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 
 
 class Cluster:
-    """A client, with the endpoints as the user wrote them."""
+    """A command's connection to the cluster: sends requests, and turns failures into CommandError."""
 
     def __init__(
         self, client: Client, urls: dict[str, str], options: Options, *, in_this_thread: bool = False
     ) -> None:
-        """`urls` maps each endpoint as the user wrote it to its URL.
+        """Wraps a client. `urls` maps each endpoint as the user wrote it to its URL.
 
         `in_this_thread`: the members run in this thread too, so that there is no network to diagnose.
         """
@@ -101,7 +101,10 @@ class Cluster:
 
     @contextmanager
     def requesting(self, *, limited: bool = True) -> Iterator[Client]:
-        """Yields a client with the timeout and the errors of `send`."""
+        """Yields a client for several requests, whose errors become CommandError as in `send`.
+
+        `limited` applies --command-timeout to each request.
+        """
         timeout_seconds = self._options["command-timeout"] if limited else math.inf
         if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
             advice = Advice(
@@ -164,7 +167,7 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
 
 
 def _transport(options: Options) -> SocketGrpc:
-    """Returns the transport. It pings as the flags say if they were given, otherwise as the client does."""
+    """Creates the gRPC transport, with the TLS flags, the connect timeout and any --keepalive-* flags."""
     interval_ms, timeout_ms = SETTINGS.ping_interval_ms, SETTINGS.ping_timeout_ms
     if "keepalive-time" in options.given:
         seconds = options["keepalive-time"]

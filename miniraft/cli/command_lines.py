@@ -33,7 +33,10 @@ _CONNECTION = (
 
 
 def shell_word(text: str) -> str:
-    """Quotes a word. Unlike shlex, it knows that zsh expands `=name`, and writes no control characters."""
+    """Quotes a word for the shell, if it needs quoting.
+
+    Unlike shlex, it quotes `=name`, which zsh expands, and escapes control characters.
+    """
     if IS_WINDOWS:
         return windows_word(text)
     if re.fullmatch(r"[\w@%+:,./-][\w@%+=:,./-]*", text, re.ASCII):
@@ -50,7 +53,7 @@ def shell_line(words: Sequence[str]) -> str:
 
 
 def settings(options: Options) -> dict[str, str]:
-    """Returns the options that say which cluster this is and who asks, without a password or token."""
+    """Returns the connection options (endpoints, TLS, user) as text by name, without password or token."""
     found = {}
     for name in _CONNECTION:
         value = options[name] if name in options.given or name == "endpoints" else ""
@@ -68,10 +71,11 @@ def settings(options: Options) -> dict[str, str]:
 
 
 def command_line(console: Console, options: Options, words: Iterable[str], *, is_whole: bool = False) -> str:
-    """Returns a command of etcdctl-py or miniraft, with those settings of `options` that this shell lacks.
+    """Returns a shell command line that runs `words` with etcdctl-py or miniraft on the same cluster.
 
-    `is_whole` has them all, for another shell. What came from a variable is set as one, because the flag
-    would conflict with it. A command with a user prompts for the password, unless a variable has it.
+    It includes the connection options that this shell does not export; with `is_whole` all of them, for
+    another shell. An option that came from a variable is written as a variable, because a flag would
+    conflict with it. No password is included: the command prompts for it, unless a variable has it.
     """
     lacking = {}
     for name, value in settings(options).items():
@@ -109,14 +113,17 @@ def note_on_variables(console: Console, options: Options) -> list[str]:
 
 
 def spelled(words: Sequence[str]) -> tuple[str, Sequence[str], Sequence[str]]:
-    """Returns the program for a command, and its words before and after the flags of the connection."""
+    """Returns the program that has a command, and the words before and after the connection flags.
+
+    For example, `doctor` belongs to miniraft and precedes the flags; `get` to etcdctl-py and follows them.
+    """
     if words and words[0] in TOOLS:
         return "miniraft", words[:1], words[1:]
     return "etcdctl-py", (), words
 
 
 def _start(console: Console, program: str) -> list[str]:
-    """Returns how to start a program that may not be on the PATH."""
+    """Returns the words that start a program: its name if it is on the PATH, else a path or `python -m`."""
     if not console.uses_process_streams or shutil.which(program):
         return [program]
     script = Path(sys.argv[0]).absolute()

@@ -31,7 +31,7 @@ def to_text(value: bytes) -> str:
 
 
 def _for_system(value: bytes) -> str:
-    """Returns the text that another program receives as these bytes. Windows passes only text."""
+    """Converts bytes to a str that passes them on to a child process. On Windows, invalid UTF-8 is lost."""
     return value.decode("utf-8", "replace") if IS_WINDOWS else os.fsdecode(value)
 
 
@@ -93,7 +93,7 @@ class Console:
 
     @contextmanager
     def notice_when_slow(self, text: str) -> Iterator[None]:
-        """Shows a text on a terminal if the body takes longer than a second, until it ends."""
+        """Shows `text` on a terminal once the `with` block has run for a second, and erases it at the end."""
         if not (self.uses_process_streams and self.stderr.isatty()):
             yield
             return

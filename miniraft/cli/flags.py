@@ -57,7 +57,7 @@ DURATION = FlagType(parse_duration, lambda seconds: format_duration(round(second
 
 
 class Flag(NamedTuple):
-    """A flag."""
+    """The declaration of a command-line flag: its names, type, default value and help text."""
 
     long: str
     kind: FlagType

@@ -154,7 +154,7 @@ def _dispatch(root: Group, kind: type[Call], arguments: list[str], console: Cons
 
 
 def run_process(run: Callable[[list[str], Console], int], words: list[str] | None = None) -> NoReturn:
-    """Runs the command line of this process, by etcdctl-py or another program, and exits."""
+    """Calls `run` with this process's arguments (or `words`) and streams, and exits with its exit code."""
     gc.set_threshold(100_000)  # imported modules stay in memory: collecting garbage among them is a waste
     arguments = sys.argv[1:] if words is None else words
     if not IS_WINDOWS:  # which passes text

@@ -13,7 +13,10 @@ if TYPE_CHECKING:
 
 
 def sign_of_life(client_urls: Sequence[str], peer_urls: Sequence[str], timeout_seconds: float) -> str:
-    """Returns where a member answers, or "". Without quorum, etcd may answer only at its peer URL."""
+    """Probes a member's URLs, and returns "a server answers at URL" for the first that answers, or "".
+
+    Peer URLs are tried too, because without quorum etcd may answer only there.
+    """
     for urls, path in ((client_urls, "/version"), (peer_urls, "/members")):
         for url in urls:
             if _answers(url, path, timeout_seconds):

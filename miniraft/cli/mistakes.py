@@ -135,7 +135,7 @@ _FORMER_FLAGS = {
 
 
 def former_commands(path: str, words: Iterable[str]) -> list[str]:
-    """Returns advice for the first of the words that was a command of the group `path`, if there is one."""
+    """Returns advice for the first word that an earlier etcdctl had as a sub-command of `path`, if any."""
     former = _FORMER_COMMANDS.get(path, {})
     return [f"'{word}' {former[word]}" for word in words if word in former][:1]
 

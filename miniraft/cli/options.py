@@ -68,7 +68,10 @@ class Options:
         given: frozenset[str] = frozenset(),
         from_variables: frozenset[str] = frozenset(),
     ) -> None:
-        """`given` has the names of all options that were set, `from_variables` of those set by variables."""
+        """Stores the options' values, and where they came from.
+
+        `given` has the names of all options that were set, `from_variables` of those set by variables.
+        """
         self._values = values
         self.given = given
         self.from_variables = from_variables
@@ -87,7 +90,10 @@ class Options:
 
     @property
     def server_name(self) -> str:
-        """The name that servers must prove if not that of their endpoint, because the DNS is not trusted."""
+        """The name that servers' certificates must have; empty if that is the host of their endpoint.
+
+        With secure SRV discovery it is the domain, because the hosts that DNS returns are not trusted.
+        """
         return (
             self["discovery-srv"].rstrip(".")
             if self["discovery-srv"] and not self["insecure-discovery"]
@@ -96,15 +102,18 @@ class Options:
 
     @property
     def start_timeout_seconds(self) -> float:
-        """The time to begin a command that has no timeout, such as a watch: any --command-timeout works."""
+        """How long a command without a timeout, such as a watch, may take to start.
+
+        It is --command-timeout, or the default if that is too short for any request.
+        """
         given: float = self["command-timeout"]
         return given if given >= _SHORTEST_TIMEOUT_SECONDS else _COMMAND_TIMEOUT_SECONDS
 
     @property
     def connect_timeout_seconds(self) -> float:
-        """The time to connect to an endpoint.
+        """How long connecting to an endpoint may take: --dial-timeout, unless that is too short to connect.
 
-        etcdctl applies --dial-timeout only to logging in, so values in which nobody connects work there.
+        Then it is `start_timeout_seconds`. Such values work in etcdctl, which applies them only to a login.
         """
         given: float = self["dial-timeout"]
         return min(given if given >= _SHORTEST_TIMEOUT_SECONDS else self.start_timeout_seconds, DAY_SECONDS)

@@ -29,7 +29,7 @@ class Output:
     """Standard output in the chosen format, and the lines that several commands share."""
 
     def __init__(self, console: Console, form: str, *, hexadecimal: bool) -> None:
-        """Raises CommandError (exit 4) for a format that does not exist."""
+        """Sets up output in the format `form`. Raises CommandError (exit 4) if there is no such format."""
         if form not in FORMATS:
             raise CommandError(
                 "unsupported output format",
@@ -99,7 +99,7 @@ class Output:
             self.raw_line(part)
 
     def raw_line(self, part: bytes) -> None:
-        """Writes a key or a value unchanged, or as --hex says."""
+        """Writes a key or a value on its own line: unchanged, or with --hex as hexadecimal escapes."""
         shown = b"".join(b"\\x%02x" % byte for byte in part) if self.hexadecimal else part
         self.console.write(shown + b"\n")
 
@@ -146,7 +146,7 @@ def unsupported(_output: Output, _answer: Any) -> None:
 
 
 def plain(message: Message) -> dict[str, Any]:
-    """Returns a message in the form of Go's JSON encoder: without zero values, in the order of the fields."""
+    """Converts a message to a dict as Go's JSON encoder would: in field order, without zero values."""
     fields = {field.name: _plain_value(value) for field, value in message.ListFields()}
     return {"Response": fields} if message.DESCRIPTOR.name == "ResponseOp" else fields
 

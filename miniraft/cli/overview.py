@@ -10,7 +10,7 @@ CLIENT = "miniraft.cli.invocation"  # its commands need only a connection, so th
 
 
 class Command(NamedTuple):
-    """`module` has a function `main`, which takes the words after the command."""
+    """A sub-command of `miniraft`. The function `main` in `module` runs it, given the remaining words."""
 
     name: str
     module: str

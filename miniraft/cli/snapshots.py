@@ -47,7 +47,10 @@ _HASH_BYTES = 32
 
 @contextmanager
 def downloaded(call: Invocation, member: Cluster, partial: Path) -> Iterator[None]:
-    """Saves a member's snapshot in a synced file, which is removed unless the body renames it."""
+    """Downloads a member's snapshot to the file `partial` and syncs it, before the `with` block runs.
+
+    The file is deleted afterwards, unless the block has renamed it.
+    """
     try:
         file = _create(partial)
     except OSError as error:

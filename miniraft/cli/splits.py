@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Standpoint(NamedTuple):
-    """What the member at a URL says about its cluster."""
+    """One member's view of its cluster: the status and the member list that it returned at `url`."""
 
     url: str
     status: pb.StatusResponse
@@ -28,7 +28,7 @@ class Standpoint(NamedTuple):
 
 
 def sides_of(standpoints: Iterable[Standpoint]) -> list[list[Standpoint]]:
-    """Groups the members that have a leader. There is one group, unless the cluster has split."""
+    """Groups the members that have a leader by their side of a split brain. Normally there is one group."""
     sides: list[list[Standpoint]] = []
     for standpoint in standpoints:
         if standpoint.status.leader:

@@ -56,7 +56,7 @@ class AnyClient(Handle[Mode]):
         transport: Transport | Literal["grpcio"] | None = None,
         runtime: Runtime | None = None,
     ) -> None:
-        """Takes the members' addresses, as a list or separated by commas. Connects on the first request.
+        """Creates a client for `endpoints`, a list or a comma-separated text. Connects on first use.
 
         Addresses are like `10.0.0.1:2379` or `https://etcd-0:2379`. List all members: the client uses one
         until it fails, then the next. `timeout` is in seconds, for all attempts of a request together.
@@ -304,14 +304,14 @@ class AnyClient(Handle[Mode]):
     # For operators -----------------------------------------------------------------------------
     @property
     def leases(self) -> Leases[Mode]:
-        """Leases by id."""
+        """Methods that grant, renew, revoke and list leases by id. See `Leases`."""
         from miniraft.client.leases.lease import Leases
 
         return Leases(self._connection)
 
     @property
     def cluster(self) -> Cluster[Mode]:
-        """The members."""
+        """Methods that list, add, change and remove members. See `Cluster`."""
         from miniraft.client.administration import Cluster
 
         return Cluster(self._connection)
@@ -325,7 +325,7 @@ class AnyClient(Handle[Mode]):
 
     @property
     def auth(self) -> Auth[Mode]:
-        """Users and roles."""
+        """Methods that manage users, roles and authentication. See `Auth`."""
         from miniraft.client.administration import Auth
 
         return Auth(self._connection)

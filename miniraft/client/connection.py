@@ -37,7 +37,10 @@ _WARNING_INTERVAL_SECONDS = 60.0  # for each endpoint: while all are down, the c
 
 
 def log(level: Literal["debug", "info", "warning"], message: str, *arguments: object) -> None:
-    """Logs a failure or a recovery, never a value. A program without `logging` is spared the slow import."""
+    """Logs a failure or a recovery. Stored values must never be logged.
+
+    Does nothing unless the program has imported `logging`, which is slow to import.
+    """
     if "logging" in sys.modules:
         getattr(_logger(), level)(message, *arguments, stacklevel=2)
 
@@ -91,7 +94,7 @@ class Connection(NamedTuple):
         return self._replace(deadline=deadline) if deadline < self.deadline else self
 
     def flag(self) -> Flag:
-        """Makes a flag. Waiting for it raises ClosedError when the client is closed."""
+        """Returns a new `Flag` to wait on. The wait raises ClosedError when the client is closed."""
         return Flag(self.runtime, self.closed)
 
     async def sleep(self, seconds: float) -> None:
@@ -182,7 +185,10 @@ class Connection(NamedTuple):
         )
 
     async def recover(self, retry: Retry, failure: RpcFailure, endpoint: str, token: str) -> None:
-        """Logs in or waits, as the next attempt requires. Raises EtcdError if there is no next attempt."""
+        """Prepares the next attempt after a failure: switches endpoint, logs in again or waits, as needed.
+
+        Raises EtcdError if the request is not to be retried.
+        """
         self.check_open()
         was_current = endpoint == self.endpoints.current
         try:
@@ -257,7 +263,10 @@ def _metadata(token: str, needs_leader: bool) -> Metadata:
 
 
 class Responses(Feed[Mode, Item]):
-    """Yields what `read` returns for each response. Retries at another member only before the first one."""
+    """The responses of a streaming RPC, each converted by `read`.
+
+    A failure is retried at another member only until the first response has arrived.
+    """
 
     def __init__(
         self, connection: Connection, rpc: Rpc[Any], request: Message, read: Callable[[Any], Item]

@@ -23,7 +23,10 @@ class ClientSettings(NamedTuple):
 
 
 def read_settings(given: dict[str, Any]) -> ClientSettings:
-    """Completes the `given` arguments, which take precedence. Raises ValueError and DiscoveryError."""
+    """Returns a client's settings from the ETCDCTL_* variables, overridden by the `given` arguments.
+
+    Raises ValueError and DiscoveryError.
+    """
     arguments: dict[str, Any] = {}
     if given.get("ssl_context") is None:
         arguments |= {name: _text(name.upper()) or None for name in ("cacert", "cert", "key")}

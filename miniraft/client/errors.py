@@ -162,7 +162,7 @@ Error = TypeVar("Error", bound=EtcdError)
 
 
 def explain(error: Error, text: str) -> Error:
-    """Sets the text of an error; its `message` stays the server's."""
+    """Sets what `str(error)` shows, and returns the error. Its `message` stays the server's."""
     error.args = (text,)
     return error
 

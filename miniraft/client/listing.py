@@ -39,7 +39,7 @@ class _Pages(Feed[Mode, Item]):
         self._step = 1
 
     def _take(self, page: RangeResult) -> bytes | None:
-        """Adds the items of a page and sets the size of the next. Returns the key at which that begins."""
+        """Queues a page's items, sets the next page's size, and returns the key at which that page begins."""
         raise NotImplementedError
 
     async def _open(self) -> None:

@@ -158,7 +158,10 @@ class Retry:
         return verdict, min(self._delay(), left / 2)
 
     def _are_all_full(self, failure: RpcFailure, endpoint: str) -> bool:
-        """Returns whether every member has been tried since the first that has no space."""
+        """Records a "disk full" failure, and returns whether to give up because no member has space.
+
+        That is so once every endpoint has failed in this way, or one has done so twice.
+        """
         if not failure.message.startswith(errors.OUT_OF_SPACE):
             return False
         is_again = endpoint in self._full
@@ -219,7 +222,10 @@ class HedgedCalls:
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> bytes:
-        """Like `Transport.call`, but `timeout` limits only silence, and an earlier call may answer."""
+        """Sends the request to `endpoint`, and returns the first response to this or an earlier call.
+
+        Raises RpcFailure if the call fails, or if no data arrives for `timeout` seconds.
+        """
         began = self._now()
         give_up_at = began + timeout
         self.endpoint = endpoint
@@ -243,7 +249,10 @@ class HedgedCalls:
             call.close()
 
     async def _poll(self, endpoint: str, timeout: float) -> bytes | None:
-        """Returns a member's response if it comes in time. Raises the RpcFailure of the awaited member."""
+        """Waits up to `timeout` for the response of the call to `endpoint`; returns None if there is none.
+
+        A failed call is dropped. Its RpcFailure is raised only if it is the call to `self.endpoint`.
+        """
         try:
             return await self._calls[endpoint].answer(max(timeout, 0.0))
         except TimeoutError:

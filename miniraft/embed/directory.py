@@ -47,7 +47,10 @@ class EmbedError(Exception):
 
 
 class EmbedSettings(NamedTuple):
-    """What a member runs with. Alone, it has no members and no secret."""
+    """The settings that an embedded member runs with, as stored in settings.json.
+
+    For a member without a cluster, `members` and `fingerprint` are empty.
+    """
 
     name: str
     members: dict[str, str]  # peer URLs, by name
@@ -159,7 +162,10 @@ class MemberDirectory:
         system.rename_durably(self._draft(text, is_synced=True), self.settings_file)
 
     def undo_trial(self) -> bool:
-        """Brings the last good settings back; False if none are on trial. Needs entry.lock."""
+        """Replaces settings on trial by the last ones that worked, or deletes them if there are none.
+
+        Returns False if no settings are on trial. The caller must hold entry.lock.
+        """
         found = self.read_settings()
         if found is None or found.last_good is None:
             return False

@@ -49,7 +49,7 @@ class EmbeddedEtcd(Generic[AnyClient]):
         secret: str | bytes | None = None,
         listen: str | None = None,
     ) -> None:
-        """Takes the directory for the data, which is created if it is missing. Starts nothing yet.
+        """Configures a member with its data in `folder`, which is created if missing. Starts nothing yet.
 
         For a cluster, give all three: `members` has `host:port` for the name of each instance, `name` is this
         one's, and `secret` comes from `new_secret`. Without them the member is alone, and opens no port.
@@ -90,9 +90,9 @@ class EmbeddedEtcd(Generic[AnyClient]):
         return cast("AnyClient", self._client)
 
     def start(self: EmbeddedEtcd[Client]) -> None:
-        """Like entering `with`, for a program without a place for that. The process need not call `stop`.
+        """Starts the member unless it runs, and creates `client`. Does not wait for a majority.
 
-        Starts the member unless it runs, and does not wait for a majority. Raises EmbedError.
+        It is for programs that cannot use `with`. The process need not call `stop`. Raises EmbedError.
         """
         self._enter(Client)
 
@@ -157,10 +157,13 @@ class EmbeddedEtcd(Generic[AnyClient]):
 
 
 class _Use(Endpoints):
-    """The client's endpoint, which also keeps the member running. A fork joins in with its first request."""
+    """The client's endpoint list, which also keeps the member running with a `Supervisor` per process.
+
+    A forked child starts its own supervisor at its first request.
+    """
 
     def __init__(self, directory: MemberDirectory, settings: EmbedSettings) -> None:
-        """Waits until the member has started. Raises EmbedError, OSError."""
+        """Starts the member unless it runs, waits for it, and supervises it. Raises EmbedError, OSError."""
         from miniraft.embed.supervisor import Supervisor  # needs signals that Windows lacks
 
         super().__init__([directory.socket_url])

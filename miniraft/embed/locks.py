@@ -20,7 +20,7 @@ class FileLock:
     """One holder's lock on a file. It never waits. Methods raise OSError."""
 
     def __init__(self, path: Path, descriptor: int | None = None) -> None:
-        """`descriptor` is the open lock file, if a parent process has handed the lock over."""
+        """Creates a lock on `path` without taking it, or adopts the one a parent passed as `descriptor`."""
         self._path = path
         self._descriptor = descriptor
         self._file = None if descriptor is None else os.fstat(descriptor)

@@ -26,7 +26,7 @@ EXAMPLE = '{"a": "10.0.0.1:2380", "b": "10.0.0.2:2380", "c": "10.0.0.3:2380"}'
 
 
 def peer_urls(name: str, members: Mapping[str, str]) -> dict[str, str]:
-    """Returns the members' URLs, the same however they were ordered and spelled. Raises ValueError."""
+    """Validates `members`, and returns their normalised peer URLs, sorted by name. Raises ValueError."""
     if not 0 < len(members) <= MAX_MEMBERS:
         raise ValueError(f"members has {len(members)} entries: give 1 to {MAX_MEMBERS}, such as {EXAMPLE}")
     for member_name in members:
@@ -65,7 +65,7 @@ def _url(name: str, address: str) -> str:
 
 
 def checked_listen(address: str) -> str:
-    """Returns the argument `listen`, the same however it was spelled. Raises ValueError."""
+    """Validates the argument `listen`, and returns it normalised as `IP:port`. Raises ValueError."""
     text = address.lower().removeprefix("https://").removeprefix("http://")
     if (match := _ADDRESS.fullmatch(text)) and 0 < (port := int(match["port"])) <= 65535:
         with contextlib.suppress(ValueError):
@@ -78,7 +78,10 @@ def checked_listen(address: str) -> str:
 
 
 def listening_address(url: str, listen: str) -> tuple[str, int]:
-    """Returns where the member with this peer URL listens. `listen`: the argument, or ""."""
+    """Returns the host and port to listen on: those in `listen` if it is given, else in the peer URL.
+
+    A host name other than localhost becomes 0.0.0.0.
+    """
     if listen:
         return host_and_port(f"https://{listen}")
     host, port = host_and_port(url)

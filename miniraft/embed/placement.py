@@ -106,7 +106,10 @@ class Embedded(SelfHeal):
             self._node, self._is_serving = None, False
 
     async def wait_before_serving(self, node: Node) -> None:
-        """Also waits for a second voter if others are expected: a sole voter's writes have no copy."""
+        """Waits as `SelfHeal` does, and for a second voter if others are expected; then reports the start.
+
+        A sole voter's writes would have no copy.
+        """
         await super().wait_before_serving(node)
         while self._others and len(node.member.raft.config.voters) == 1 and not node.stopped.done():
             await node.next_events(_REPORT_SECONDS)
@@ -114,7 +117,10 @@ class Embedded(SelfHeal):
         self.report(Phase.STARTED, "")
 
     async def _check_start(self, timeout_seconds: float) -> None:
-        """Raises BootstrapError for a mistake that the program should hear of when it enters."""
+        """Asks the other members whether this one may start, and marks it as started if so.
+
+        Raises BootstrapError for a mistake, such as a wrong secret, so that the program's start fails.
+        """
         if self._status.phase == Phase.STARTING:
             own = Own(self._config.name, self._history)
             if reason := refusal(own, await self._ask_all(self._others, timeout_seconds)):

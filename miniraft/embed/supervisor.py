@@ -3,8 +3,8 @@
 Every such process (a user) supervises, so none depends on the one that started it. They share the locks in
 `directory.py` alone.
 
-New settings are on trial until the member has started with them. If it fails, or the process that tries them
-dies, the last good ones come back.
+A user *enters* when it starts `EmbeddedEtcd`. New settings are on *trial* until the member has started with
+them. If it fails, or the process that tries them dies, the last good ones come back.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Supervisor:
         self._thread = threading.Thread(target=self._run, name="etcd supervisor", daemon=True)
 
     def for_fork(self) -> Supervisor:
-        """Returns the supervisor for a fork of this process, which need not enter."""
+        """Returns a new supervisor for a forked child, which can call `supervise` without `enter`."""
         return Supervisor(self._directory, self._settings)
 
     def enter(self) -> None:
@@ -251,7 +251,7 @@ class Supervisor:
         return abs(time.time() - self._directory.status_file.stat().st_mtime) >= delay_seconds
 
     def _is_outdated(self, settings: EmbedSettings) -> bool:
-        """Whether the member runs an earlier release, which no user has any longer."""
+        """Whether the member runs an older release than this process, and no user still has that one."""
         status = self._directory.read_status()
         if status.phase != Phase.STARTED or status.settings_id != settings.id:
             return False

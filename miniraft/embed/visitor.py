@@ -29,7 +29,7 @@ def connect(folder: str | os.PathLike[str]) -> Client:
 
 
 def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: float = 0.0) -> int:
-    """Returns how many members the cluster can lose, if the instance in this directory serves.
+    """Checks that the member in `folder` serves, and returns how many members the cluster can lose.
 
     Raises EmbedError, with the reason, if it does not serve or the number is less than `can_lose`, and that
     is still so after `wait` seconds. Each attempt is a read through a majority, of at most two seconds.
@@ -60,7 +60,7 @@ def _check_once(directory: str | os.PathLike[str], can_lose: int) -> int:
 
 
 def find_running(path: str | os.PathLike[str]) -> MemberDirectory:
-    """Returns a directory in which a member runs, or is being restarted. Raises EmbedError."""
+    """Returns the `MemberDirectory` at `path`. Raises EmbedError unless a member runs or restarts there."""
     if system.IS_WINDOWS:
         raise EmbedError(f"an embedded member {system.NOT_ON_WINDOWS}")
     directory = MemberDirectory(path)

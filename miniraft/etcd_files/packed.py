@@ -96,7 +96,10 @@ def the_input(path: Path, scratch: Path) -> Path:
 
 @contextmanager
 def taken(path: Path) -> Iterator[Path]:
-    """Yields `the_input` of a path, unpacked into a temporary directory that is removed afterwards."""
+    """Yields the data directory or database at `path`, or the only one inside it (see `the_input`).
+
+    An archive is unpacked into a temporary directory, which is removed afterwards.
+    """
     if path.is_fifo():
         raise SnapshotError(f"{path} is a pipe, and a snapshot is not read in order: save it to a file first")
     if is_data_directory(path) or not (path.is_dir() or (path.is_file() and packer_of(path))):

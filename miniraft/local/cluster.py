@@ -71,7 +71,7 @@ class LocalCluster:
         return self._declare(member)
 
     def drop(self, name: str) -> None:
-        """Takes a member that does not run out of the layout. Its data stays. Raises ClusterError."""
+        """Removes a stopped member from the layout, and keeps its data. Raises ClusterError."""
         self._save(self.layout.without(name))
         self._newcomer = "", ""
         del self.processes[name]

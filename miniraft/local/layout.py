@@ -91,7 +91,7 @@ class ClusterLayout(NamedTuple):
         return self.members[0].client_port - 2 * (self.members[0].number - 1)
 
     def places(self) -> list[MemberLayout]:
-        """Returns the members, and those that could be added, by number."""
+        """Returns a name and ports for each possible member number: the member's own, or the defaults."""
         own, base = {member.number: member for member in self.members}, self.base_port
         ports = DEFAULT_CLIENT_PORTS if base is None else range(base, MAX_PORT, 2)[:MAX_NODES]
         return [
@@ -296,7 +296,10 @@ def why_taken(port: int) -> str:
 
 
 def set_data_aside(layout: ClusterLayout, member: MemberLayout, report: Callable[[str], object]) -> None:
-    """Renames a member's data directory, if it has one, and reports the command. Raises ClusterError."""
+    """Renames a member's data directory, if any, to NAME.old or the next free such name.
+
+    `report` gets the equivalent `mv` command. Raises ClusterError.
+    """
     data = layout.data_directory(member)
     if not data.exists():
         return

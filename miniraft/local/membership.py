@@ -322,7 +322,10 @@ class Change:
     async def _ask(
         self, rpc: rpcs.Rpc[Any], request: Message, about: str, is_done: Callable[[], bool]
     ) -> None:
-        """Sends a change until the member list shows it; each of them can be applied only once."""
+        """Sends a membership request about the member `about`, and retries until `is_done` sees its effect.
+
+        Retrying is safe, because each such change can be applied only once. Raises ClusterError.
+        """
         owner = self._owner
         until, why, is_told = owner.now() + PATIENCE_SECONDS, "", False
         while not is_done():

@@ -1,4 +1,7 @@
-"""Partitions a cluster: tells the members at both ends of a link to drop its messages. Does no I/O."""
+"""Partitions a cluster: tells the members at both ends of a link to drop its messages. Does no I/O.
+
+A *link* is the connection between two members. A member's *cuts* are the peers that it is cut off from.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +79,7 @@ class Cutter:
         return told
 
     async def catch_up(self, name: str, links: Links) -> bool:
-        """Tells a member that is back its cuts, if it is behind; returns whether it did.
+        """Sends a member that is back its current cuts, if it has missed them; returns whether it did.
 
         Raises RpcFailure if another attempt may succeed.
         """

@@ -35,7 +35,7 @@ class ProcessState(StrEnum):
         return f"{self} {exit_code}" if self is ProcessState.EXITED else self.value
 
     def is_changed_by(self, command: str) -> bool:
-        """Returns whether one of COMMANDS, given to many processes at once, applies to one in this state."""
+        """Whether a command for many processes at once, such as `pause`, applies to one in this state."""
         if command == "restart":
             return self is not ProcessState.RUNNING
         if command == "pause":

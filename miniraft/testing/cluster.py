@@ -340,7 +340,10 @@ class EtcdCluster:
         self._links = links
 
     async def _tell_cuts(self, cuts: Mapping[str, set[str]]) -> dict[str, RpcFailure]:
-        """Blocks until each member has taken its cuts. Raises ServerError if one does not, or has exited."""
+        """Tells each member which peers it is cut off from, and blocks until all have confirmed.
+
+        Raises ServerError if a member does not confirm, or has exited.
+        """
         from miniraft.pb.observer_pb2 import CutRequest
 
         for name, peers in cuts.items():

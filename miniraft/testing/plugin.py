@@ -27,7 +27,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Finds the program before a test can change the PATH or the working directory."""
+    """Resolves --etcd-program to an absolute path, before a test can change the PATH or the directory."""
     if (program := config.option.etcd_program) is not None:
         if (found := shutil.which(program)) is None:
             raise pytest.UsageError(
@@ -38,7 +38,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    """Names the program, if it is not miniraft."""
+    """Adds a line with the value of --etcd-program to pytest's header, if that option is given."""
     return [f"etcd program: {config.option.etcd_program}"] if config.option.etcd_program else []
 
 

@@ -101,7 +101,10 @@ class _Members:
         self._given = {answer.member_id: url for url, answer in answers.items()}
 
     def sample(self) -> dict[str, Any]:
-        """Counts for one interval; returns the members, and the three tables added up and sorted."""
+        """Has every member count its traffic for one interval, and returns the report.
+
+        It has each member's totals or error, and the three tables, added up over the members and sorted.
+        """
         known, flags = sorted(self._known, key=lambda member: member.name), self._call.flags
         found = in_parallel(self._ask_member, known)
         answers = [answer for answer in found if not isinstance(answer, str)]

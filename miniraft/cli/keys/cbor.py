@@ -22,7 +22,10 @@ _MAX_DEPTH: Final = 200
 
 
 def read(value: bytes) -> Any:
-    """Returns the one item in a value. Raises ValueError, also for forms that Kubernetes never writes."""
+    """Decodes a value that consists of exactly one CBOR item.
+
+    Raises ValueError, also for forms that Kubernetes never writes.
+    """
     stream = BytesIO(value)
     item = _item(stream, _MAX_DEPTH)
     if stream.read(1):

@@ -84,7 +84,10 @@ def namespace_of(key: bytes, root: bytes = ROOT) -> bytes:
 
 
 def resource_of(key: bytes, roots: Iterable[bytes] = (ROOT,)) -> bytes:
-    """Returns what the keys of the same resource begin with; empty for a key outside `roots`."""
+    """Returns the prefix that a key shares with all keys of its resource, such as `/registry/pods/`.
+
+    Empty for a key outside `roots`.
+    """
     for root in roots:
         if key.startswith(root) and (match := _RESOURCE.match(key, len(root))):
             return key[: match.end()]
@@ -127,7 +130,7 @@ def read_object(value: bytes) -> Object | None:
 
 
 def read_json(value: bytes) -> dict[str, Any] | list[Any] | None:
-    """Returns the JSON object or array that a value is, as text or as CBOR, or None."""
+    """Parses a value as JSON text or as CBOR. Returns None unless it is an object or an array."""
     is_cbor = value.startswith(cbor.MAGIC)
     if not is_cbor and value.lstrip()[:1] not in (b"{", b"["):
         return None
@@ -186,7 +189,10 @@ def _time(encoded: bytes) -> Any:
 
 
 def _message(fields: list[tuple[str, int | bytes]], depth: int, *, is_object: bool = False) -> dict[str, Any]:
-    """Leaves out empty texts and messages, which Kubernetes writes for every field that is not set."""
+    """Returns the fields of a protobuf message as a dict by field number, decoding nested messages.
+
+    Empty texts and messages are left out, because Kubernetes writes them for every field that is not set.
+    """
     repeated: dict[str, list[Any]] = {}
     for number, field in fields:
         guessed = field if isinstance(field, int) else _guess(field, depth)
@@ -196,7 +202,11 @@ def _message(fields: list[tuple[str, int | bytes]], depth: int, *, is_object: bo
 
 
 def _collection(items: list[Any], *, only_maps: bool) -> Any:
-    """Names the entries of a map, and messages such as containers, by the text in their first field."""
+    """Returns the items of a repeated field as a dict, keyed by the text in each item's first field.
+
+    That suits map entries and, unless `only_maps`, messages such as containers. Otherwise it returns the
+    list, or its only item.
+    """
     unnamed = items[0] if len(items) == 1 else items
     named: dict[str, Any] = {}
     for item in items:
@@ -210,7 +220,7 @@ def _collection(items: list[Any], *, only_maps: bool) -> Any:
 
 
 def _guess(encoded: bytes, depth: int) -> Any:
-    """Returns a text unchanged, and a message as its fields. Only the content tells which it is."""
+    """Decodes a field of unknown type: as a dict if it looks like a nested message, else unchanged."""
     if depth <= 0 or (not encoded.startswith(b"\n") and is_text(encoded)):  # \n is also the tag of field 1
         return encoded
     fields = read_fields(encoded)

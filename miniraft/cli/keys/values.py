@@ -75,7 +75,10 @@ def difference(key: bytes, old: bytes | None, new: bytes | None, *, show_secrets
 
 
 class _Line(NamedTuple):
-    """A field, or with an empty path a line of text. What is hidden is compared, but not shown."""
+    """One line of a diff: a field with its path, or a line of text with an empty path.
+
+    `hidden` is a secret value, which is compared but not shown.
+    """
 
     path: str
     text: str

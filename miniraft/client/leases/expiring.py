@@ -34,7 +34,7 @@ async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int)
 
 
 def send_with_ttl(client: Client, request: pb.PutRequest, ttl: int) -> pb.PutResponse:
-    """`put_with_ttl` for a blocking caller that needs the whole response, which `Client.put` leaves out."""
+    """Puts a key with a TTL, blocking, and returns the whole protobuf response, unlike `Client.put`."""
     connection = client._connection
     response: pb.PutResponse = connection.runtime.run(put_with_ttl(connection, request, ttl))
     return response

@@ -102,7 +102,7 @@ class Lease(Handle[Mode]):
 
     @property
     def _state(self) -> State:
-        """The state, after the events that nothing reports: a fork, and the passing of time."""
+        """The lease's current state, after checking for a fork, a closed client and an expired TTL."""
         if self._process_id != os.getpid():
             return self._states.report(Occurrence.FORK)
         if self._connection.closed.is_set():
@@ -113,7 +113,7 @@ class Lease(Handle[Mode]):
         return state
 
     def _end(self, event: Occurrence, detail: str = "") -> None:
-        """Reports an event after which the lease is no longer renewed."""
+        """Records the event that ends the lease, and wakes everything that waits for its end."""
         self._states.report(event, detail)
         self._over.set()
 
@@ -205,9 +205,9 @@ class Lease(Handle[Mode]):
         return f"lease {self.id:x}"
 
     async def _confirm(self, connection: Connection) -> None:
-        """A hook for subclasses, called after each renewal.
+        """Does nothing here. After each renewal, a subclass can check here that the lease is still valid.
 
-        It may end the lease, so that it is not extended.
+        If it ends the lease, the renewal does not count.
         """
 
     def _release(self) -> bool:

@@ -112,7 +112,7 @@ class _Ticket(Lease[Any]):
             await self._look_up(connection)
 
     async def _look_up(self, connection: Connection) -> int:
-        """Ends the ticket if its key is gone. Returns the revision of the lookup."""
+        """Reads the ticket's key, and marks the ticket as lost if it is gone. Returns the revision read."""
         found = await connection.perform(get_range(self.key, keys_only=True))
         if not found or found[0].create_revision != self.created:
             self._end(Occurrence.KEY_DELETION)
@@ -168,7 +168,7 @@ class Place(Handle[Mode]):
 
     @property
     def held(self) -> Condition:
-        """A condition for transactions that must have no effect once the place is lost.
+        """A transaction condition that holds only while this client has the lock or the leadership.
 
             client.transaction(if_=[lock.held], then=[put("stock/42", "6")])
 
@@ -184,18 +184,18 @@ class Place(Handle[Mode]):
 
     @property
     def lost(self) -> bool:
-        """Whether another client may have the place by now."""
+        """Whether another client may have the lock or the leadership by now."""
         return self._ticket.lost
 
     def check(self) -> None:
-        """Raises LeaseExpiredError if another client may have the place by now."""
+        """Raises LeaseExpiredError if another client may have the lock or the leadership by now."""
         ticket = self._ticket
         if ticket.lost:
             raise lease_expired(f"{self.name!r} is not held: {ticket._states.reason}")
 
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Waits until the place is lost or given up, at most `timeout` seconds; returns whether it is."""
+        """Waits until the lock or leadership is lost or released; returns False after `timeout` seconds."""
         return await self._ticket._wait_lost(timeout)
 
     async def _open(self) -> None:

@@ -50,10 +50,10 @@ class Handle(Part[Mode]):
     """An object that is opened and closed, preferably by `with` or `async with`."""
 
     async def _open(self) -> None:
-        """Called when the `with` block is entered."""
+        """Opens the object when its `with` block is entered. Does nothing unless overridden."""
 
     async def _close(self) -> None:
-        """Called when the `with` block is left, even by an exception."""
+        """Closes the object when its `with` block is left, even by an exception. For subclasses to fill."""
 
     async def _leave(self, *, failed: bool) -> None:  # noqa: ARG002 (for subclasses)
         await self._close()
@@ -95,7 +95,7 @@ class Method(Protocol[Parameters, Result_co]):
 def sync_or_async(
     function: Callable[Concatenate[Any, Parameters], Coroutine[Any, Any, Result]],
 ) -> Method[Parameters, Result]:
-    """Makes a coroutine function a method for both clients."""
+    """Decorates an async method so that it blocks in a `Client` and is awaited in an `AsyncClient`."""
 
     @functools.wraps(function)
     def method(self: Part[Any], *args: Parameters.args, **kwargs: Parameters.kwargs) -> Any:

@@ -22,7 +22,7 @@ class Flag:
     """A flag that is set once. Setting it takes no lock, so a signal handler may do it."""
 
     def __init__(self, runtime: Runtime, closed: Flag | None = None) -> None:
-        """`closed` is the flag of the client, which ends every wait for this one."""
+        """Creates a flag that is not set. Setting `closed`, the client's flag, ends all waits for it."""
         self._runtime = runtime
         self._closed = closed
         self._is_set = False
@@ -71,7 +71,7 @@ class CleanUps:
         self._running: dict[Flag, int] = {}  # the flag that each sets when it ends, and its process
 
     def start(self, work: Coroutine[Any, Any, object]) -> None:
-        """Starts work whose errors nobody is left to handle."""
+        """Runs `work` in the background and ignores its EtcdError, which no caller is left to handle."""
         done = Flag(self._runtime)
 
         async def run() -> None:
@@ -92,7 +92,7 @@ class CleanUps:
             work.close()
 
     async def close(self) -> None:
-        """Waits for the work of this process, for a short time."""
+        """Waits up to CLEAN_UP_SECONDS for this process's clean-ups to finish, then sets `abandoned`."""
         try:
             if self._running:
                 deadline = self._runtime.now() + CLEAN_UP_SECONDS

@@ -56,7 +56,10 @@ class AsyncSocketGrpc(ResumableTransport):
     """Transport over the event loop's sockets."""
 
     def __init__(self, tls: TlsFiles[ssl.SSLContext], *, is_viewer: bool = False) -> None:
-        """With `is_viewer`, members that are not ready answer too, but serve only the Observer service."""
+        """Creates the transport, without connecting yet.
+
+        With `is_viewer`, members that are not ready answer too, but serve only the Observer service.
+        """
         self._tls = tls
         self._is_viewer = is_viewer
         self._pools: dict[asyncio.AbstractEventLoop, _Pool] = {}
@@ -111,7 +114,10 @@ class AsyncSocketGrpc(ResumableTransport):
         return self._pools[loop]
 
     async def connection(self, endpoint: str) -> Http2Client:
-        """Returns a connection that takes another call. Raises RpcFailure with `sent=False`."""
+        """Returns a connection that can carry another call, and opens one if necessary.
+
+        Raises RpcFailure with `sent=False`.
+        """
         while (http := self.open_connection(endpoint)) is None:
             await _wait_for(self.connect(endpoint))
         return http
@@ -140,7 +146,7 @@ class AsyncSocketGrpc(ResumableTransport):
         return attempts[endpoint]
 
     async def _attempt(self, endpoint: str, context: ssl.SSLContext | None) -> ConnectionFailure | None:
-        """Adds a connection, or returns why that failed."""
+        """Opens a new connection to an endpoint and adds it to the pool. Returns the failure, or None."""
         if isinstance(context, EtcdContext):
             context.examine_chains()
         link = _Link(

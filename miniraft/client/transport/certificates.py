@@ -58,12 +58,12 @@ def _path(file: File) -> Iterator[str | os.PathLike[str]]:
 
 
 class TlsFiles(Generic[Credentials]):
-    """Credentials from certificate files: a new object once the files have changed."""
+    """Holds the TLS credentials loaded from certificate files, and reloads them when the files change."""
 
     def __init__(
         self, files: Files, load: Callable[[File | None, File | None, File | None], Credentials]
     ) -> None:
-        """`load` takes cacert, cert and key. If none is given, it is called on first use.
+        """Loads the credentials by calling `load(cacert, cert, key)`; on first use if no file is given.
 
         Raises OSError or ValueError for files that cannot be used.
         """

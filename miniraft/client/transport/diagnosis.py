@@ -70,7 +70,7 @@ class _Endpoint(NamedTuple):
 
     @property
     def peer_port_hint(self) -> str:
-        """The start of advice about certificates, since those of the peer port are different."""
+        """A hint to put before advice on certificates if the port looks like a peer port; else empty."""
         if self.port % 10_000 != _PEER_PORT:
             return ""
         return f"Is {self.port} the peer port? Then give a client URL of the member. Otherwise: "

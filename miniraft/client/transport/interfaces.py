@@ -125,7 +125,10 @@ class ResumableTransport:
     def begin(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> PendingCall:
-        """Returns a call, which its first `answer` starts. `timeout` is the deadline for the server."""
+        """Creates a unary call, which is sent when its `answer` is first awaited.
+
+        `timeout` is passed to the server as the call's deadline.
+        """
         raise NotImplementedError
 
     async def call(

@@ -69,7 +69,10 @@ def proxy_for(host: str, port: int) -> Proxy | None:
 
 
 def _covers(entry: str, host: str, port: int) -> bool:
-    """Whether an exemption covers a member: `*`, a network, or an address or domain with or without port."""
+    """Whether an entry of NO_PROXY matches a host and port.
+
+    An entry is `*`, a network, or an address or domain with or without a port.
+    """
     from ipaddress import ip_address, ip_network
 
     if entry == "*":

@@ -67,8 +67,9 @@ class SocketGrpc(ResumableTransport):
         with_diagnosis: bool = False,
         settings: Http2Settings = SETTINGS,
     ) -> None:
-        """A call first waits only `first_attempt_share` of the connect timeout, to try other endpoints too.
+        """Creates the transport, without connecting yet.
 
+        A call first waits only `first_attempt_share` of the connect timeout, to try other endpoints too.
         `with_diagnosis`: whether to look for the cause when a member accepts a connection and then closes it.
         """
         self._tls = tls
@@ -166,7 +167,7 @@ class SocketGrpc(ResumableTransport):
 
 
 class Pool:
-    """The connections to a member that no call is using, and the attempts that no call is waiting for."""
+    """A member's idle connections, and the attempts to connect to it that no call is waiting for."""
 
     def __init__(self, endpoint: str, context: ssl.SSLContext | None, wait_seconds: float) -> None:
         self.wait_seconds = wait_seconds  # for an attempt to connect; unlimited once that was too short

@@ -112,7 +112,11 @@ class Changes(Feed[Mode, Event]):
         self._is_over = self._is_over or self._start > revision
 
     async def _advance(self, connection: Connection) -> None:
-        """Does the next piece of the work. After a timeout or an interruption it can be repeated."""
+        """Fetches the next batch of history, and reports the progress.
+
+        Successive calls find the revisions, list and read the keys that the compaction kept, and then read
+        from the watch. After a timeout or an interruption the call can be repeated.
+        """
         try:
             if not self.revision:
                 await self._begin(connection)

@@ -76,7 +76,7 @@ def kept_revisions(client: Part[Sync], keys: Keys) -> tuple[int, int]:
 
 
 class Reader:
-    """Reads the pairs of many keys at one revision, a few at a time. True while keys are left."""
+    """Reads the named keys at one revision, a page at a time. Its length is the number of keys left."""
 
     def __init__(self, names: Iterable[bytes], revision: int) -> None:
         self._names = deque(sorted(names))

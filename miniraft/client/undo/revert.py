@@ -200,7 +200,10 @@ class Planner:
         return plan
 
     async def _list(self, connection: Connection, revision: int) -> dict[bytes, KeyValue]:
-        """Returns the keys without values, and without leases, which etcd 3.7 leaves out here."""
+        """Returns the range's pairs at a revision, by key, without their values.
+
+        Leases are set to 0, because etcd 3.7 leaves them out of such a listing.
+        """
         pairs: dict[bytes, KeyValue] = {}
         scan: Scan[Any] = Scan(connection, self._keys, revision, LISTING_PAGE_KEYS, keys_only=True)
         while (pair := await scan._next(None)) is not None:
@@ -321,7 +324,7 @@ def _batches(steps: Iterable[Step]) -> Iterator[list[Step]]:
 
 
 class _Writer:
-    """Carries out steps, and sorts out those that cannot be."""
+    """Writes a plan's steps in transactions, and collects the keys that it has to leave out, by reason."""
 
     def __init__(self, connection: Connection, *, drop_leases: bool) -> None:
         self.written = 0

@@ -46,7 +46,10 @@ class Continuity:
         self.quiet_from = header.revision + 1
 
     def is_doubted_by(self, header: pb.ResponseHeader) -> bool:
-        """Whether a response suggests another history. Its member may also just be behind."""
+        """Whether a header has another cluster id, or a lower revision than the watch has seen.
+
+        That suggests a restore, but the member may also just be behind.
+        """
         return self.cluster_id not in (None, header.cluster_id) or header.revision < self.revision
 
     async def read_header(self, connection: Connection) -> pb.ResponseHeader:
@@ -95,9 +98,9 @@ class Continuity:
 
 
 async def reports_progress(connection: Connection, endpoint: str) -> bool:
-    """Returns whether a member's answer to a progress request follows all events up to its revision.
+    """Returns whether a member's progress notifications can be trusted, judging by its version.
 
-    In older releases of etcd it can overtake them, and a watch that relied on it would skip them.
+    Before etcd 3.4.31 and 3.5.13 they can overtake events, which a watch would then skip.
     """
     try:
         status = await connection._replace(endpoints=Endpoints([endpoint])).call(STATUS, pb.StatusRequest())

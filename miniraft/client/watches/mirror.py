@@ -31,7 +31,7 @@ class _Era:
 
 
 class Revision(int):
-    """A mirror's revision, which knows its era. So does `revision + 1`.
+    """A mirror's revision number, tagged with its `_Era`. The tag is kept when a number is added.
 
     After a restore, a mirror has other pairs at a smaller or the same revision. The number alone would not
     tell `wait_for(seen + 1)` that the change it waits for has come.
@@ -75,7 +75,10 @@ class Copy:
     def __init__(
         self, connection: Connection, keys: Keys, changed: Callable[[], None] = lambda: None
     ) -> None:
-        """`changed` is called after each change of the pairs, and when `trouble` ends."""
+        """Creates an empty copy, which `load` fills.
+
+        `changed` is called after each change of the pairs, and when `trouble` ends.
+        """
         self.revision = _revision(0, _Era())  # of the last change in `pairs`
         self.watch: Watch[Any] = Watch(connection, keys)
         self.is_closed = False

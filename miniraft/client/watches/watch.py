@@ -79,7 +79,10 @@ def to_event(message: pb.Event) -> Event:
 
 
 def cancellation(reason: str) -> RpcFailure:
-    """Parses a reason such as `rpc error: code = PermissionDenied desc = etcdserver: permission denied`."""
+    """Converts the reason for which a server has cancelled a watch to an RpcFailure.
+
+    A reason looks like `rpc error: code = PermissionDenied desc = etcdserver: permission denied`.
+    """
     head, _, message = reason.partition(" desc = ")
     if message:
         codes = {code.name.replace("_", "").lower(): code for code in Code}
@@ -151,7 +154,7 @@ class ResumingFeed(Feed[Mode, Item]):
         return self._ready.popleft() if self._ready else None
 
     async def _wait(self, timeout: float | None) -> None:
-        """Returns when events are ready or the watch is closed."""
+        """Receives responses until items are ready or the watch is closed. Raises TimeoutError."""
         now = self._connection.runtime.now
         deadline = math.inf if timeout is None else now() + timeout
         if not self._opened and not self._closed:

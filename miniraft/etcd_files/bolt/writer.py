@@ -62,7 +62,7 @@ class Packed(NamedTuple):
 
 
 def packed(run: Run) -> Packed:
-    """Concatenates keys and values. Raises ValueError for an empty key or unsorted keys."""
+    """Lays out a run of pairs as in a leaf page. Raises ValueError for an empty key or unsorted keys."""
     keys, values = run
     if keys and not keys[0]:
         raise ValueError("bbolt cannot store an empty key")

@@ -166,7 +166,7 @@ class LogReader:
     """Reads the segments of one log in order: `read` for each of them, then `finish`."""
 
     def __init__(self, can_start_from: Callable[[int, int], bool]) -> None:
-        """`can_start_from` tells whether the snapshot with a given index and term is available."""
+        """Starts with an empty log. `can_start_from(index, term)` tells whether a snapshot is available."""
         self._can_start_from = can_start_from
         self._records = RecordReader()
         self._hard_state = HardState(0, 0, 0)
@@ -279,7 +279,7 @@ def _next_intact(data: bytes, start: int, written_end: int) -> tuple[int, int | 
 
 
 def _not_a_torn_write(data: bytes, offset: int, *, is_last: bool) -> str:
-    """Returns why a crash cannot have left the last, bad record; empty if it can."""
+    """Returns why the bad record at `offset` is damage, or "" if it can be a write torn by a crash."""
     start, end = offset + _WORD.size, _frame_end(data, offset)
     if not end and start <= len(data) and any(data[offset:start]):
         return "a record has no valid length"

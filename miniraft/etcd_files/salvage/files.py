@@ -16,7 +16,7 @@ class File:
     """A file that is open for reading. It is not mapped: a bad block would end the process."""
 
     def __init__(self, path: Path, name: str) -> None:
-        """`name` is for messages. Raises OSError."""
+        """Opens a file for reading. `name` stands for it in messages. Raises OSError."""
         self.name = name
         self.bad_blocks: set[int] = set()
         self._descriptor = os.open(path, os.O_RDONLY)

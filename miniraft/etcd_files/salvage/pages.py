@@ -37,7 +37,7 @@ class Pair(NamedTuple):
 
 
 class Node(NamedTuple):
-    """A branch, which has children, or a leaf."""
+    """A decoded tree page: a branch, which has children, or a leaf."""
 
     pairs: list[Pair | None]  # of a branch, only the keys
     children: list[int]
@@ -46,7 +46,7 @@ class Node(NamedTuple):
 
 
 class Head(NamedTuple):
-    """What a valid meta page says."""
+    """The fields of a valid meta page: its transaction number, root page and page count."""
 
     transaction: int
     root: int

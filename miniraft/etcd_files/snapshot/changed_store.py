@@ -23,7 +23,10 @@ class ChangedStoreContents(StoreContents):
     """The contents of a store as they will be after its next commit."""
 
     def __init__(self, path: Path, parts: Iterable[tuple[bytes, dict[bytes, bytes | None]]]) -> None:
-        """`parts` has the uncommitted changes of each bucket, as `LmdbStore.uncommitted` gives them."""
+        """Opens the store at `path`, to be read with the uncommitted changes in `parts` applied.
+
+        `parts` has the changes of each bucket, as `LmdbStore.uncommitted` gives them.
+        """
         self._changes: dict[bytes, dict[bytes, bytes | None]] = {}
         for bucket, changes in parts:
             self._changes.setdefault(bucket, {}).update(changes)

@@ -1,5 +1,7 @@
 """Reads a database file as buckets of sorted pairs, independently of its format.
 
+A *run* is a batch of consecutive pairs: a list of keys, and a list of their values.
+
 `open_contents` opens a snapshot or etcd's database (bbolt), or the store of a stopped miniraft member (LMDB).
 
 A client that requests a snapshot has to wait for `export.py` to start, so slow imports that the export does
@@ -196,7 +198,7 @@ class BoltContents(Database, Contents):
     """A bbolt file with or without a trailing hash, written by etcd or exported by miniraft."""
 
     def __init__(self, path: Path) -> None:
-        """Raises BoltError, OSError."""
+        """Maps the file into memory, and reads its list of buckets. Raises BoltError, OSError."""
         self.path = path
         with path.open("rb") as file:
             is_empty = not file.read(1)
@@ -251,7 +253,7 @@ class StoreContents(Contents):
     has_hash = False
 
     def __init__(self, path: Path) -> None:
-        """Raises SnapshotError if the file is truncated or not a miniraft store; OSError."""
+        """Opens the store read-only. Raises SnapshotError if it is truncated or not miniraft's; OSError."""
         self.path = path
         file_bytes = path.stat().st_size
         try:
@@ -314,7 +316,10 @@ class StoreContents(Contents):
         self._environment.close()
 
     def _checked(self, bucket: bytes) -> Iterator[tuple[list[bytes], list[bytes], bytes]]:
-        """Yields the pairs of a bucket as `plain_runs` does."""
+        """Yields a bucket in batches of (keys, values with their checksums, all of those joined).
+
+        For a store without checksums, they are computed.
+        """
         database = self._databases.get(bucket)
         if database is None:
             return

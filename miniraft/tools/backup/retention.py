@@ -25,7 +25,7 @@ class Backup(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The name of its file. Those of one cluster sort by time."""
+        """The backup's file name. The names of one cluster's backups sort by time."""
         return f"etcd-{self.cluster_id:016x}-{self.time:{_TIME}}-rev{self.revision}.db"
 
 
@@ -82,7 +82,7 @@ class Pruning(NamedTuple):
 
 
 def prune(found: Iterable[Backup], new: Backup, keep: Keep) -> Pruning:
-    """Returns which backups of the new one's cluster have expired by `keep`. The new one never does."""
+    """Returns the older backups of `new`'s cluster that `keep` does not cover, and those ahead of `new`."""
     own = sorted(
         (backup for backup in found if backup.cluster_id == new.cluster_id and backup != new), reverse=True
     )

@@ -66,7 +66,7 @@ def open_target(text: str, console: Console) -> Target:
 
 
 def new_partial_file(target: Target) -> Path:
-    """Returns a name for a snapshot in the making, and removes those that killed runs have left."""
+    """Returns a new temporary path to download a snapshot to, and deletes such files left by killed runs."""
     for old in target.scratch.glob(_PARTIAL.format("*")):
         with suppress(OSError):  # another run's, or another user's
             if time.time() - old.stat().st_mtime > _ABANDONED_SECONDS:

@@ -121,7 +121,7 @@ def _settings(call: Invocation) -> DoctorSettings:
 
 
 def line_of(console: Console, options: Options, fix: Command, *, is_whole: bool = False) -> str:
-    """Returns a command with the user's flags for TLS and login, and its own endpoints."""
+    """Formats a recommended command for the shell, with its endpoints and the user's TLS and login flags."""
     if not fix.endpoints:
         return str(fix)
     values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}

@@ -160,7 +160,7 @@ class Facts:
 
     @property
     def first_commit_index(self) -> int:
-        """How much was committed when the examination began."""
+        """The highest commit index that any member reported at the first reading."""
         return max((member.first.status.raftIndex for member in self.answering), default=0)
 
     def is_behind(self, member: Answering) -> bool:
@@ -189,7 +189,7 @@ class Facts:
         return bool(member.name or self.find(member.ID) or self.is_connected(member.ID))
 
     def uptime_seconds(self, member: Answering) -> float | None:
-        """Returns the time that a member's counters cover, if its metrics say so."""
+        """Returns how long a member's process has been running; None if its metrics do not say."""
         started = member.metrics.value("process_start_time_seconds")
         return None if started is None else max(self.now_unix_seconds - started, 1.0)
 
@@ -205,7 +205,10 @@ class Facts:
         )
 
     def command(self, *words: str, without: int = 0) -> tuple[Command, ...]:
-        """Returns a command for the working members; none if there are none, because it would fail."""
+        """Returns a tuple of one command, addressed to the working voters other than the member `without`.
+
+        The tuple is empty if there is no such voter, because the command would fail.
+        """
         urls = self.working_urls(without)
         return (Command(words, urls),) if urls else ()
 

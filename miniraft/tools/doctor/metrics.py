@@ -47,7 +47,7 @@ class Metrics:
         return next((value for own, value in samples if labels.items() <= own.items()), None)
 
     def label(self, name: str, label: str) -> str:
-        """Returns the text that a metric such as a version carries in a label, or ""."""
+        """Returns the value of `label` in a metric's first non-zero sample, such as a version; or ""."""
         return next((own.get(label, "") for own, value in self._samples.get(name, ()) if value), "")
 
     def timings(self, name: str, limit_seconds: float, **labels: str) -> Timings:

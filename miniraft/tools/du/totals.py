@@ -25,7 +25,10 @@ _SHRUNK_SHARE: Final = 0.99  # of the counted bytes; more than rounding can expl
 
 
 def group_of(key: bytes, base: bytes, depth: int, roots: Iterable[bytes] = (kubernetes.ROOT,)) -> bytes:
-    """Returns the folder `depth` levels below `base` that has the key. Kubernetes's resource is one level."""
+    """Returns the name of the group that a key is counted in: its folder `depth` levels below `base`.
+
+    The prefix of a Kubernetes resource is one level. A key higher up gets its folder, followed by DIRECT.
+    """
     end = max(len(base), len(kubernetes.resource_of(key, roots)))
     if end > len(base):
         depth -= 1
@@ -55,7 +58,7 @@ class Group:
 
 
 class Rewritten(NamedTuple):
-    """A key and its history."""
+    """A key, with the number and the size of its revisions that are history."""
 
     revisions: int
     size_bytes: int
@@ -117,7 +120,7 @@ class Usage:
             self._rewritten = dict(by_revisions[MAX_COUNTED_KEYS // 2 :])
 
     def add_short_lived(self, sample: Usage) -> None:
-        """Scales up the history that `sample` has counted in the last `sampled_revisions`.
+        """Adds the history of short-lived keys, extrapolated from a `sample` of the last revisions.
 
         It adds no more than the file has space for: the sample may be of one large deletion.
         """
@@ -168,7 +171,10 @@ class Usage:
         return self.file is not None and self.file.in_use_bytes < _SHRUNK_SHARE * self.total().total_bytes
 
     def file_parts(self) -> dict[str, int]:
-        """Returns the file's bytes as live, history, free and `other`: overhead, and what was not counted."""
+        """Divides the database file's size into live data, history, free space and `other`.
+
+        `other` is overhead, and whatever was not counted.
+        """
         if self.file is None:
             return {}
         total, (size_bytes, in_use_bytes, _) = self.total(), self.file

@@ -18,7 +18,7 @@ _OTHER_LOG = "Use another member's log"
 
 @dataclass
 class Replayed:
-    """What a replay has found."""
+    """The outcome of a replay: whether it ended early, and how it compared with the member's database."""
 
     is_own_log: bool  # that of the member whose database it began with
     unchecked: str  # why it was not compared with the member's database

@@ -60,9 +60,9 @@ class EtcdRules:
     """Applies the translated entries of an etcd's log as that etcd did."""
 
     def __init__(self, replay: Replay, release: Release | None, *, is_backup_of_3_4: bool) -> None:
-        """`release` is the etcd that wrote the log, or None if unknown.
+        """Wraps `replay`, which must have been created with `commands_of(release)`.
 
-        `replay` must use its `commands_of`.
+        `release` is the etcd that wrote the log, or None if unknown.
         """
         self.doubts: dict[str, str] = {}  # the first of each kind
         self._replay = replay
@@ -147,7 +147,10 @@ class EtcdRules:
 
 
 def commands_of(release: Release | None) -> Sequence[Command]:
-    """Returns the commands of a release of etcd; for None those of the newest, which are miniraft's."""
+    """Returns the state machine's commands, with the transaction checks of the given etcd release.
+
+    For None they are miniraft's own, which match the newest etcd.
+    """
     if release is None:
         return COMMANDS
     return [_txn_command(release) if command.kind == RequestKind.TXN else command for command in COMMANDS]

@@ -184,7 +184,7 @@ def decode_own_record(kind: int, payload: bytes) -> Iterable[Record]:
 
 
 def counting_at_once(snapshot: SnapshotMetadata) -> Iterable[Record]:
-    """Returns a snapshot of miniraft's log as etcd records one: followed by a hard state that commits it."""
+    """Returns a snapshot marker of miniraft's log, followed by a hard state that commits it, as in etcd's."""
     return snapshot, HardState(snapshot.term, NO_MEMBER, snapshot.index)
 
 

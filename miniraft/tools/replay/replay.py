@@ -43,7 +43,10 @@ class Replay:
     def __init__(
         self, store: Store, last_revision: int, wrote: Callable[[], None], commands: Sequence[Command]
     ) -> None:
-        """`rewind` goes back to `last_revision`. `wrote` is called after writes, to let the caller commit."""
+        """Loads the keyspace in `store`, and sets up a state machine with `commands` on it.
+
+        `rewind` goes back to `last_revision`. `wrote` is called after writes, to let the caller commit.
+        """
         self.keyspace = Keyspace(store)
         self.backup_revision = self.keyspace.revision
         self._store = store

@@ -156,7 +156,7 @@ def _severity(saved: Saved) -> int:
 
 
 def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
-    """Returns doubts about later writes, unless the result reaches the intact end of a newest log."""
+    """Returns a doubt that later writes may be missing, unless the result reaches the log's intact end."""
     logs = newest_logs(evidence)
     if saved.index >= last_index and any(log.last_index >= last_index and not log.bad_end for log in logs):
         return []
@@ -165,7 +165,7 @@ def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> 
 
 
 def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> Iterator[Doubt]:
-    """Yields doubts about later writes if no log is a voter's: such files may be intact but stale."""
+    """Yields a doubt that later writes may be missing if no log is a voter's: those files may be stale."""
     logged = [member for member in evidence.members if member.log]
     if logged and all(roster.standing(member) is not Standing.VOTER for member in logged):
         yield from _later_writes("No log is a voter's, and the cluster may have gone on", saved)

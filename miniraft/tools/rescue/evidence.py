@@ -5,6 +5,7 @@
 - A *state* is a database as one commit left it. A file has several, because old pages remain in it.
 - A *gap* is a span of places whose records are lost, or of log indexes whose entries are lost.
 - A *loose* record is one found by scanning all pages of a file, whether or not a tree reaches them.
+- A *doubt* is a note for the user about something that may be missing or wrong in the rescued keyspace.
 """
 
 from __future__ import annotations

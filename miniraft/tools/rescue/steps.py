@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Step(NamedTuple):
-    """A sentence, and the commands that it announces."""
+    """One step of the advice: a sentence, and the shell commands that carry it out."""
 
     sentence: str
     commands: tuple[str, ...] = ()

@@ -135,7 +135,7 @@ def _kind(event: Event) -> str:
 
 
 def _subject(event: Event) -> KeyValue | None:
-    """Returns what was put, or what was deleted if that is still known."""
+    """Returns the pair that an event has put, or the pair that it has deleted if that is still known."""
     return event.previous if event.deleted else event.pair
 
 

@@ -59,12 +59,15 @@ def joining(facts: Facts) -> str:
 
 
 def url_update(facts: Facts, member_id: int) -> str:
-    """Returns the command that gives a member another peer URL, for a sentence."""
+    """Returns the `member update` command for a member's peer URL, in backticks for use in advice."""
     return facts.quoted("member", "update", f"{member_id:x}", "--peer-urls=URL")
 
 
 def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
-    """Returns the steps and commands that replace a member by a learner, which cannot cost the majority."""
+    """Returns the advice and the commands that remove a member and add it again as a learner.
+
+    Adding a learner cannot cost the majority.
+    """
     member = next((member for member in facts.members if member_id == member.ID), None)
     if member is None:
         return "", ()

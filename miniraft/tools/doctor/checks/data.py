@@ -85,7 +85,7 @@ def _history_revisions(member: Answering) -> int | None:
 
 
 def _freeing(facts: Facts) -> tuple[Command, ...]:
-    """Returns the commands that compact, unless that is done, and defragment."""
+    """Returns the commands that free space: `compaction`, unless all is compacted already, and `defrag`."""
     revision = max(member.status.header.revision for member in facts.answering)
     defrag = facts.command("defrag", LONG_TIMEOUT)
     if any((_compact_revision(member) or 0) >= revision for member in facts.answering):

@@ -73,7 +73,10 @@ def _sign_of_life(facts: Facts, member: pb.Member) -> str:
 
 
 def declared_loss(facts: Facts) -> Loss:
-    """Returns the loss that --lost declares; it is refused if, for example, a named member answers."""
+    """Checks the members named in --lost against what was observed, and returns the resulting `Loss`.
+
+    It holds a refusal if, for example, a named member answers.
+    """
     if facts.lost and not facts.members:
         return Loss(refusal="no member gave the member list. Use 'miniraft rescue' on the data directories")
     observed = [
@@ -102,7 +105,7 @@ def _is_leaderless(failure: Failure) -> bool:
 
 
 def _may_be_removed(facts: Facts, failure: Failure) -> bool:
-    """Whether nothing runs at a given endpoint, although no member is missing."""
+    """Whether a failing endpoint may be a removed member's: nothing runs there, and all members answer."""
     is_complete = bool(facts.members) and all(facts.find(member.ID) for member in facts.members)
     return is_complete and failure.cause.advises_start and not failure.metrics
 

@@ -114,7 +114,7 @@ class Member:
             self._warned(kind, line, peer)
 
     def finish(self) -> None:
-        """Called at the end of the log. Records a last start that neither became ready nor failed."""
+        """Completes the summary at the end of the log: notes a last start that neither served nor failed."""
         self._read_time("")
         if self._start and self.ready_run < self.run and not self._fatal:
             sighting = self._note(_INCOMPLETE, self._start)

@@ -63,12 +63,18 @@ class Invocation(Call):
             raise CommandError(f"required flag(s) {', '.join(missing)} not set")
 
     def take_file(self) -> Path:
-        """Returns the only argument, unpacked. Raises CommandError (exit 128), SnapshotError."""
+        """Returns the snapshot or data directory that the only argument names, unpacked if it is an archive.
+
+        Raises CommandError (exit 128), SnapshotError.
+        """
         path = self.context.path.partition(" ")[2]
         return self.unpacked(self.take(1, f"{path} requires exactly one argument")[0])
 
     def unpacked(self, name: str) -> Path:
-        """Returns the snapshot or data directory in an archive or directory. It lasts until the call ends."""
+        """Returns the path of the snapshot or data directory at or inside `name`.
+
+        An archive is unpacked into a temporary directory, which lasts until the command ends.
+        """
         from miniraft.etcd_files.packed import taken
 
         return self._scratch.enter_context(taken(Path(name)))

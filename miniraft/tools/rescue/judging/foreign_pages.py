@@ -49,7 +49,10 @@ def widen_gaps(database: Database, log: Log) -> None:
 
 
 def _lacks_its_end(state: State, database: Database, log: Log) -> bool:
-    """Whether a page of the file has a put after the state's last revision that its index says it has."""
+    """Whether a state has lost its newest records.
+
+    That is so if a page has a later put whose log entry is at or before the state's applied index.
+    """
     if state.has_lost_end or database.loose_revision <= state.revision:
         return False
     later = database.loose([(first_place(state.revision + 1), END)])
@@ -80,7 +83,10 @@ def _ends_too_early(state: State, database: Database, log: Log) -> bool:
 
 
 def _lacks_its_beginning(state: State, database: Database) -> bool:
-    """Whether another commit has a put before this state's first record that its compaction must keep."""
+    """Whether a state has lost its oldest records.
+
+    That is so if another commit has a put before the state's first record, and compaction must keep that put.
+    """
     end = first_place(state.compacted + 1)
     first = min(
         [end, *(start for start, _ in state.gaps), *(record.place for record in islice(state.records(0), 1))]

@@ -59,7 +59,10 @@ class Replaying:
     def __init__(
         self, store: Store, plan: Plan, merge: Merge, release: Release | None, wrote: Callable[[], None]
     ) -> None:
-        """`wrote` is called after each write, so that the caller can commit the store."""
+        """Sets up a replay on `store`, starting at the base's index and with the plan's doubts.
+
+        `wrote` is called after each write, so that the caller can commit the store.
+        """
         self.replay = Replay(store, MAX_REVISION, wrote, commands_of(release))
         self.index = plan.base.index  # of the last entry that was applied
         self.entry_count = 0
@@ -244,7 +247,10 @@ def _confirms(state: State, rewound: State) -> bool:
 
 
 def _differ_in_value(one: bytes, other: bytes) -> bool:
-    """Whether two stored pairs differ only as damage to the last bytes of one of them would make them."""
+    """Whether two stored pairs look like copies of one write, so that their difference may be damage.
+
+    They must have the same length and version and, unless that is 0, the same key and create revision.
+    """
     ours, theirs = KeyValue.FromString(one), KeyValue.FromString(other)
     is_same_write = (ours.key, ours.create_revision) == (theirs.key, theirs.create_revision)
     return len(one) == len(other) and ours.version == theirs.version and (is_same_write or not ours.version)

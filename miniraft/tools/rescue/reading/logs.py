@@ -63,7 +63,10 @@ class LogFiles:
     """The segment files of one member's log."""
 
     def __init__(self, directory: str, files: dict[Segment, File], *, is_repaired: bool = False) -> None:
-        """`is_repaired` says that etcd itself has truncated the last file."""
+        """Takes a log's open segments, and detects whether they are etcd's or miniraft's.
+
+        `is_repaired` says that etcd itself has truncated the last file.
+        """
         self._files, self._is_repaired = files, is_repaired
         self._is_etcds = not any(map(_is_own_segment, files.values()))
         self.size_bytes = sum(file.size_bytes for file in files.values())
