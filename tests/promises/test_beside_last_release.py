@@ -1,4 +1,4 @@
-"""Members of the last release and today's work in one cluster, whichever of them leads."""
+"""Members of a recent release and today's work in one cluster, whichever of them leads."""
 
 import grpc
 import pytest
@@ -10,17 +10,18 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASE = "ddc585ad"
+LAST_RELEASES = ("ddc585ad", "80493d9a")
 
 
 def put(member, key):
     member.call("KV/Put", rpc.PutRequest(key=key), rpc.PutResponse)
 
 
-def test_they_forward_writes_change_the_members_and_elect_each_other(tmp_path):
+@pytest.mark.parametrize("release", LAST_RELEASES)
+def test_they_forward_writes_change_the_members_and_elect_each_other(tmp_path, release):
     with Processes(tmp_path) as processes:
         members = old, new, added = [processes.new(name) for name in ("old", "new", "added")]
-        old.launcher = added.launcher = launcher(export(LAST_RELEASE, tmp_path / "release"))
+        old.launcher = added.launcher = launcher(export(release, tmp_path / "release"))
 
         def start(member):
             listed = members if member is added else (old, new)

@@ -14,8 +14,8 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-SAME_FORMAT = "6b634f15"
-PREVIOUS_RELEASE = "b5d33a54"  # the last with an earlier format
+SAME_FORMAT = "ddc585ad"  # the first release with today's directory format
+PREVIOUS_RELEASE = "b5d33a54"  # format 4, the last that does not compress values
 RELEASE_BEFORE = "8ce5d93"
 TODAY = (sys.executable,)
 # A member that misses 60 writes needs a snapshot.
