@@ -82,34 +82,34 @@ class Observer:
     """Receives the events of all servers. Subclasses override the methods that they need."""
 
     def started(self, server: SimServer, recovered: RecoveredLog) -> None:
-        """The server has started and recovered its log."""
+        """Called when the server has started and recovered its log."""
 
     def received(self, server: SimServer, message: Message, before: HardState, raft: Raft) -> None:
-        """The member has handled a message; `before` has its term, vote and commit index until then."""
+        """Called after a member has handled a message. `before` has its earlier term, vote and commit."""
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
-        """The member has handled a batch; its `effects` have not been executed yet."""
+        """Called when the member has handled a batch of events, before its `effects` are executed."""
 
     def narrated(self, server: SimServer, line: Line) -> None:
-        """The server has logged a Raft event."""
+        """Called when the server has logged a Raft event."""
 
     def persisted(self, server: SimServer, sequence: int) -> None:
-        """The server believes that Persists up to `sequence` are durable."""
+        """Called when the server believes that Persists up to `sequence` are durable."""
 
     def stored(self, server: SimServer, store: Store, index: int) -> None:
-        """The server commits this store, or gives it to a peer, as the state after the entry `index`."""
+        """Called when the server commits a store, or gives it to a peer, as the state after `index`."""
 
     def installed(self, server: SimServer, snapshot: SnapshotMetadata) -> None:
-        """A leader's snapshot has replaced the log and the store; the member is notified next."""
+        """Called when a leader's snapshot has replaced the log and the store, before the member knows."""
 
     def change_accepted(self, server: SimServer, change: ConfigChange) -> None:
-        """A membership change has passed the server's checks and is about to be proposed."""
+        """Called when a membership change has passed the server's checks and is about to be proposed."""
 
     def crashed(self, server: SimServer) -> None:
-        """The server's process has ended, and its pending requests are lost."""
+        """Called when the server's process has ended, and its pending requests are lost."""
 
     def rolled_back(self, server: SimServer) -> None:
-        """The directory of a server that is down was replaced with a stale copy."""
+        """Called when the directory of a server that is down was replaced with a stale copy."""
 
 
 @dataclass(slots=True)

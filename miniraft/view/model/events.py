@@ -23,7 +23,7 @@ def moment(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
-class Told(NamedTuple):
+class ReportedEvent(NamedTuple):
     """An event that a member reported, with an estimate of its time on the viewer's clock."""
 
     time_ms: float
@@ -37,18 +37,18 @@ class CausalOrder:
 
     def __init__(self, hold_ms: float) -> None:
         self._hold_ms = hold_ms
-        self._held: dict[str, deque[tuple[float, Told]]] = {}  # by member, each with its arrival
-        self._released: deque[Told] = deque(maxlen=KEPT)
+        self._held: dict[str, deque[tuple[float, ReportedEvent]]] = {}  # by member, each with its arrival
+        self._released: deque[ReportedEvent] = deque(maxlen=KEPT)
 
-    def add(self, told: Told, now_ms: float) -> None:
+    def add(self, reported: ReportedEvent, now_ms: float) -> None:
         """Queues a member's next event, which arrived at `now_ms`."""
-        self._held.setdefault(told.member, deque()).append((now_ms, told))
+        self._held.setdefault(reported.member, deque()).append((now_ms, reported))
 
     def holds(self, member: str) -> bool:
         """Returns whether an event of the member is still held."""
         return bool(self._held.get(member))
 
-    def release(self, now_ms: float) -> list[Told]:
+    def release(self, now_ms: float) -> list[ReportedEvent]:
         """Removes and returns the events that have been held long enough, each preceded by its causes.
 
         Their times are adjusted so that no effect is dated before its cause.
@@ -58,23 +58,23 @@ class CausalOrder:
             firsts = sorted(
                 (queue[0][1] for queue in self._held.values() if queue), key=attrgetter("time_ms")
             )
-            told = next((first for first in firsts if not self._has_held_cause(first)), firsts[0])
-            self._held[told.member].popleft()
+            reported = next((first for first in firsts if not self._has_held_cause(first)), firsts[0])
+            self._held[reported.member].popleft()
             before = [
                 earlier.time_ms
                 for earlier in self._released
-                if earlier.member == told.member or _causes(earlier, told)
+                if earlier.member == reported.member or _causes(earlier, reported)
             ]
-            told = told._replace(time_ms=max(told.time_ms, max(before, default=0.0) + _NEXT_MS))
-            self._released.append(told)
-            released.append(told)
+            reported = reported._replace(time_ms=max(reported.time_ms, max(before, default=0.0) + _NEXT_MS))
+            self._released.append(reported)
+            released.append(reported)
         return released
 
-    def _has_held_cause(self, told: Told) -> bool:
-        return any(_causes(other, told) for queue in self._held.values() for _, other in queue)
+    def _has_held_cause(self, reported: ReportedEvent) -> bool:
+        return any(_causes(other, reported) for queue in self._held.values() for _, other in queue)
 
 
-def _causes(one: Told, other: Told) -> bool:
+def _causes(one: ReportedEvent, other: ReportedEvent) -> bool:
     """Returns whether the election event `one` must have happened before `other`, of another member."""
     cause, effect = one.step, other.step
     if not cause or not effect or one.member == other.member or one.time_ms > other.time_ms + _MAX_ERROR_MS:

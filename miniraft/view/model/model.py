@@ -352,7 +352,7 @@ class Model:
             self._say(now_ms, "", "the endpoints that answer belong to one cluster again", "event")
 
     def _follow_cluster(self, now_ms: float) -> None:
-        """Takes the member list and the writes from the member that has applied the most."""
+        """Updates the member list and the count of writes from the member that has applied the most."""
         answering = self._answering()
         if not answering:
             return

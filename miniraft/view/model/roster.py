@@ -41,7 +41,7 @@ def safe_name(name: str) -> str:
 
 @lru_cache(maxsize=256)
 def by_name(name: str) -> list[tuple[str, int]]:
-    """The key that sorts n2 before n10."""
+    """Returns a sort key for a member's name that compares numbers by value: n2 before n10."""
     return [(text, int(digits or -1)) for text, digits in re.findall(r"([^0-9]*)([0-9]*)", name)]
 
 

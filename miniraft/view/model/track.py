@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.pb import observer_pb2 as pb
 from miniraft.view.model.elections import RaftState, Step
-from miniraft.view.model.events import Told
+from miniraft.view.model.events import ReportedEvent
 from miniraft.view.model.sentences import Sentences
 from miniraft.view.model.state import Answer
 
@@ -70,7 +70,7 @@ class Track:
         known = self.state
         return known is not None and known.start_id == state.start_id and known.uptime_us > state.uptime_us
 
-    def take(self, response: pb.ObserveResponse, now_ms: float, *, is_first: bool) -> list[Told]:
+    def take(self, response: pb.ObserveResponse, now_ms: float, *, is_first: bool) -> list[ReportedEvent]:
         """Updates the state and the clock offset from a response, and returns the events that are new."""
         earlier, state = self.state, response.state
         zero_ms = now_ms - state.uptime_us / 1000
@@ -95,27 +95,31 @@ class Track:
     def _place(self, uptime_us: int) -> float:
         return max(round(self._zero_ms + uptime_us / 1000, 3), self.started_ms)
 
-    def _told(self, response: pb.ObserveResponse, *, is_first: bool) -> Iterator[Told]:
+    def _told(self, response: pb.ObserveResponse, *, is_first: bool) -> Iterator[ReportedEvent]:
         known_us = self._last_event_us if is_first else -1  # each stream begins with the latest events
         for event in response.events:
             if event.uptime_us > known_us:
                 self._last_event_us = event.uptime_us
-                yield Told(
+                yield ReportedEvent(
                     min(self._place(event.uptime_us), self.state_ms), self.name, *self._sentences.of(event)
                 )
 
-    def _guessed(self, earlier: pb.State | None, state: pb.State) -> Iterator[Told]:
+    def _guessed(self, earlier: pb.State | None, state: pb.State) -> Iterator[ReportedEvent]:
         """Yields the election events inferred from a change of leader or term between two statuses."""
         if earlier is None or (earlier.leader, earlier.term) == (state.leader, state.term):
             return
         term, leader = state.term, self._name_of(state.leader)
         if leader:  # its followers may be asked before it is
-            yield Told(self.state_ms, leader, f"elected leader of term {term}", Step("elected", term))
+            yield ReportedEvent(
+                self.state_ms, leader, f"elected leader of term {term}", Step("elected", term)
+            )
         if leader and state.role != pb.LEADER:
             text = f"follows {leader}, leader of term {term}"
-            yield Told(self.state_ms, self.name, text, Step("follows", term, other=leader))
+            yield ReportedEvent(self.state_ms, self.name, text, Step("follows", term, other=leader))
         elif earlier.leader and not leader:
-            yield Told(self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term))
+            yield ReportedEvent(
+                self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term)
+            )
 
     def fall_silent(self, now_ms: float) -> None:
         """Marks the member as not answering."""

@@ -270,7 +270,7 @@ class StaticPod(Container):
 
 
 class Kubelet:
-    """Runs the containers of a drill until it is told to end, or nobody has asked for a long time."""
+    """Runs the containers of a drill until it is stopped, or has had no request for two hours."""
 
     def __init__(self, site: Site, forks: ForkServer) -> None:
         self._site = site

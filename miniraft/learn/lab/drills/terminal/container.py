@@ -179,7 +179,7 @@ def _with_paths(site: Site, node: EtcdNode, words: list[str]) -> list[str]:
 
 
 def _locate(site: Site, node: EtcdNode, text: str) -> str:
-    """Returns the place on this machine of an absolute path in the container, and other text as it is."""
+    """Translates an absolute path in the container to this machine's. Returns other text unchanged."""
     if not text.startswith("/") or Path(text).is_relative_to(site.directory):
         return text
     path = PurePosixPath(os.path.normpath("/" + text.lstrip("/")))
