@@ -71,7 +71,10 @@ def choose(names: Sequence[str], texts: Sequence[str] | None) -> list[str]:
 
 
 def run(options: argparse.Namespace, rows: Sequence[str]) -> tuple[Results, int]:
-    """Measures the rows; returns the results and the exit status. Ctrl-C keeps the completed rounds."""
+    """Runs the loads and cost measurements named in `rows`; returns the results and the exit status.
+
+    After Ctrl-C, it returns the rounds that were completed.
+    """
     etcd = None if options.no_etcd else find_etcd()
     if problem := missing(etcd, alone=options.no_etcd):
         raise SystemExit(problem)

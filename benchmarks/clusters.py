@@ -75,9 +75,10 @@ class Cluster:
         flags: Sequence[str] = (),
         size: int = 3,
     ) -> None:
-        """With `shared_ports`, JSON is served on the gRPC port, as etcd does by default.
+        """Reserves ports and a temporary directory for `size` members, without starting them.
 
-        Only a `size` of three has members to fail over to, restart or replace.
+        With `shared_ports`, JSON is served on the gRPC port, as etcd does by default. Only a `size` of three
+        has members to fail over to, restart or replace.
         """
         self.name = name
         self.directory = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
@@ -233,7 +234,7 @@ class Cluster:
         return self.restart((self.leader() + 1) % 3, is_killed=False)
 
     def restart(self, member: int, *, is_killed: bool) -> float:
-        """Like `restart_seconds`, for any member."""
+        """Stops or kills a member and restarts it; returns the seconds from its start until it caught up."""
         self.processes[member].send_signal(signal.SIGKILL if is_killed else signal.SIGTERM)
         self.processes[member].wait()
         return self._seconds_until_current(member)

@@ -30,7 +30,10 @@ class Comparison:
     """Measures the systems, and appends each completed row of a round to `results`."""
 
     def __init__(self, make: Mapping[str, Callable[[], Cluster]], seconds: float) -> None:
-        """`make` has a function for each system that creates a cluster; each load runs for `seconds`."""
+        """Sets up a comparison with empty results, in which each load runs for `seconds`.
+
+        `make` has a function for each system that creates a cluster.
+        """
         self.results = Results()
         self._make = make
         self._seconds = seconds
@@ -38,13 +41,19 @@ class Comparison:
         self._idle: dict[str, float] = {}  # CPU time of an idle cluster, in seconds per second
 
     def run(self, loads: Sequence[Load], costs: Sequence[str], rounds: int) -> None:
-        """Measures all rows in each round, so that a noisy minute affects only one round of a few rows."""
+        """Measures every load and cost `rounds` times, and adds the samples to `results`.
+
+        Each round covers all rows, so that a noisy minute affects only one round of a few rows.
+        """
         for number in range(1, rounds + 1):
             print_progress(f"round {number} of {rounds}")
             self._run_round(loads, costs)
 
     def _run_round(self, loads: Sequence[Load], costs: Sequence[str]) -> None:
-        """Starts new clusters, because two starts of the same code can differ by several percent."""
+        """Starts a new cluster of each system, and measures every load and cost once.
+
+        The clusters are new because two starts of the same code can differ by several percent.
+        """
         with ExitStack() as running:
             for system, make in self._make.items():
                 self._clusters[system] = cluster = running.enter_context(make())

@@ -75,7 +75,10 @@ class Round(NamedTuple):
 
 
 def run_once(client: Client, address: str, members: list[int]) -> Round:
-    """`members` are process ids, first that of the member at `address`."""
+    """Runs `du` once at `address`, and measures its time, its memory and a concurrent writer's latency.
+
+    `members` are process ids, first that of the member at `address`.
+    """
     quiet_until = time.monotonic() + _QUIET_SECONDS
     before_ms = p99_ms(client, lambda: time.monotonic() > quiet_until)
     command = [sys.executable, "-m", "etcdctl_py", f"--endpoints={address}", "du", "/app", "-w=json"]
@@ -103,7 +106,7 @@ def run_once(client: Client, address: str, members: list[int]) -> Round:
 
 
 def measure(cluster: Cluster, count: int, rounds: int) -> None:
-    """Prints a row for each round, and one with the medians."""
+    """Starts a cluster, writes `count` keys, and runs `du` in each round. Prints the runs and medians."""
     cluster.start()
     leader, ids = cluster.leader(), cluster.process_ids()
     address = f"127.0.0.1:{cluster.ports[leader].grpc}"

@@ -361,7 +361,7 @@ WORKLOADS: dict[str, type[Generator]] = {
 
 
 def main(workloads: Mapping[str, type[Generator]], arguments: list[str]) -> None:
-    """Runs the command; see the module docstring."""
+    """Runs the workload that the arguments name (see the module docstring), and prints its outcome."""
     workload, port, connections, streams, seconds, warm_up_seconds = arguments
     gc.disable()  # there are no reference cycles, and the run is short
     generator = workloads[workload](int(port), int(connections), int(streams))

@@ -51,7 +51,10 @@ def _ours(answer: bytes) -> Exchange:
 
 
 def _h2(answer: bytes) -> Exchange:
-    """The same server on the library h2, with its checks of headers turned off."""
+    """Returns a gRPC server built on the library h2, as a function from bytes received to bytes sent.
+
+    It responds to every call with `answer`. h2's checks of headers are turned off.
+    """
     connection = H2Connection(
         H2Configuration(
             client_side=False,
@@ -78,7 +81,10 @@ def _h2(answer: bytes) -> Exchange:
 
 
 def _best_us(make: Callable[[], Exchange], first: list[bytes], timed: list[bytes]) -> float:
-    """Returns the shortest CPU time for each of `timed`, on new objects that were given `first`."""
+    """Returns the mean CPU time in µs to process one item of `timed`, in the fastest of several rounds.
+
+    Each round calls `make` for a new handler, and first feeds it `first` without timing that.
+    """
     best = float("inf")
     for _ in range(_ROUNDS):
         take = make()

@@ -112,7 +112,10 @@ class DeadlineBlocks:
 
     @staticmethod
     def _shape(encoder: Encoder) -> list[tuple[bytes, bytes]]:
-        """The table without the deadlines, which have equal lengths and are never referenced."""
+        """Returns the entries of the HPACK dynamic table, with the deadline values blanked.
+
+        Deadlines have equal lengths and are never referenced, so their values do not affect later blocks.
+        """
         entries = encoder.header_table.dynamic_entries
         return [(name, b"" if name == b"grpc-timeout" else value) for name, value in entries]
 

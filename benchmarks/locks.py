@@ -68,7 +68,7 @@ class Hold:
 
     @property
     def overlaps_next(self) -> bool:
-        """Whether there is known to have been a second holder."""
+        """Whether the next contender is known to have acquired the lock before this one released it."""
         return 0 < self.next_acquired < self.released
 
 
@@ -99,7 +99,7 @@ class Contenders(Generator):
 
     @abstractmethod
     def flow(self, lease: int) -> Flow:
-        """Acquires and releases the lock once, and reports both."""
+        """Yields the calls that acquire and release the lock once, and calls `acquired` and `released`."""
 
     def acquired(self, lease: int, revision: int, began: float) -> Hold:
         """Records that a contender held the lock at a revision."""

@@ -81,7 +81,7 @@ class LongRequests:
         yield "the hash of the keyspace", self._call("Maintenance/HashKV", rpc.HashKVRequest())
 
     def writes(self, data: Data) -> Requests:
-        """Yields requests that write `data` on a lease and delete it again, and watches of that."""
+        """Yields requests that write `data` with a lease, delete it, watch that, and revoke the lease."""
         span: dict[str, Any] = {"key": data.key(0), "range_end": data.key(data.keys)}
         yield "a new lease", self._call("Lease/LeaseGrant", rpc.LeaseGrantRequest(ID=self._lease, TTL=3600))
         for request in map(rpc.TxnRequest.FromString, data.transactions()):

@@ -34,7 +34,10 @@ _SHORTEST_COPY, _LONGEST_COPY = 4, 28
 
 
 def value(number: int, size_bytes: int) -> bytes:
-    """Returns a value that differs from those with nearby numbers. Only the first of a size takes long."""
+    """Returns a value of this size that differs from those with nearby numbers.
+
+    The first call for each size is slow, because it builds a template.
+    """
     return _template(size_bytes).translate(_alphabet(number % VARIANTS))
 
 
@@ -51,6 +54,9 @@ def _template(size_bytes: int) -> bytes:
 
 @cache
 def _alphabet(variant: int) -> bytes:
-    """Other letters make a value with the same repetitions and frequencies."""
+    """Returns a table for `bytes.translate` that permutes the ASCII codes, differently for each variant.
+
+    A translated value keeps its repetitions and frequencies, and so compresses equally well.
+    """
     ascii_codes = bytes(random.Random(variant).sample(range(128), 128))
     return ascii_codes + bytes(range(128, 256))

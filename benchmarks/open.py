@@ -38,7 +38,7 @@ _SAMPLE_SECONDS = 0.02
 
 @contextmanager
 def running_etcd(etcd: Path, data: Path) -> Iterator[str]:
-    """Yields the client URL of a single member that keeps its whole log."""
+    """Runs a single etcd member that keeps its whole log, and yields its client URL."""
     with closing(HeldPorts(2)) as ports:
         client, peer = (f"http://127.0.0.1:{port}" for port in ports.numbers)
     flags = ["--unsafe-no-fsync", "--max-wals=0", f"--quota-backend-bytes={8 << 30}"]
@@ -66,7 +66,7 @@ def make_snapshot(etcd: Path, directory: Path, size_bytes: int, value_bytes: int
 
 
 def make_log(etcd: Path, directory: Path, size_bytes: int, value_bytes: int) -> tuple[Path, int]:
-    """Returns a data directory whose log has about that size, and its number of puts."""
+    """Has etcd write a log of about `size_bytes`; returns its data directory and the number of puts."""
     value, count = Random(1).randbytes(value_bytes), size_bytes // (value_bytes + _ENTRY_BYTES)
     numbers = iter(range(count))
 
@@ -84,7 +84,7 @@ def make_log(etcd: Path, directory: Path, size_bytes: int, value_bytes: int) -> 
 
 
 def measure(directory: Path, *words: str) -> str:
-    """Opens the files; returns the cells of a row."""
+    """Runs `miniraft open` with `words` until it serves; returns its time and memory as Markdown cells."""
     command = [sys.executable, "-m", "miniraft", "open", "--listen-client-urls=http://127.0.0.1:0"]
     began, lines, peak_bytes = time.monotonic(), list[str](), 0
     with spawn([*command, f"--scratch-dir={directory}", *words], stdout=subprocess.PIPE) as process:
@@ -110,13 +110,13 @@ def measure(directory: Path, *words: str) -> str:
 
 
 def bytes_of(name: str, status: str) -> int:
-    """Returns a value in the text of /proc/PID/status."""
+    """Returns the field `name` of the text of /proc/PID/status in bytes; 0 if it is missing."""
     found = re.search(rf"{name}:\s+(\d+) kB", status)
     return int(found[1]) << 10 if found else 0
 
 
 def main() -> int:
-    """Prints a table in Markdown."""
+    """Creates the inputs, measures `miniraft open`, prints a Markdown table, and returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--snapshot-megabytes", type=int, default=1000)
     parser.add_argument("--log-megabytes", type=int, default=300)

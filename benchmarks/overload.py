@@ -57,7 +57,7 @@ _PROBES: dict[str, tuple[str, dict[str, Any] | None]] = {
 
 
 class Flood(NamedTuple):
-    """One row."""
+    """One kind of overload, and one row of the table: the call to repeat, and how many run at once."""
 
     method: str
     requests: Sequence[Message]  # of one call
@@ -135,7 +135,7 @@ def anonymous_bytes(process_id: int) -> int:
 
 
 def run_load(cluster: Cluster, member: int, flood: Flood, seconds: float) -> tuple[float, int]:
-    """Returns the responses per second, and the peak memory of a member."""
+    """Floods a member for `seconds`; returns its responses per second, and the peak memory of any member."""
     before, began, peak_bytes = responses(cluster, member, flood), time.monotonic(), 0
     with start_h2load(cluster, member, flood, seconds) as load:
         while load.poll() is None and time.monotonic() < began + seconds and peak_bytes < _MAX_MEMORY_BYTES:
@@ -173,7 +173,10 @@ def fill(cluster: Cluster, member: int) -> None:
 
 
 def measure(cluster: Cluster, name: str, seconds: float) -> bool:
-    """Prints one row; returns whether the flood has caused no election, lost lease or failed request."""
+    """Starts a cluster, runs the flood `name` beside a well-behaved client, and prints the row of results.
+
+    Returns whether that client had no failed request and kept its lease, and there was no election.
+    """
     flood = FLOODS[name]
     cluster.start()
     member = (cluster.leader() + flood.at_follower) % len(cluster.ports)

@@ -64,7 +64,10 @@ def peak_megabytes(process_id: int) -> float:
 
 
 def measure(cluster: Cluster, protocol: str, count: int) -> bool:
-    """Prints one row; returns whether all reads and writes have succeeded."""
+    """Starts a cluster, runs `count` large reads at once beside a writer, and prints the row of results.
+
+    Returns whether all reads and writes have succeeded.
+    """
     cluster.start()
     leader = cluster.leader()
     for number in range(_KEYS):

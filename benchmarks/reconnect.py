@@ -34,7 +34,10 @@ _ARRIVING = H2load(
 
 
 def reconnect_seconds(cluster: Cluster) -> float:
-    """Returns the seconds until each new client has the answer to one get. Raises LoadError."""
+    """Connects many TLS clients at once to the busy leader; returns the seconds until each has done a get.
+
+    Raises LoadError.
+    """
     ports = cluster.ports[cluster.leader()]
     with tempfile.TemporaryDirectory() as busy, tempfile.TemporaryDirectory() as arriving:
         others = spawn(_OTHERS.command(ports, _TIMEOUT_SECONDS, Path(busy)), stdout=subprocess.PIPE)

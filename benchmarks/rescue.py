@@ -26,7 +26,7 @@ _VERDICTS = {0: "complete", 3: "may be incomplete"}
 
 
 def measure(directory: Path) -> str:
-    """Rescues the directory; returns the cells of a row."""
+    """Runs `miniraft rescue` on `directory`/source; returns its verdict, time and memory as table cells."""
     output, report = directory / "rescued.db", directory / "report"
     words = ["rescue", str(directory / "source"), f"--scratch-dir={directory}", f"--output={output}"]
     began, peak_bytes, mapped_bytes, cpu_seconds = time.monotonic(), 0, 0, 0.0
@@ -47,13 +47,13 @@ def measure(directory: Path) -> str:
 
 
 def purge(data: Path) -> None:
-    """Leaves the files of the log that etcd keeps by default."""
+    """Deletes all WAL segments but the last few, as etcd does by default."""
     for segment in sorted(data.glob("member/wal/*.wal"))[:-_KEPT_SEGMENTS]:
         segment.unlink()
 
 
 def damage(data: Path) -> None:
-    """Zeros both meta pages, and random others."""
+    """Overwrites both meta pages of a member's database, and some random pages, with zeros."""
     file = data / "member" / "snap" / "db"
     with file.open("r+b") as database:
         for page in (0, 1, *Random(1).sample(range(file.stat().st_size // _PAGE_BYTES), _DAMAGED_PAGES)):
@@ -62,7 +62,7 @@ def damage(data: Path) -> None:
 
 
 def main() -> int:
-    """Prints a table in Markdown."""
+    """Creates the input, measures `miniraft rescue`, prints a Markdown table, and returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--value-bytes", type=int, default=1000)

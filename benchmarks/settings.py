@@ -21,13 +21,13 @@ LISTED, LISTED_END, LISTED_KEYS = b"/listed/", b"/listed0", 20
 
 @contextmanager
 def nothing(_cluster: Cluster, _member: int) -> Iterator[dict[str, str]]:
-    """For loads that need no preparation."""
+    """Prepares nothing, and yields empty metadata."""
     yield {}
 
 
 @contextmanager
 def a_lease(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
-    """The lease LEASE."""
+    """Grants the lease with the id LEASE, and revokes it afterwards."""
     cluster.post(member, "/v3/lease/grant", {"ID": str(LEASE), "TTL": "3600"})
     try:
         yield {}
@@ -37,7 +37,7 @@ def a_lease(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
 
 @contextmanager
 def sessions(count: int, cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
-    """Leases with the ids from FIRST_SESSION on. Their keys are deleted with them."""
+    """Grants `count` leases with ids from FIRST_SESSION on, and revokes them afterwards, with their keys."""
 
     def for_each(path: str, **body: str) -> None:
         leases = range(FIRST_SESSION, FIRST_SESSION + count)
@@ -57,7 +57,7 @@ def sessions(count: int, cluster: Cluster, member: int) -> Iterator[dict[str, st
 
 @contextmanager
 def keys_to_list(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
-    """LISTED_KEYS keys of 512 bytes under LISTED."""
+    """Puts LISTED_KEYS keys with values of 512 bytes under the prefix LISTED."""
     for number in range(LISTED_KEYS):
         cluster.put(member, LISTED + b"%02d" % number, objects.value(number, 512))
     yield {}
@@ -65,7 +65,10 @@ def keys_to_list(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
 
 @contextmanager
 def a_user(cluster: Cluster, member: int) -> Iterator[dict[str, str]]:
-    """Authentication, and a user who is not root and may write all keys."""
+    """Enables authentication, and yields the token of a user who may write all keys but is not root.
+
+    Afterwards it disables authentication and deletes the users.
+    """
 
     def post(path: str, token: str = "", **body: object) -> str:
         return str(cluster.post(member, f"/v3/auth/{path}", body, 60.0, token).get("token"))

@@ -98,7 +98,10 @@ def _interval(cluster: Cluster, subject: Subject, schedule: Schedule, random: Ra
 
 
 def soak(cluster: Cluster, size: Size, minutes: int, random: Random) -> int:
-    """Returns the exit status. Raises RunError."""
+    """Loads a cluster for at least `minutes`, restarting members, and prints each member's resource usage.
+
+    Returns 1 if a resource keeps growing or a result was wrong, else 0. Raises RunError.
+    """
     report, schedule = Report("", ""), Schedule(size)
     samples: list[list[Usage]] = [[], [], []]
     with closing(Subject(cluster, size, report)) as subject:

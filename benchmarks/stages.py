@@ -68,7 +68,7 @@ class Times:
         self._since = time.perf_counter()
 
     def take(self, requests: int) -> None:
-        """Ends a run of `requests` requests."""
+        """Ends a run of `requests` requests, and updates each stage's lowest time per request."""
         for part, seconds in self._run.items():
             self.least[part] = min(seconds / requests, self.least.get(part, float("inf")))
 

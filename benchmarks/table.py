@@ -73,7 +73,7 @@ def pair_cell(
     summary: Callable[[Iterable[float]], float] = statistics.median,
     other: str = ETCD,
 ) -> str:
-    """Returns a summary of the rounds for miniraft and for the other system."""
+    """Returns a table cell "miniraft / other" with each system's `summary` of `value` over the rounds."""
     values = (
         [value(samples[system]) for samples in rounds if system in samples] for system in (MINIRAFT, other)
     )

@@ -50,7 +50,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def report(results: Sequence[Aged], worst: int) -> str:
-    """Returns a table of the worst workloads by either ratio, and a few sentences on all."""
+    """Returns a Markdown table of the `worst` workloads by each size ratio, and a summary of all results."""
     by_peak = sorted(results, key=attrgetter("peak_ratio"))
     by_defragmented = sorted(results, key=attrgetter("defragmented_ratio"))
     lines = [

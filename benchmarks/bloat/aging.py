@@ -1,4 +1,4 @@
-"""Ages a member of each system with the same requests, and notes the sizes of their databases."""
+"""Runs the same writes and compactions on a member of each system, and records the database sizes."""
 
 from __future__ import annotations
 
@@ -38,12 +38,12 @@ class Aged(NamedTuple):
 
     @property
     def peak_ratio(self) -> float:
-        """Of the largest size that each file had."""
+        """The peak size of etcd's database file, divided by that of miniraft's."""
         return self.etcd.peak / self.ours.peak
 
     @property
     def defragmented_ratio(self) -> float:
-        """Of the files after the last compaction and a defragmentation."""
+        """The size of etcd's file divided by miniraft's, after the last compaction and defragmentation."""
         return self.etcd.defragmented / self.ours.defragmented
 
 

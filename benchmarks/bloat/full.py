@@ -67,7 +67,7 @@ def file_bytes(cluster: Cluster) -> int:
 
 
 def read_until(cluster: Cluster, member: int, is_over: Event) -> float:
-    """Reads one key again and again; returns the seconds of the slowest read, with its repetitions."""
+    """Reads one key repeatedly until `is_over`; returns the slowest read's seconds, including retries."""
     request, slowest_seconds = {"key": base64.b64encode(_KEY % 0).decode()}, 0.0
     asked_at = time.monotonic()
     while not is_over.wait(_SAMPLE_SECONDS):
@@ -97,7 +97,10 @@ def peaks_until(cluster: Cluster, is_over: Event) -> tuple[int, int]:
 
 
 def recover(cluster: Cluster, etcdctl: Path) -> str:
-    """Runs the steps, and a put; returns the cells of a row. Raises CalledProcessError."""
+    """Compacts, defragments, disarms the alarm and puts a key, while clients read from each member.
+
+    Returns the times and sizes as cells of a Markdown row. Raises CalledProcessError.
+    """
     steps = (
         f"compact {cluster.revision()}",
         "defrag --command-timeout=30m",
@@ -125,7 +128,7 @@ def recover(cluster: Cluster, etcdctl: Path) -> str:
 
 
 def main() -> int:
-    """Prints a table in Markdown."""
+    """Measures the recovery from a full database, prints a Markdown table, and returns the exit status."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--quota-mebibytes", type=int, default=2048, help="(default 2048, as in a member)")
     parser.add_argument("--no-etcd", action="store_true", help="measure only miniraft")

@@ -86,7 +86,7 @@ NAMED = {
 
 
 def generate(seed: int, megabytes: float) -> Workload:
-    """Returns a workload whose keys and history take at least about so much before a compaction."""
+    """Generates a workload from a seed. Its keys and history take about `megabytes` or more uncompacted."""
     random = Random(seed)
     smallest_bytes = round(_log_uniform(random, 20, random.choice((3000, 10_000, 200_000))))
     largest_bytes = min(_MAX_VALUE_BYTES, round(smallest_bytes * random.choice((1, 1.2, 2, 4, 30))))
@@ -129,7 +129,7 @@ class Writer:
         self._is_filled = False
 
     def next_round(self) -> list[Message]:
-        """Returns the first fill, and then one round with each call."""
+        """Returns the requests of the next round of writes. The first call returns the initial fill."""
         workload = self._workload
         writes = round(workload.keys * workload.churn) if self._is_filled else workload.keys
         requests = list(_in_transactions(self._writes(max(1, writes))))
@@ -164,7 +164,10 @@ class Writer:
             yield DeleteRangeRequest(key=self._messages.popleft())
 
     def _with_lease(self) -> Iterator[Message]:
-        """A revocation changes the database as an expiry does, and needs no waiting."""
+        """Yields a put of a new key with a lease. Periodically it first grants a new lease.
+
+        After the initial fill it then also revokes the oldest lease, in place of waiting for its expiry.
+        """
         if self._leased_keys % _LEASE_KEYS == 0:
             if self._is_filled and self._leases:
                 yield LeaseRevokeRequest(ID=self._leases.popleft())
@@ -198,7 +201,10 @@ class Writer:
 
 
 def _in_transactions(requests: Iterator[Message]) -> Iterator[Message]:
-    """Joins puts and deletions, to be quick. A transaction may not write a key twice."""
+    """Batches consecutive puts and single-key deletes into transactions, which load faster.
+
+    Other requests pass through. A repeated key starts a new transaction, since none may write a key twice.
+    """
     operations: list[RequestOp] = []
     keys: set[bytes] = set()
     size_bytes = 0

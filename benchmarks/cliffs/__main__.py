@@ -52,7 +52,7 @@ def parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def report(worst: Sequence[Cost], first: Sequence[Cost]) -> str:
-    """Returns a table of the worst shapes, and a sentence on the first measurement of all."""
+    """Returns a Markdown table of the `worst` shapes, and a summary of `first`, the costs of all shapes."""
     lines = ["| etcd / miniraft | miniraft, µs | etcd, µs | seed | shape |", "|---|---|---|---|---|"]
     for cost in worst:
         times = f"{cost.ours_us:,.0f} | {cost.etcd_us:,.0f}"

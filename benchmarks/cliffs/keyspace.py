@@ -1,4 +1,7 @@
-"""The keys, history and leases that the generated requests find. Both systems get the same."""
+"""Builds the requests that fill both systems with the same keys, history and leases before the search.
+
+A folder is a key prefix. The old revision is the one after all keys were created, and before any changed.
+"""
 
 from __future__ import annotations
 
@@ -82,7 +85,7 @@ def creations(folders: Sequence[Folder]) -> Iterator[TxnRequest]:
 
 
 def changes(folders: Sequence[Folder]) -> Iterator[TxnRequest]:
-    """Yields the transactions that follow the old revision: updates, and keys that go and come back."""
+    """Yields transactions that rewrite a fifth of each folder's keys, deleting some of these first."""
     chance = random.Random(1)
     for folder in folders:
         numbers = chance.sample(range(folder.keys), folder.keys // _CHANGED)
@@ -103,6 +106,9 @@ def _puts(chance: random.Random, folder: Folder, numbers: Sequence[int]) -> Iter
 
 
 def _parts(folder: Folder, numbers: Sequence[int]) -> list[Sequence[int]]:
-    """Small folders get small transactions, so that their keys have many different revisions too."""
+    """Splits key numbers into batches, one for each transaction.
+
+    Small folders get small batches, so that their keys have many different revisions too.
+    """
     size = min(MAX_OPERATIONS, folder.keys // 50 or 1)
     return [numbers[first : first + size] for first in range(0, len(numbers), size)]

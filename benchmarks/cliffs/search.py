@@ -1,4 +1,4 @@
-"""Fills the clusters, and measures the CPU time of shapes on each in turn."""
+"""Fills the clusters, and measures the CPU time of request patterns (`shapes.py`) on each in turn."""
 
 from __future__ import annotations
 
@@ -36,12 +36,15 @@ class Cost(NamedTuple):
 
     @property
     def ratio(self) -> float:
-        """Above 1, miniraft needs less than etcd."""
+        """The CPU time of etcd divided by miniraft's. Above 1, miniraft needs less."""
         return self.etcd_us / self.ours_us
 
 
 def fill(cluster: Cluster, folders: Sequence[keyspace.Folder]) -> keyspace.Revisions:
-    """Writes the keyspace. One request follows the other, so that every system gets the same revisions."""
+    """Writes the leases, keys and history of `folders` to a cluster, and returns the revisions reached.
+
+    Requests are sent one at a time, so that every system gets the same revisions.
+    """
     with closing(Sender(cluster.ports[cluster.leader()].grpc, 1)) as sender:
         sender.repeat([keyspace.leases(folders)], 0)
         revisions = []
@@ -64,7 +67,10 @@ class Search:
             self._idle[system] = (machine.exact_seconds(cluster.process_ids()) - before) / _IDLE_SECONDS
 
     def measure(self, shapes: Sequence[Shape], seconds: float, rounds: int) -> list[Cost]:
-        """Returns the median costs, the worst first. Raises LoadError."""
+        """Measures each shape `rounds` times on every cluster, and returns the median costs, the worst first.
+
+        Raises LoadError.
+        """
         costs: list[Cost] = []
         for as_user in sorted({shape.as_user for shape in shapes}):
             with ExitStack() as stack:

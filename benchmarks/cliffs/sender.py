@@ -1,4 +1,4 @@
-"""Sends the requests of a shape to one member."""
+"""Sends the requests of a shape (see `shapes.py`) to one member, from several clients."""
 
 from __future__ import annotations
 
@@ -50,9 +50,9 @@ class Sender:
             connection.close()
 
     def repeat(self, requests: Sequence[Sequence[Message]], seconds: float) -> int:
-        """Each client sends all its requests, again and again until the time is up. Raises LoadError.
+        """Sends each client's list of requests repeatedly for `seconds`, and at least once.
 
-        Returns the number of responses.
+        Returns the number of responses. Raises LoadError.
         """
         self._calls = {
             connection: [(self._block(type(request)), framed(request.SerializeToString())) for request in own]

@@ -1,4 +1,7 @@
-"""Generates requests from the options of the API. A shape depends only on its seed, and can be repeated."""
+"""Generates shapes: random request patterns, built from the options of the API.
+
+A shape depends only on its seed, and its requests can be sent repeatedly.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class Shape(NamedTuple):
 
 
 def generate(seed: int, folders: Sequence[Folder], revisions: Revisions) -> Shape:
-    """Returns the shape of a seed."""
+    """Generates a shape from a seed: each client's requests, who sends them, and to which member."""
     first = _Drawing(seed, 0, folders, revisions)
     text, requests = first.requests()
     clients = max(1, min(_MAX_CLIENTS, _KEYS_IN_FLIGHT // max(1, first.keys)))
@@ -43,7 +46,10 @@ def generate(seed: int, folders: Sequence[Folder], revisions: Revisions) -> Shap
 
 
 class _Drawing:
-    """Each method returns a description and what it describes. Clients differ only in the keys they write."""
+    """Generates one client's random requests. Methods return a description along with what they generate.
+
+    With the same seed, clients differ only in the keys that they write.
+    """
 
     def __init__(self, seed: int, client: int, folders: Sequence[Folder], revisions: Revisions) -> None:
         self.keys = 0  # that the requests look at
@@ -150,7 +156,10 @@ class _Drawing:
         return f"put {size_bytes} B{' lease' * bool(lease)}{' prev_kv' * prev_kv}", request
 
     def _compare(self, *, holds: bool, probability_of_range: float) -> tuple[str, rpc.Compare]:
-        """A comparison that holds looks at every key of its range."""
+        """Returns a description and a random comparison that is true or false, as `holds` says.
+
+        A true one makes the server examine every key of its range.
+        """
         text, _, key, end = self._subject(probability_of_range)
         target = self._chance.choice(rpc.Compare.CompareTarget.keys())
         operands: dict[str, dict[str, Any]] = {

@@ -52,23 +52,23 @@ class Instance:
 
     @property
     def processes(self) -> list[int]:
-        """The ids of its processes."""
+        """The process ids of the instance and of its member, if it has one."""
         member = [int(self._member_lock.read_text())] if self._member_lock.exists() else []
         return [*member, self._process.pid]
 
     def ask(self, *request: object) -> Any:
-        """Calls a method of its system."""
+        """Sends the instance a method name and arguments (see `instance.py`), and returns the result."""
         print(json.dumps(request), file=self._process.stdin, flush=True)
         return self._read()
 
     def send(self, number: signal.Signals) -> float:
-        """Sends a signal to all its processes; returns when."""
+        """Sends a signal to all processes of the instance; returns the monotonic time of sending."""
         for process in self.processes:
             os.kill(process, number)
         return time.monotonic()
 
     def end(self) -> None:
-        """Kills it, unless that has been done."""
+        """Kills the instance's processes and waits for its exit. Does nothing the second time."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 self.send(signal.SIGKILL)
@@ -83,7 +83,7 @@ class Instance:
 
 
 def roles(instances: list[Instance]) -> tuple[Instance, Instance]:
-    """Waits until all can write. Returns the leader and a follower."""
+    """Waits until all instances can write. Returns the leader and a follower."""
     while True:
         time.sleep(_SETTLE_SECONDS)
         for instance in instances:
@@ -94,7 +94,10 @@ def roles(instances: list[Instance]) -> tuple[Instance, Instance]:
 
 
 def measure(system: str, seconds: float) -> dict[str, float]:
-    """Returns the results of one round."""
+    """Starts three instances of a system, and measures write latency, throughput, failover and restart.
+
+    Returns the results by the title of their row.
+    """
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-bench-")))
         ports = stack.enter_context(contextlib.closing(HeldPorts(3)))

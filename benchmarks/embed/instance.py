@@ -46,7 +46,7 @@ class Embedded:
         return status.leader == status.member_id
 
     def write(self) -> None:
-        """Returns when a write is acknowledged."""
+        """Puts one key, and waits until the write is acknowledged."""
         self._etcd.client.within(60).idempotent().put(next(_keys), VALUE)
 
     def count_writes(self, seconds: float) -> int:
@@ -69,7 +69,7 @@ class Embedded:
         return asyncio.run(run())
 
     def first_write(self) -> float:
-        """Begins a write every _PROBE_SECONDS. Returns when the first was acknowledged."""
+        """Starts a put every _PROBE_SECONDS until one succeeds; returns that moment's monotonic time."""
         from miniraft.client import EtcdError
 
         async def run() -> float:
@@ -156,7 +156,7 @@ def latency(system: Embedded | SyncObj, seconds: float) -> float:
 
 
 def main(kind: str, directory: Path, name: str, members: dict[str, str]) -> None:
-    """Prints how long the start took, with the imports; then carries out requests."""
+    """Starts the system `kind` and prints the seconds that took, then answers method calls from stdin."""
     began = time.monotonic()
     system: Embedded | SyncObj
     if kind == "miniraft":

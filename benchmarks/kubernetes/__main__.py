@@ -61,7 +61,7 @@ def describe(size: Size) -> str:
 
 
 def measure(options: argparse.Namespace) -> tuple[Report, int]:
-    """Returns the completed rounds and the exit status."""
+    """Runs the comparison; returns the report of the completed rounds, and the exit status."""
     etcd = None if options.no_etcd else find_etcd()
     if problem := missing(etcd, alone=options.no_etcd, tools=False):
         raise SystemExit(f"{problem}; or measure only miniraft, with --no-etcd")

@@ -1,4 +1,4 @@
-"""Plays steps against a cluster, as three API servers that each use one member."""
+"""Runs the steps of `schedule.py` against a cluster, as three API servers that each use one member."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class Driver:
     """The connections to one cluster. Its methods raise ConnectionError and TimeoutError."""
 
     def __init__(self, ports: Sequence[int], flows: Flows, ledger: Ledger) -> None:
-        """Opens all watches."""
+        """Connects to the members, opens the watch of each of the ledger's watchers, and waits for them."""
         self._ports = ports
         self._flows = flows
         self._ledger = ledger
@@ -104,9 +104,10 @@ class Driver:
         self._epoll.close()
 
     def play(self, steps: Sequence[Step], *, is_paced: bool, on_tick: Callable[[int], None]) -> Played:
-        """Starts each step at its time, whatever is still in flight, or else as soon as one ends.
+        """Runs the steps, waits for all their responses and watch events, and returns the measurements.
 
-        Returns when all have ended and all events have arrived. `on_tick` gets the number of started steps.
+        With `is_paced`, each step starts at its scheduled time. Otherwise steps start as fast as MAX_STEPS
+        and MAX_UNDELIVERED allow. `on_tick` gets the number of started steps.
         """
         self._heard, self._on_tick = now(), lambda: None
         self._turn(0)  # progress notifications have piled up since the last run
@@ -151,7 +152,10 @@ class Driver:
                 )
 
     def _connection(self, server: int, resource: bytes, *, for_reads: bool = False) -> Connection:
-        """Returns a connection to write to. Gets have their own: encoded deadlines suit only one method."""
+        """Returns an API server's connection for a resource, opened if needed, and marks it for flushing.
+
+        Reads have a connection of their own, because pre-encoded header blocks suit only one method.
+        """
         connection = self._connections.get((server, resource, for_reads))
         if connection is None:
             connection = Connection(self._ports[server], self)

@@ -1,4 +1,7 @@
-"""The requests that carry out each step, and the checks of their responses. Does no I/O."""
+"""The requests that carry out each step, and the checks of their responses. Does no I/O.
+
+A flow is a generator that carries out one step of `schedule.py`: it yields calls and receives responses.
+"""
 
 from __future__ import annotations
 
@@ -124,7 +127,10 @@ class Flows:
     def _list(
         self, prefix: bytes, limit: int, pages: int = -1, found: dict[bytes, Version] | None = None
     ) -> Flow:
-        """Reads this many pages, or all, at the revision of the first. Adds the objects to `found`."""
+        """Lists a prefix in pages of `limit` keys at one revision, and checks them against the total count.
+
+        It stops after `pages` pages (-1: all), and adds the objects to `found`.
+        """
         self._listing.append(known := self._ledger.revision)
         after, revision, left = b"", 0, 0
         try:
@@ -159,7 +165,10 @@ class Flows:
             ledger.raised_revision(0)
 
     def _compact(self, _step: Step, planned: float) -> Flow:
-        """Compacts up to the revision of the previous claim, one interval ago."""
+        """Updates the compactor's key as kube-apiserver does, then compacts up to that key's previous update.
+
+        It never compacts a revision that a list or a watcher still needs.
+        """
         ledger, revision = self._ledger, self._claimed
         content = b"%d" % revision
         try:

@@ -19,7 +19,7 @@ Change = tuple[Version, bytes, Version]  # the new version, the key, the previou
 
 
 def version_of(pair: KeyValue) -> Version:
-    """Returns the version in a response. That of a deletion has the checksum 0."""
+    """Returns a key's mod revision and the checksum of its value, which is 0 for a deletion."""
     return pair.mod_revision, crc32(pair.value)
 
 
@@ -68,7 +68,7 @@ class Ledger:
         }
 
     def expect(self, is_true: bool, what: str, key: bytes) -> None:
-        """Records a wrong result, unless the key's state is unknown."""
+        """Adds `what` to `wrong` if `is_true` is false, unless a failed write left the key in doubt."""
         if not is_true and key not in self.doubtful:
             self.wrong.append(f"{key.decode()}: {what}")
 
@@ -80,7 +80,7 @@ class Ledger:
             self.undelivered += API_SERVERS
 
     def raised_revision(self, revision: int) -> None:
-        """Records that a request has made a revision, and the revision in its response."""
+        """Records that a request increased the cluster's revision by one. `revision` is from its response."""
         self._counted_revision += 1
         self.revision = max(self.revision, revision)
 

@@ -131,7 +131,7 @@ class Report:
         return [metric for metric in metrics if metric.rounds]
 
     def totals(self) -> dict[str, str]:
-        """Returns the number of each kind of fault, as pairs."""
+        """Returns the numbers of elections, errors and wrong results, each as a cell "miniraft / etcd"."""
         counts: dict[str, Callable[[Faults], int]] = {
             "elections": lambda faults: faults.elections,
             "errors": lambda faults: sum(faults.errors.values()),

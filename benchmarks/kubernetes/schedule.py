@@ -76,12 +76,12 @@ class Size:
 
     @property
     def pods_per_second(self) -> float:
-        """How many are replaced. This is kube-controller-manager's default limit on requests."""
+        """The pods replaced per second. At scale 1, this is kube-controller-manager's default rate limit."""
         return 20 * self.scale
 
     @property
     def events(self) -> int:
-        """How many exist at any time."""
+        """The number of Event objects that exist at any time."""
         return round(self.pods_per_second * EVENTS_OF_POD * EVENT_TTL_SECONDS)
 
     @property

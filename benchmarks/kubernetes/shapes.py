@@ -59,54 +59,57 @@ def namespace(number: int) -> bytes:
 
 
 def _pod_name(pod: int) -> bytes:
-    """Names are distinct, and scattered over the keyspace like generated ones."""
+    """Returns a pod's unique namespace/name. The names are scattered over the keyspace like real ones."""
     digits = b"%015x" % (pod * 0x9E3779B97F4A7C1 % 16**15)
     return b"%bweb-%b-%b" % (namespace(pod), digits[:10], digits[10:])
 
 
 def create(key: bytes, value: bytes, lease: int) -> TxnRequest:
-    """Puts an object unless it exists."""
+    """Returns a transaction that puts an object unless it exists."""
     return TxnRequest(compare=[_unchanged(key, 0)], success=[put(key, value, lease)])
 
 
 def update(key: bytes, revision: int, value: bytes, lease: int) -> TxnRequest:
-    """Puts an object if it is unchanged, else gets it."""
+    """Returns a transaction that puts an object if it is still at `revision`, and else gets it."""
     return _or_get(_unchanged(key, revision), put(key, value, lease))
 
 
 def delete(key: bytes, revision: int) -> TxnRequest:
-    """Deletes an object if it is unchanged, else gets it."""
+    """Returns a transaction that deletes an object if it is still at `revision`, and else gets it."""
     return _or_get(_unchanged(key, revision), RequestOp(request_delete_range=DeleteRangeRequest(key=key)))
 
 
 def claim_compaction(version: int, value: bytes) -> TxnRequest:
-    """Decides which API server compacts."""
+    """Returns the transaction by which an API server claims the next compaction.
+
+    It puts the compactor's key if that still has `version`, and else gets it.
+    """
     return _or_get(Compare(target=Compare.VERSION, key=COMPACTOR, version=version), put(COMPACTOR, value, 0))
 
 
 def put(key: bytes, value: bytes, lease: int) -> RequestOp:
-    """Puts an object, within a transaction."""
+    """Returns a transaction's operation that puts an object."""
     return RequestOp(request_put=PutRequest(key=key, value=value, lease=lease))
 
 
 def get(key: bytes) -> RangeRequest:
-    """Gets an object."""
+    """Returns the request that gets one object."""
     return RangeRequest(key=key, limit=1)
 
 
 def page(prefix: bytes, after: bytes, limit: int, revision: int) -> RangeRequest:
-    """Lists the objects after a key, or from the start if that is empty."""
+    """Returns the request for a page of objects after the key `after`, or from the start if that is empty."""
     key = after + b"\0" if after else prefix
     return RangeRequest(key=key, range_end=_end(prefix), limit=limit, revision=revision)
 
 
 def count(prefix: bytes) -> RangeRequest:
-    """Counts objects."""
+    """Returns the request that counts the objects under a prefix."""
     return RangeRequest(key=prefix, range_end=_end(prefix), count_only=True)
 
 
 def watch(resource: bytes, revision: int) -> WatchRequest:
-    """Watches a resource, or the compactor's key, for changes after a revision."""
+    """Returns the request that watches a resource, or the compactor's key, for changes after a revision."""
     request = WatchCreateRequest(key=resource, start_revision=revision + 1)
     if resource != COMPACTOR:
         request.range_end, request.progress_notify, request.prev_kv = _end(resource), True, True

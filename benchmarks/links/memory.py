@@ -27,7 +27,10 @@ _FLAGS = (
 def snapshot_megabytes(
     name: str, command: Sequence[str], certificate: Path, size_megabytes: int
 ) -> tuple[float, float]:
-    """Replaces a follower. Returns the growth of the leader, and of the new member over an empty one."""
+    """Fills a new cluster, replaces a follower, and measures memory while the snapshot is transferred.
+
+    Returns the peak growth in MB of the leader, and of the new member compared with an empty one.
+    """
     with Cluster(name, command, certificate, flags=_FLAGS) as cluster:
         cluster.start()
         empty = min(map(_anonymous_megabytes, cluster.process_ids()))

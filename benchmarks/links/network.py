@@ -64,7 +64,7 @@ class Network:
         resources.callback(forwarder.kill)
 
     def shape(self, shape: Shape) -> None:
-        """Changes all links."""
+        """Sets the bandwidth and delay of all links."""
         self._shapes.send(shape)
 
     def on(self, host: int) -> list[str]:
@@ -72,7 +72,7 @@ class Network:
         return ["nsenter", "--net", f"--target={self._holders[host]}"]
 
     def _add_host(self, host: int, resources: ExitStack) -> int:
-        """Returns the descriptor of the host's TUN device."""
+        """Creates a host's network namespace and interfaces; returns the descriptor of its TUN device."""
         command = ["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"]
         holder = resources.enter_context(spawn(command, stdout=subprocess.PIPE))
         resources.callback(holder.kill)

@@ -116,7 +116,10 @@ class _Member:
 
 
 def measure(command: Sequence[str], network: Network, shape: Shape, load_seconds: float) -> Outcome:
-    """Runs a new cluster with default flags. Raises TimeoutError if it does not start."""
+    """Starts a cluster on links of this shape, and measures bulk writes, reads and a follower's catch-up.
+
+    The members have default flags. Raises TimeoutError if the cluster does not start.
+    """
     network.shape(Shape(round_trip_ms=shape.round_trip_ms))  # TCP remembers the shortest round trip
     with tempfile.TemporaryDirectory(prefix="benchmark-links-") as directory, ExitStack() as resources:
         members = [_Member(host, [*network.on(host), *command], Path(directory), resources) for host in HOSTS]

@@ -168,7 +168,7 @@ class Settling:
             )
 
     def _leadership(self) -> set[tuple[int, int]]:
-        """Returns term and leader as the members know them."""
+        """Returns the distinct (term, leader id) pairs of the running members."""
         members = [server.member for server in self._simulation.members if server.member is not None]
         return {(member.raft.term, member.raft.leader) for member in members}
 

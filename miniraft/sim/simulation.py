@@ -164,7 +164,10 @@ class Simulation:
 
     # Checks -----------------------------------------------------------------------------------
     def _check_hashes(self) -> None:
-        """Compares the hashes at growing intervals, because the data to hash keeps growing."""
+        """Compares the members' keyspace hashes, and schedules the next comparison.
+
+        The interval grows, because the data to hash keeps growing.
+        """
         self.raft.check_hashes()
         self.scheduler.after(max(_HASH_INTERVAL_US, self.scheduler.now_us // 10), self._check_hashes)
 

@@ -34,7 +34,7 @@ def to_us(seconds: float) -> int:
 
 
 def must_not_fail(_result: object, error: BaseException | None) -> None:
-    """The completion callback of a background task: its error fails the run."""
+    """Re-raises a background task's error, which fails the run. Use it as the task's completion callback."""
     if error is not None:
         raise error
 
@@ -61,7 +61,10 @@ class Scheduler:
         heappush(self._queue, (self.now_us + delay_us, self._count, action))
 
     def run_next(self, latest_us: int | None = None) -> None:
-        """Advances to the time of the next scheduled action, but not beyond `latest_us`."""
+        """Advances to the next scheduled time, at most to `latest_us`, and runs the actions that are due.
+
+        Raises RuntimeError if nothing is scheduled and there is no limit.
+        """
         times_us = [self._queue[0][0]] if self._queue else []
         if latest_us is not None:
             times_us.append(latest_us)

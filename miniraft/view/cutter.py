@@ -73,7 +73,10 @@ class ViewCutter:
         return state is not None and state.allows_partitions
 
     def _check(self, members: list[MemberView], links: Links, *, stays: bool) -> None:
-        """Raises ClusterError unless one end of each link can cut it, now or when it is back."""
+        """Checks that each link has a member at one end that can cut it. Raises ClusterError otherwise.
+
+        With `stays`, a member that is down counts too, since it gets its cuts when it is back.
+        """
         later = {member.name for member in members if stays and member.changed_at and not member.answer}
         for ends in sorted(links):
             if any(self._can_tell(name) or name in later for name in ends):

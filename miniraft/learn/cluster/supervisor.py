@@ -356,9 +356,9 @@ class Supervisor:
 
 
 async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
-    """Runs commands group by group, and returns their results as lines.
+    """Runs the groups in order, each group's commands concurrently, and returns their results as lines.
 
-    If any raises ClusterError, the others still run, and all lines are raised as one.
+    If a command raises ClusterError, the others still run, and one ClusterError with all lines is raised.
     """
     results: list[str | BaseException] = []
     for group in groups:

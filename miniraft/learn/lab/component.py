@@ -49,9 +49,10 @@ class Component(Process):
         self.schedule()
 
     def keep_running(self, *, may_begin: bool = True) -> str:
-        """Reads the log, and starts the process when that is due. Returns a text if it has just failed.
+        """Starts or restarts the process when that is due, and reads its new log lines.
 
-        `may_begin` holds back only the first start.
+        Returns a description of the failure if it has just failed, else "". Without `may_begin`, the first
+        start is postponed.
         """
         pid = self.pid
         failure = self.poll() if may_begin or self.state is not ProcessState.WAITING else None

@@ -127,7 +127,10 @@ def _state_of(component: Component, role: str) -> ComponentState:
 
 
 def _is_complete(state: ControlPlaneState) -> bool:
-    """Returns whether all API servers are ready and used, but for those that the user has ended."""
+    """Returns whether the control plane is fully up, with an active controller manager and scheduler.
+
+    Each API server must be ready and used by the load balancer, unless the user stopped or killed it.
+    """
     roles = [(node.components[API_SERVER].role, node.in_rotation) for node in state.nodes]
     serve = all(
         role in (ProcessState.KILLED, ProcessState.STOPPED) or (role == "ready" and is_used)

@@ -129,7 +129,7 @@ class Requests:
 
 
 def _fields(body: bytes, *names: str) -> list[str]:
-    """Returns the strings of a JSON object; a missing one is empty."""
+    """Parses a JSON object, and returns its string fields `names` ("" if missing). Raises BadRequest."""
     try:
         document = json.loads(body)
         values = [document.get(name, "") for name in names]

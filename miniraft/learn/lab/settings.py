@@ -76,7 +76,7 @@ def kubectl_environment(node_directory: Path) -> dict[str, str]:
 
 
 def exists(directory: Path) -> bool:
-    """Returns whether the directory is a control plane's."""
+    """Returns whether the directory has the saved settings of a control plane."""
     return (directory / _FILE).exists()
 
 

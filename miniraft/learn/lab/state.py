@@ -23,7 +23,7 @@ _READINESS = {
 
 
 class Lease(NamedTuple):
-    """A Lease of leader election. `node` and `pid` are the holder's; empty if none, or one of a past run."""
+    """A leader election Lease. `node` and `pid` are the holder's, if that is a process of this run."""
 
     identity: str
     acquired_ms: float
@@ -33,7 +33,7 @@ class Lease(NamedTuple):
     pid: int | None = None
 
     def seconds_left(self, now_ms: float) -> int:
-        """Returns for how long the holder keeps it without renewing it."""
+        """Returns the seconds until the lease expires, unless it is renewed."""
         return max(0, math.ceil((self.renewed_ms + self.duration_ms - now_ms) / 1000))
 
 
@@ -62,7 +62,11 @@ def with_holder(lease: Lease, acquired: Mapping[str, tuple[float, int]]) -> Leas
 
 
 class ComponentState(NamedTuple):
-    """A component's process. `role` is its state or, if it runs: active or standby; ready or why not."""
+    """The state of a component's process.
+
+    `role` is the word to display. For a running process, that is active or standby, or an API server's
+    readiness. Otherwise it is the process state.
+    """
 
     state: ProcessState
     role: str

@@ -148,7 +148,7 @@ class TabCluster(Observer):
         return get_answer(name, keyspace.revision, to_pair(KeyValue.FromString(pair)) if pair else None)
 
     def record_of(self, flight: Flight) -> Record:
-        """Returns the record of a message."""
+        """Returns the web UI's record of a Raft message in flight."""
         return message_record(flight, self.world.names, self._start_ms)
 
     def _message_changed(self, flight: Flight) -> None:

@@ -92,7 +92,7 @@ class TabNetwork(Network):
                 self._lose(flight, "the link is cut")
 
     def hold_votes(self, *, on: bool) -> None:
-        """Holds all requests for votes from now on, or lets those that are held go at the same time."""
+        """With `on`, holds back all further vote requests. Otherwise releases the held ones all at once."""
         self.holds_votes = on
         for flight in () if on else self._held():
             flight.fate = "delayed"

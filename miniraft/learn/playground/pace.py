@@ -38,7 +38,10 @@ class Pace:
         self._go_on(STEP_US)
 
     def extend_step(self, *, is_quiet: bool) -> bool:
-        """Lengthens a step while there is nothing to see. Returns whether it did."""
+        """Extends the user's single step by STEP_US if nothing visible happened (`is_quiet`), up to a limit.
+
+        Returns whether it did.
+        """
         self._quiet_steps = self._quiet_steps - 1 if is_quiet and self._quiet_steps else 0
         if self._quiet_steps:
             self._go_on(STEP_US)

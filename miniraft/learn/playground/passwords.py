@@ -10,16 +10,16 @@ _SALT_BYTES = 20
 
 
 def gensalt(_rounds: int = 12, prefix: bytes = b"2b") -> bytes:
-    """See bcrypt."""
+    """Returns a random salt, like `bcrypt.gensalt`. The number of rounds is ignored."""
     return b"$%b$%b" % (prefix, token_hex(8).encode())
 
 
 def hashpw(password: bytes, salt: bytes) -> bytes:
-    """See bcrypt."""
+    """Returns the salt followed by the salted password's SHA-256, in place of `bcrypt.hashpw`."""
     salt = salt[:_SALT_BYTES]
     return salt + sha256(salt + password).hexdigest().encode()
 
 
 def checkpw(password: bytes, hashed_password: bytes) -> bool:
-    """See bcrypt."""
+    """Returns whether a password matches a result of `hashpw`."""
     return compare_digest(hashpw(password, hashed_password), hashed_password)

@@ -135,7 +135,7 @@ class Attempt(Scheduler):
         self.once(partial(self._program.scheduler.after, delay_us, partial(answer, None, None)))
 
     def end(self) -> None:
-        """Unwinds the background tasks, without any effect."""
+        """Marks the attempt as over, and cancels its background tasks."""
         self.is_over = True
         for task in self.tasks:
             while not task.is_done:

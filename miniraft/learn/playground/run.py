@@ -41,7 +41,7 @@ class Run:
         self._write()
 
     def script(self, *, with_future: bool = False) -> Script:
-        """Returns the run so far, and optionally the actions that are still to come."""
+        """Returns the `Script` that replays the run up to now; `with_future` keeps the later actions too."""
         return self._script._replace(
             actions=tuple(self.actions if with_future else self.actions[: self.done]),
             end_us=self.scheduler.now_us,

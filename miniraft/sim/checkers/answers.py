@@ -260,7 +260,7 @@ def _is_read(request: Any) -> bool:
 
 
 def _may_be_stale(request: Any) -> bool:
-    """Whether a read may be answered from any state."""
+    """Whether a read is serializable, and so may be answered from an outdated state."""
     if isinstance(request, rpc.TxnRequest):
         return all(operation.request_range.serializable for operation in (*request.success, *request.failure))
     return isinstance(request, rpc.RangeRequest) and request.serializable

@@ -114,7 +114,8 @@ class LeaseTimeChecker:
     def _is_steady(self, leader: SimServer | None) -> bool:
         """Whether the cluster has worked undisturbed since the last sample, so that leases must expire.
 
-        That needs the same leader, which has applied its log of that sample, good links and no paused member.
+        The leader must be the same, and have applied all entries that it had at that sample. The links must
+        be good, and no member may be paused.
         """
         if leader is None or leader.member is None:
             return False

@@ -129,7 +129,7 @@ class MembershipModel:
         return self._indexes[position - 1] if position else 0
 
     def index_of(self, members: Mapping[int, ListedMember]) -> int:
-        """Returns the first entry after which these were the members."""
+        """Returns the index of the first entry after which the member list equalled `members`."""
         return self._indexes[[membership.members for membership in self._memberships].index(members)]
 
     def between(self, first: int, last: int) -> Sequence[Membership]:

@@ -255,7 +255,10 @@ class RaftChecker(Observer):
             raise Violation(f"at entry {applied} {name} is at revision {revision}, the model has {expected}")
 
     def _commit(self, name: str, entry: Entry, term: int) -> None:
-        """Records an entry that this server is the first to apply."""
+        """Adds an entry to `committed` and calls `on_committed`, when the first server (`name`) applies it.
+
+        Raises Violation if that would leave a gap.
+        """
         if entry.index != self.last_committed + 1:
             raise Violation(f"{name} applied entry {entry.index}, but no server applied the previous one")
         self.committed[entry.index] = entry

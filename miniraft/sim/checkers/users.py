@@ -170,7 +170,7 @@ class Users(NamedTuple):
 
 
 def _bounds(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-    """Returns first key and end; an empty range counts as its first key."""
+    """Converts a request's key and range end to a half-open interval. An empty range covers just `key`."""
     return key, _LAST_KEY if range_end == b"\0" else max(range_end, key + b"\0")
 
 

@@ -214,7 +214,7 @@ class LeaseClients:
             self._clients.start(self._reuse(lease_id))
 
     async def _reuse(self, lease_id: int) -> None:
-        """Revokes a lease about when it expires, and grants its id again without waiting."""
+        """Repeatedly revokes a lease at about its expiry, and at once grants a new one with the same id."""
         clients, grant = self._clients, LeaseGrantRequest(ID=lease_id, TTL=_REUSED_TTL_US // 1_000_000)
         await clients.ask(grant)
         while await clients.pause(_REUSED_TTL_US, _REUSED_TTL_US + 600_000) and clients.world.servers:
@@ -223,7 +223,7 @@ class LeaseClients:
             await clients.ask(grant, server)
 
     async def grant(self, ttl_seconds: int) -> int:
-        """Returns the id of a new lease, or 0 if the grant was not acknowledged."""
+        """Requests a new lease, and returns its id; 0 if the grant was not acknowledged."""
         self._last_id += 1
         lease_id = self._last_id
         self._checker.granting(lease_id, ttl_seconds)

@@ -202,7 +202,7 @@ class Workload:
         return b"key%d" % self._random.randrange(self._options.keys)
 
     def _range(self) -> tuple[bytes, bytes]:
-        """Returns key and range end, which may make an empty range."""
+        """Returns a random key and range end. The range may be empty."""
         some, other = sorted((self._key(), self._key()))
         ranges = ((some, other), (some, b"\0"), (_PREFIX, _PREFIX_END), (some, some + b"\0"))
         return self._random.choice(ranges)

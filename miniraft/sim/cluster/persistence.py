@@ -122,7 +122,7 @@ class Persistence:
             self.disk.lose_power()
 
     def hang(self, *, is_wal: bool) -> None:
-        """Keeps syncs of the WAL, or commits of the keyspace, from returning."""
+        """Makes syncs of the WAL (`is_wal`) or commits of the keyspace hang until `end_hang`."""
         self._hanging.setdefault(is_wal, [])
 
     def end_hang(self, *, is_wal: bool) -> None:

@@ -90,7 +90,7 @@ class Pod(Surroundings):
             self._run(self._find_place(self.healer))
 
     def end_process(self) -> None:
-        """Ends the process, and with it a pod that is terminating."""
+        """Kills the pod's healer and member. If the pod is terminating, it then ceases to exist."""
         self.end_healer()
         if self.server is not None:
             self.server.crash(power_loss=False, reason="its pod ends")

@@ -150,7 +150,7 @@ class Process(Host):
             self.later(0, action)
 
     def later(self, delay_us: int, action: Callable[[], None]) -> None:
-        """Schedules an action of this process, see `run`."""
+        """Schedules `run(action)` after a delay, so the action waits out a pause and is dropped on exit."""
         self._world.scheduler.after(delay_us, partial(self.run, action))
 
     def run(self, action: Callable[[], None]) -> None:

@@ -243,9 +243,10 @@ class SimServer:
                 yield copy
 
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
-        """Lets a peer's record reveal a stale data directory before the keyspace is replaced.
+        """Checks this data directory against a peer's record of it, to detect a stale one.
 
-        `server/start/replacement.py` does the same. After the copy, a stale log would no longer look short.
+        This precedes replacing the keyspace, after which a stale log would no longer look short.
+        `server/start/replacement.py` does the same.
         """
         ids, identity = (self.setup.cluster_id, self.member_id), self.persistence.identity
         recognition = Recognition(

@@ -146,7 +146,10 @@ class Operators:
         return MemberAddRequest(peerURLs=[self._free_url()], isLearner=is_learner)
 
     def _replacement(self, voters: Sequence[MemberInfo]) -> ChangeRequest:
-        """Starts to replace a voter: adds the new one, or removes (and maybe destroys) the old one."""
+        """Returns the first request of replacing a voter: an addition, or the removal of a random voter.
+
+        Before a removal, it may destroy that voter's server.
+        """
         if self._random.random() < 0.3:
             return self._addition()
         old = self._random.choice(voters)
@@ -203,7 +206,7 @@ class Operators:
             self.move_all(share=0.5)
 
     def move_all(self, share: float = 1) -> None:
-        """Restarts each member that listens elsewhere at its listed URL, with the probability `share`."""
+        """Moves each server to its URL in the member list if that differs, with probability `share`."""
         for member_id, listed in self.model.newest.members.items():
             server = self._world.all_servers[member_id]
             if server.url not in listed.urls and not server.is_lost and self._random.random() < share:

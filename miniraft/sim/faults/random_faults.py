@@ -167,7 +167,7 @@ class Faults:
 
     # Links ------------------------------------------------------------------------------------
     def _partition(self) -> None:
-        """Cuts links: a group from the rest, one direction only, or single links."""
+        """Cuts links for a while: those around a random group, in one or both directions, or random ones."""
         ids = [server.member_id for server in self._servers]
         if len(ids) < 2:
             return
@@ -207,7 +207,10 @@ class Faults:
         self._end_later(restore, duration_ms)
 
     def _break_connections(self) -> None:
-        """Breaks the control or the bulk connections of one member: to it, from it, or some of either."""
+        """Makes a random member's control or bulk connections stall or lose messages for a while.
+
+        The fault affects the inbound direction, the outbound one, both, or a random subset.
+        """
         random, network, names = self._random, self._world.network, self._world.names
         victim = random.choice([server for server in self._servers if server.leads] + self._servers).member_id
         into, out_of, share = random.choice(

@@ -178,7 +178,7 @@ class StatefulSet(Servers):
         return any(directory_id not in (0, server.persistence.identity.id) for directory_id in known)
 
     def _has_majority(self, member_ids: Container[int]) -> bool:
-        """Whether these are a majority in each membership that a voter has, or that its log will give it."""
+        """Whether `member_ids` are a majority of every set of voters that some member may still use."""
         choices = voters_in_force(self.world, self._membership)
         return all(is_majority(member_ids, voters) for voters in choices)
 

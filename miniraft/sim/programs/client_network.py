@@ -127,7 +127,7 @@ class ClientNetwork(Observer, Transport):
         self._world.scheduler.after(0, self._resume)
 
     def deliver(self, action: Callable[[], None], delay_us: int | None = None) -> None:
-        """Runs an action after `delay_us`. The default, the network's delay, preserves their order."""
+        """Schedules an action after `delay_us`, or after the network's fixed delay, which keeps the order."""
         delay_us = self._delay_us if delay_us is None else delay_us
         self._world.scheduler.after(delay_us, partial(self._arrive, action))
 
@@ -181,7 +181,7 @@ class _Connection:
         network.calls[self] = None
 
     def begin(self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall]) -> None:
-        """Starts the call at the member. It is refused if that is down, and held while it starts."""
+        """Starts the call at the member. Fails if the member is down, and waits if it is starting."""
 
         def arrive() -> None:
             server = self.server

@@ -28,7 +28,10 @@ class VirtualThread:
     blocking = True
 
     def __init__(self, scheduler: Scheduler, random: Random, wait: Callable[[], None] | None = None) -> None:
-        """`wait` advances virtual time; by default, to the next scheduled event."""
+        """Sets up the runtime on a scheduler's clock.
+
+        `wait` advances virtual time; by default, to the next scheduled event.
+        """
         self._scheduler = scheduler
         self._wait = wait or scheduler.run_next
         self.random = random.random

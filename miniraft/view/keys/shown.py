@@ -34,7 +34,7 @@ def named(key: bytes, folder: bytes = b"") -> Fields:
 
 
 def path(key: bytes) -> list[Fields]:
-    """Returns the folders that lead to a key or prefix."""
+    """Returns the breadcrumbs of a key or prefix: `{id, name}` of each folder above it, and of itself."""
     ends = [place + 1 for place, byte in enumerate(key[:MAX_NAME_BYTES]) if byte == ord("/")]
     starts = [0, *ends]
     parts = [named(key[:end], key[:start]) for start, end in zip(starts, ends, strict=False)]

@@ -42,7 +42,7 @@ class Round(NamedTuple):
     needed: int = 0
 
     def with_vote(self, step: Step) -> Round:
-        """Returns the round with a vote added. A vote of another round starts a new one."""
+        """Returns this round with the step's vote added, or a new round if the vote belongs to another."""
         same = (self.term, self.pre_vote) == (step.term, step.pre_vote)
         others = tuple(vote for vote in self.votes if vote.member != step.other) if same else ()
         vote = Vote(step.other, step.granted, step.reason)

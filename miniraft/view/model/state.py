@@ -56,7 +56,7 @@ class MemberView(NamedTuple):
 
     @property
     def role(self) -> str:
-        """leader, follower, or the reason why it is neither."""
+        """The role to display: leader, follower or learner, or else a reason such as "no answer"."""
         if not self.is_listed:
             return "removed"
         if self.state != "running":

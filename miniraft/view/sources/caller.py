@@ -131,7 +131,7 @@ class Caller:
         return await attempt()
 
     async def _explain_silence(self, url: str) -> None:
-        """After a timeout, raises LoginDelayed if the cause is that the member has no leader.
+        """Probes a member after a timeout, and raises LoginDelayed if it has no leader.
 
         Such a member waits to learn of the viewer's token, instead of answering.
         """

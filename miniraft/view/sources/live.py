@@ -55,7 +55,10 @@ class LiveSource(Source):
             await asyncio.wait({self._advancing})
 
     async def check_admitted(self) -> None:
-        """Raises ClusterError if a member refuses the viewer, unless it only lacks a leader for the login."""
+        """Checks that no member refuses the viewer. Raises ClusterError if one still does after a moment.
+
+        A login that only waits for a leader does not count as a refusal.
+        """
         until, targets = time.monotonic() + ADMIT_SECONDS, self.tracker.targets.values()
         while any(target.is_refused for target in targets) and (refusal := refusal_words(self.view())):
             if time.monotonic() > until:

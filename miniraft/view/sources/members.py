@@ -105,7 +105,10 @@ class Members:
         return KeyAnswer(False, why_refused(self._view(), last.name), last.name, self._since(begun))
 
     def _update_preferred(self, index: int, begun: float, *, ok: bool) -> None:
-        """Prefers a member that answers. Gives up a preferred one that has not answered since `begun`."""
+        """Updates which member to try first, after a request to the member at `index`.
+
+        On success it is that member. On failure it is the next one, unless a request succeeded since `begun`.
+        """
         if ok:
             self._preferred, self._answered_at = index, self._now()
         elif self._answered_at < begun:

@@ -90,7 +90,7 @@ class Tracker:
         self._said: set[tuple[str, str]] = set()
 
     def follow(self, url: str, member_id: int = 0) -> None:
-        """Starts to follow a URL."""
+        """Starts a task that feeds the model from the member at a URL, replacing any earlier task for it."""
         self.unfollow(url)
         target = self.targets[url] = Target(url, member_id)
         target.task = in_background(self._follow(target))

@@ -40,7 +40,7 @@ class KeyParser:
         return []
 
     def pause(self) -> list[Command]:
-        """Handles a pause in the typing: if the line has only shortcuts, clears it and returns them."""
+        """Handles a pause in typing: if the line has only shortcuts, clears it and returns their commands."""
         if not self._has_only_shortcuts():
             return []
         line, self.text = self.text, ""

@@ -71,7 +71,7 @@ _NO_USER = "Authentication is on, and without TLS the web UI has no user. For on
 
 
 class _Abandoned(Exception):
-    """Nobody waits for the result."""
+    """Raised inside a job to end it, once the web UI no longer waits for its result."""
 
 
 class _Job:

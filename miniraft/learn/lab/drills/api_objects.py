@@ -127,7 +127,7 @@ def pod_status(
 
 
 def unstarted_status(pod: Object) -> Object:
-    """Returns the status of a pod that the scheduler has given to a node."""
+    """Returns the status Pending for a scheduled pod, since a drill's kubelet runs only static pods."""
     return _status(pod, "Pending", {"state": {"waiting": _NOT_RUN}, "restartCount": 0}, is_ready=False)
 
 

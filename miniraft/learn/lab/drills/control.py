@@ -128,7 +128,7 @@ def add_program(site: Site, name: str, command: Sequence[str], environment: Mapp
 
 
 def read_programs(site: Site) -> dict[str, list[str]]:
-    """Returns for each program its environment as JSON, followed by its command."""
+    """Returns the programs registered with `add_program`, as {name: [environment as JSON, *command]}."""
     try:
         return dict(json.loads((site.private / _PROGRAMS_FILE).read_text()))
     except FileNotFoundError:

@@ -171,7 +171,7 @@ class Drill(ABC):
     def write_manifest(
         self, file: Path, node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}
     ) -> None:
-        """Writes the manifest with which `node` is one of `members`."""
+        """Writes etcd's static pod manifest for `node`, in a new cluster of `members`, to `file`."""
         from miniraft.learn.lab.drills.manifest import manifest_text
 
         file.parent.mkdir(parents=True, exist_ok=True)

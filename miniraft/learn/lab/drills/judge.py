@@ -112,7 +112,7 @@ class Judge:
 
     @property
     def begin_again(self) -> str:
-        """The advice after a mistake that cannot be undone."""
+        """The advice to restart the drill, with the commands, for mistakes that cannot be undone."""
         return f"begin again: miniraft drill stop; miniraft drill start {self._site.drill}"
 
     def containers(self) -> dict[str, ContainerStatus]:
@@ -141,7 +141,7 @@ class Judge:
             raise Unsolved(f"The manifest of {node.name} has just changed; check again.") from None
 
     def expect_serving(self, nodes: Sequence[EtcdNode]) -> None:
-        """Waits until each member serves, and would after a restart. Raises Unsolved."""
+        """Waits until each node's member serves, and checks that a restart would work. Raises Unsolved."""
         before = control.ask(self._site, retry=True)
         for node in nodes:
             self._expect_intact(node, self.pod_of(node, before[node.name]))

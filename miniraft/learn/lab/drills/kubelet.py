@@ -143,7 +143,7 @@ class Balancer(Container):
 
 
 def read_manifests(directory: Path) -> Files:
-    """Returns the files that a kubelet takes for manifests."""
+    """Reads the files in a manifests directory, except hidden ones; returns each content or error by name."""
     files: Files = {}
     with contextlib.suppress(OSError):  # no directory, no pods
         paths = [path for path in directory.iterdir() if path.name[0] != "." and path.is_file()]
@@ -174,7 +174,7 @@ class StaticPod(Container):
         self._logs = PodLogs(site, node, program)
 
     def see(self, all_files: Files) -> None:
-        """Picks this pod's manifests from the node's files, and applies them once stable for a round."""
+        """Picks this pod's manifests from the node's files, and applies a change when seen twice."""
         files = {
             name: content
             for name, content in all_files.items()

@@ -40,7 +40,7 @@ _PASSING_FAILURE = re.compile(
 
 
 def api_context(site: Site) -> ssl.SSLContext:
-    """Returns the context with which the drill itself uses API servers."""
+    """Returns the TLS context, with the drill's own client certificate, for requests to the API servers."""
     directory = site.api_credentials
     if not directory.exists():  # an earlier release has begun this drill
         pki.write_api_credentials(site)
@@ -114,7 +114,10 @@ class DrillKubernetes:
 
     # The components ----------------------------------------------------------------------------
     def expect_ready(self, nodes: Sequence[EtcdNode], programs: Sequence[str] = COMPONENTS) -> None:
-        """Waits until components are ready. What cannot come right by itself is raised at once."""
+        """Waits until the components `programs` are ready on all `nodes`.
+
+        Raises Unsolved at once for a problem that waiting cannot fix, such as a wrong certificate.
+        """
         if not self._site.version:  # an earlier release has begun this drill, and wrote no manifests for them
             self._judge.wait_for(lambda: self.get("/version"), WAIT_SECONDS)
             return
@@ -234,7 +237,7 @@ def _request(
     body: Any = None,
     seconds: float = _TIMEOUT_SECONDS,
 ) -> tuple[int, str]:
-    """Returns the status and text of the answer, or 0 and why there is none."""
+    """Sends an HTTPS request to a local port; returns the status and body, or 0 and the error's text."""
     kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
     request = Request(path, method, {"Content-Type": kind}, None if body is None else json.dumps(body))
     try:

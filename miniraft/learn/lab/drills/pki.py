@@ -28,7 +28,10 @@ _DAYS = 365
 
 
 def write_pki(site: Site) -> None:
-    """Writes the certificates of all nodes, and a client's for the check. Raises CertificateError."""
+    """Writes the certificates of all nodes, and a client certificate for `miniraft drill check`.
+
+    Raises CertificateError.
+    """
     new_etcd_ca(site.nodes, site.private / "pki")
     first = site.nodes[0]
     for node in site.nodes[: site.node_count - site.etcd_host_count]:

@@ -211,7 +211,10 @@ def _url(pod: StaticPod) -> str:
 
 @contextlib.asynccontextmanager
 async def _serving_logs(site: Site, pods: Sequence[StaticPod]) -> AsyncIterator[None]:
-    """Serves the kubelet's endpoint for `kubectl logs` while the body runs, to the cluster's certificates."""
+    """Serves the kubelet's endpoint for `kubectl logs` while the body runs.
+
+    Clients need a certificate from the cluster's CA.
+    """
     containers = {_pod_name(pod): pod for pod in pods}
 
     async def logs(request: web.Request) -> web.Response:

@@ -57,7 +57,10 @@ class EtcdNode(NamedTuple):
     has_kubeadms_paths: bool = True  # in its manifests
 
     def as_in_manifest(self, text: object) -> str:
-        """Returns a path in the node's directory, or a flag with one, as the node's manifests have it."""
+        """Rewrites a path on this machine, or a flag with one, to the form used in the node's manifests.
+
+        With `has_kubeadms_paths`, ROOT/etc/kubernetes becomes /etc/kubernetes. Otherwise nothing changes.
+        """
         return str(text).replace(f"{self.root}/", "/", 1) if self.has_kubeadms_paths else str(text)
 
     @property
@@ -174,7 +177,7 @@ class Site:
         return self.base_port + self.port_count - 1
 
     def kubernetes_of(self, node: EtcdNode) -> Node:
-        """Returns a node's /etc/kubernetes and API server."""
+        """Returns the `Node` that describes a node's /etc/kubernetes directory and its API server's port."""
         from miniraft.learn.lab.node import Node
 
         return Node(node.root / "etc/kubernetes", self.port(node, API_SERVER))
@@ -219,7 +222,7 @@ class Site:
         return self.private / "logs" / f"{name}.log"
 
     def scratch(self, name: str) -> Path:
-        """Returns the root of a container's own files, which last until it is started again."""
+        """Returns the directory for what a container writes outside its volumes, kept until it restarts."""
         return self.private / "containers" / name
 
     def short(self, path: Path) -> str:

@@ -159,7 +159,7 @@ def run_etcdutl(site: Site, node: EtcdNode, words: list[str]) -> int:
 
 
 def run_locate(site: Site, node: EtcdNode, words: list[str]) -> None:
-    """Prints where a path of the container is, for `cd`."""
+    """Prints the path on this machine for a path in the container. The container shell's `cd` uses it."""
     print(_locate(site, node, "".join(words)))
 
 
