@@ -1,4 +1,4 @@
-# The whole gate, the long runs, and the client under wine.
+# The full test suite, the long runs, and the client under wine.
 name: Nightly
 
 on:

@@ -16,7 +16,7 @@ reverse lookup, which may yield the pod's name in any Service that selects it. N
 {{- $desired := dict "member" $member "client" (dict "commonName" "root" "hosts" list) }}
 
 {{- if $tls.issuerRef }}
-{{- range $kind, $one := $desired }}
+{{- range $kind, $certificate := $desired }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -25,12 +25,12 @@ metadata:
 spec:
   secretName: {{ $name }}-{{ $kind }}
   issuerRef: {{- toYaml $tls.issuerRef | nindent 4 }}
-  commonName: {{ $one.commonName }}
-  {{- with $one.hosts }}
+  commonName: {{ $certificate.commonName }}
+  {{- with $certificate.hosts }}
   dnsNames: {{- toYaml . | nindent 4 }}
   ipAddresses: [127.0.0.1]
   {{- end }}
-  usages: [digital signature, key encipherment, client auth{{ if $one.hosts }}, server auth{{ end }}]
+  usages: [digital signature, key encipherment, client auth{{ if $certificate.hosts }}, server auth{{ end }}]
 {{- end }}
 
 {{- else if not $tls.memberSecret }}
@@ -57,13 +57,13 @@ data:
   tls.crt: {{ b64enc $ca.Cert }}
   tls.key: {{ b64enc $ca.Key }}
 
-{{- range $kind, $one := $desired }}
+{{- range $kind, $certificate := $desired }}
 {{- /* A certificate is kept for as long as its CA and its hosts are the same. */}}
-{{- $inputs := list $ca.Cert $one | toJson | sha256sum }}
+{{- $inputs := list $ca.Cert $certificate | toJson | sha256sum }}
 {{- $old := lookup "v1" "Secret" $namespace (print $name "-" $kind) }}
 {{- $data := $old.data }}
 {{- if ne $inputs (dig "metadata" "annotations" "miniraft/issued-for" "" $old) }}
-  {{- $new := genSignedCert $one.commonName (empty $one.hosts | ternary list (list "127.0.0.1")) $one.hosts $days $ca }}
+  {{- $new := genSignedCert $certificate.commonName (empty $certificate.hosts | ternary list (list "127.0.0.1")) $certificate.hosts $days $ca }}
   {{- $data = dict "tls.crt" (b64enc $new.Cert) "tls.key" (b64enc $new.Key) "ca.crt" (b64enc $ca.Cert) }}
 {{- end }}
 ---

@@ -81,7 +81,7 @@ VARIABLES = {
     "then keeps the majority when that pod is deleted.",
     "MINIRAFT_ROOT_PASSWORD_FILE": "A file with root's password. A member sets it and turns authentication "
     "on before it serves clients, and sets it again when the file changes.",
-    "MINIRAFT_COMPOSE_DIR": "Set by `docker-compose.yml`: a shared folder that says if n4 and n5 are wanted.",
+    "MINIRAFT_COMPOSE_DIR": "Set by `docker-compose.yml`: a shared directory that says if n4 and n5 exist.",
     "MINIRAFT_FLAGS_OVERRIDE": "Set by `docker-compose.yml`: a flag of etcdctl-py replaces its `ETCDCTL_*`"
     " variable, instead of conflicting with it.",
     "MINIRAFT_HEALTH_SOCKET": "Set by the image: a Unix socket on which a member answers its health check.",

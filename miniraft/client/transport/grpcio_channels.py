@@ -225,7 +225,7 @@ class _Stream:
     def __init__(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
         self._unsent: asyncio.Queue[bytes | None] = asyncio.Queue()  # None: the end
         self._received: deque[bytes] = deque()
-        self._changed, self._wanted = asyncio.Event(), asyncio.Event()
+        self._changed, self._reader_waits = asyncio.Event(), asyncio.Event()
         self._task = transport.start(self._run, transport, endpoint, path, metadata)
         self._task.add_done_callback(lambda _: self._changed.set())
 
@@ -237,8 +237,8 @@ class _Stream:
             async for message in call:
                 self._received.append(message)
                 self._changed.set()
-                self._wanted.clear()
-                await self._wanted.wait()  # which holds the server back
+                self._reader_waits.clear()
+                await self._reader_waits.wait()  # which holds the server back
         except grpc.RpcError as error:
             raise _to_failure(error) from None
         finally:
@@ -267,7 +267,7 @@ class _Stream:
                 self._changed.clear()
                 await self._changed.wait()
         if self._received:
-            self._wanted.set()
+            self._reader_waits.set()
             return self._received.popleft()
         if self._task.cancelled():
             raise RpcFailure(Code.CANCELLED, "the stream was closed")

@@ -213,9 +213,9 @@ class Reader:
             "isOfFolder": selection.is_prefix,
         }
 
-    def room(self, folder: bytes, progress: OnProgress) -> Fields:
+    def usage(self, folder: bytes, progress: OnProgress) -> Fields:
         """Returns the space that the keys in a folder use, as `miniraft du` does. It reads all of them."""
-        return shown.room(survey(self._client, folder, progress=progress))
+        return shown.usage_fields(survey(self._client, folder, progress=progress))
 
     def findings(self, urls: Sequence[str], options: Options) -> Fields:
         """Runs doctor and returns its report. It skips the hash comparison, which reads all data."""

@@ -86,7 +86,7 @@ def _bounded(lines: list[str]) -> Fields:
     return {"text": text[:MAX_CHARACTERS], "isCut": len(lines) > MAX_LINES or len(text) > MAX_CHARACTERS}
 
 
-def room(usage: Usage) -> Fields:
+def usage_fields(usage: Usage) -> Fields:
     """Converts a `du` survey to JSON fields: sizes by group, and the largest and most rewritten keys.
 
     A group has an id if it is a folder that the user can open.

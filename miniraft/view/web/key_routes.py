@@ -213,7 +213,7 @@ class KeyRoutes:
             "changes": lambda progress: reader.changes(
                 Selection(key, is_folder), revision, progress, with_puts=with_puts
             ),
-            "room": lambda progress: reader.room(key, progress),
+            "room": lambda progress: reader.usage(key, progress),
         }
         return works[name]
 
