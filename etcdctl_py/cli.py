@@ -53,7 +53,10 @@ ROOT = Group(
 
 
 def run(arguments: list[str], console: Console, root: Group = ROOT, kind: type[Call] = Invocation) -> int:
-    """Runs one command line and returns its exit code. Raises only KeyboardInterrupt."""
+    """Runs one command line and returns its exit code. Raises only KeyboardInterrupt.
+
+    `root` has the commands, and `kind` is the class of the call object that each of them gets.
+    """
     return invocation.run(arguments, console, root, kind)
 
 

@@ -27,7 +27,8 @@ def key_range(
 ) -> dict[str, Any]:
     """Returns `key` and `range_end` for the arguments of get and del.
 
-    With `listing`, a missing key means all keys. Raises CommandError (exit 128).
+    With `listing`, a missing key means all keys. Raises CommandError (exit 128). `command` is the name of the
+    command, for error messages.
     """
     with_prefix, from_key = flags["prefix"], flags["from-key"]
     if with_prefix and from_key:
@@ -65,7 +66,10 @@ _REVISION_LIMITS = {
 
 
 def range_request(arguments: list[str], flags: dict[str, Any], *, listing: bool = False) -> pb.RangeRequest:
-    """Returns the request for the arguments of get. Raises CommandError."""
+    """Returns the request for the arguments of get. Raises CommandError.
+
+    With `listing`, a missing key means all keys.
+    """
     if flags["keys-only"] and flags["count-only"]:
         raise bad_arguments("`--keys-only` and `--count-only` cannot be set at the same time, choose one")
     keys = key_range(arguments, flags, "get", listing=listing)

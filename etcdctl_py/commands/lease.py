@@ -165,7 +165,10 @@ def _renew(
 
 
 def _only_lease(call: Invocation, complaint: str) -> int:
-    """Returns the lease id, which is hexadecimal on the command line."""
+    """Parses the only argument, a hexadecimal lease id.
+
+    `complaint` is the error message for any other number of arguments.
+    """
     (text,) = call.take(1, complaint)
     try:
         return parse_int(text, 16)

@@ -91,7 +91,10 @@ def _text_of(value: object) -> str:
 
 
 def run_etcdutl(call: Invocation, path: str, flags: list[str]) -> None:
-    """Runs a command of etcdutl-py as a child process, and exits with its exit code."""
+    """Runs a command of etcdutl-py as a child process, and exits with its exit code.
+
+    `path` names the command, such as "snapshot status".
+    """
     call.console.error_line(f"Deprecated: Use `etcdutl {path}` or `etcdutl-py {path}` instead.\n")
     code = call.console.run(
         module_command("miniraft.tools.migrate.etcdutl", *path.split(), *flags, "--", *call.arguments), {}

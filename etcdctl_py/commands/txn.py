@@ -180,7 +180,7 @@ class _Scanner:
             return None
 
     def bare(self) -> str | None:
-        """Parses a word up to the next whitespace."""
+        """Parses a word up to the next whitespace, and returns it; None if there is none."""
         self._gap()
         match = _BARE.match(self.text, self.at)
         if match is None:
@@ -189,7 +189,7 @@ class _Scanner:
         return match[0]
 
     def parenthesis(self) -> bool:
-        """Parses `)`, which must be followed by whitespace."""
+        """Skips `)` and the whitespace after it. Returns whether both were there."""
         if not self.text.startswith(")", self.at):
             return False
         self.at += 1

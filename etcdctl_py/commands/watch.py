@@ -45,7 +45,8 @@ def watch_spec(
 ) -> WatchSpec:
     """Parses the arguments of watch: `[key [range_end]] [-- command...]`. Raises CommandError.
 
-    Without a key, the keys are taken from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
+    Without a key, the keys are taken from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END. `before_dash` is the
+    number of arguments before `--`, or None without `--`.
     """
     named = arguments if before_dash is None else arguments[:before_dash]
     command = [] if before_dash is None else arguments[before_dash:]
@@ -124,7 +125,8 @@ def receive_each(
 ) -> Iterator[Answer]:
     """Yields each result of `receive`, and reports on standard error if no member serves the watch.
 
-    Raises CommandError if no member could start it.
+    Raises CommandError if no member could start it. `receive` takes a timeout in seconds; an empty result
+    ends the watch.
     """
     is_reported = False
     with call.cluster.explaining(), watch:
@@ -296,7 +298,10 @@ def _follow(
 
 
 def _run_line(call: Invocation, line: bytes, watches: list[WatchResponses[Sync]]) -> WatchSpec | None:
-    """Carries out one line of interactive input. Returns the watch to start, if any."""
+    """Carries out one line of interactive input. Returns the watch to start, if any.
+
+    `watches` are the running ones, which a `progress` line asks.
+    """
     from etcdctl_py.commands.txn import split_words, strip
 
     if not line.endswith(b"\n"):

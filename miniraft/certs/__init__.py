@@ -49,7 +49,7 @@ class ClientFiles(NamedTuple):
 
 
 def client_certificate(directory: Path, client: str = "client", ca: str = "ca") -> ClientFiles:
-    """Returns the paths of a client's TLS files."""
+    """Returns the paths of a client's TLS files. `client` and `ca` are file names without the extension."""
     return ClientFiles(directory / f"{ca}.crt", directory / f"{client}.crt", directory / f"{client}.key")
 
 

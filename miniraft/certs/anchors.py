@@ -27,7 +27,7 @@ _NETSCAPE_BITS = {CLIENT: 0x80, SERVER: 0x40}
 def find_anchor(presented: Sequence[bytes], trusted: Sequence[bytes], *, of_client: bool) -> bytes | None:
     """Returns the certificate that OpenSSL has to trust; None if the chain is invalid or needs no help.
 
-    Certificates are in DER.
+    Certificates are in DER. `of_client`: the presented chain is a client's, not a server's.
     """
     usage = CLIENT if of_client else SERVER
     with suppress(*UNREADABLE), warnings.catch_warnings(action="ignore"):  # of serial number 0, for instance

@@ -82,7 +82,7 @@ class EtcdContext(ssl.SSLContext):
     examines_chains = False
 
     def __new__(cls, protocol: int, _set_up: Callable[[ssl.SSLContext], None]) -> Self:
-        """See `__init__`."""
+        """Creates the context from the protocol alone, which is all that `ssl.SSLContext` takes."""
         return super().__new__(cls, protocol)
 
     def __init__(self, _protocol: int, set_up: Callable[[ssl.SSLContext], None]) -> None:
@@ -125,7 +125,7 @@ class EtcdContext(ssl.SSLContext):
         server_hostname: str | None = None,
         **named: Any,
     ) -> Any:
-        """See ssl.SSLContext."""
+        """Returns a TLS connection over memory buffers, whose handshake also checks the host name."""
         connection: Any = super().wrap_bio(incoming, outgoing, server_side, _sni(server_hostname), **named)
         connection.host, connection.first_context = server_hostname or "", self
         return connection

@@ -76,7 +76,7 @@ def parse_member(text: str) -> Member:
 
 
 def check_name(name: str, where: str) -> None:
-    """Raises CertificateError for a name that cannot be part of a file's name."""
+    """Raises CertificateError for a name that cannot be part of a file's name. `where` begins the message."""
     if not _NAME.fullmatch(name):
         raise CertificateError(
             f"{where}: {name!r} is not a valid name; use up to 63 letters, digits, dots, "
@@ -212,7 +212,10 @@ def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> 
 
 
 def _plan(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> str:
-    """Returns the action for a certificate (see Outcome). Raises CertificateError if it is not possible."""
+    """Returns what to do with a certificate: "created", "kept", "renewed" or "replaced".
+
+    Raises CertificateError if that is not possible.
+    """
     _check_existing(directory, leaf, request)
     file = f"{leaf.file}.crt"
     if leaf.owner in request.new_keys:

@@ -83,9 +83,9 @@ class Cluster:
     def send_patiently(
         self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
     ) -> Answer:
-        """Like `send`, but retries while the members are unreachable, and says why.
+        """Sends a request and returns the response, retrying while the members are unreachable.
 
-        For long-running commands.
+        It says why on the console. For long-running commands. Raises CommandError.
         """
         deadline = self.now() + timeout_seconds
         try:
@@ -138,7 +138,10 @@ class Cluster:
 
 
 def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:
-    """Makes the client for the endpoints; sends nothing yet. Raises CommandError for invalid flags."""
+    """Makes the client for the endpoints; sends nothing yet. Raises CommandError for invalid flags.
+
+    `prompt` is shown if the password has to be asked for.
+    """
     check_tls_flags(options)
     urls = urls_of(options, console)
     user, password = "", ""
@@ -334,7 +337,8 @@ def urls_of(options: Options, console: Console) -> dict[str, str]:
 def url_of(endpoint: str, options: Options, *, may_probe: bool) -> str:
     """Returns the URL of an endpoint. Raises CommandError.
 
-    TLS is chosen by its scheme, or else by that of the first endpoint, or else by the flags.
+    TLS is chosen by its scheme, or else by that of the first endpoint, or else by the flags. If that leaves
+    the choice open and `may_probe` is set, it connects to the server to find out.
     """
     first = next(iter(options.endpoints), "").lower()
     has_scheme = first.startswith(("http://", "https://", "unixs:"))

@@ -132,7 +132,10 @@ class Context(NamedTuple):
         return [*self.command.flags, *(self.parent.flags if self.parent else ())]
 
     def read_flags(self, words: list[str]) -> tuple[dict[str, Any], list[str], int | None]:
-        """Parses the command's flags, as `FlagSet.parse` does. Raises CommandError, with advice."""
+        """Returns the given flags, the other arguments, and how many of those came before `--`.
+
+        The number is None without `--`. Raises CommandError, with advice.
+        """
         flags = FlagSet((*self.flags, HELP))
         try:
             return flags.parse(words)
@@ -212,7 +215,10 @@ class Call:
         cast("Command", self.context.command).run(self)
 
     def take(self, count: int, complaint: str, *notes: str) -> list[str]:
-        """Returns the arguments. Raises CommandError (exit 128) unless there are exactly `count`."""
+        """Returns the arguments. Raises CommandError (exit 128) unless there are exactly `count`.
+
+        `complaint` is the error's message, and `notes` are printed below it.
+        """
         if len(self.arguments) != count:
             raise bad_arguments(complaint, *notes)
         return self.arguments

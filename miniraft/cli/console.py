@@ -85,7 +85,10 @@ class Console:
         return sys.stdout is not None and self.stdout is sys.stdout.buffer
 
     def progress(self, label: str, *, has_bar: bool = False) -> Progress:
-        """Returns a `Progress` that reports long work on this console's standard error."""
+        """Returns a `Progress` that reports long work on this console's standard error.
+
+        With `has_bar`, a terminal also gets a progress bar.
+        """
         from miniraft.common.progress import Progress
 
         is_terminal = self.uses_process_streams and self.stderr.isatty()

@@ -82,22 +82,22 @@ class Flag(NamedTuple):
 
 
 def switch(name: str, text: str, shorthand: str = "", default: bool = False) -> Flag:
-    """Returns a boolean flag."""
+    """Returns a boolean flag. `text` is its help, and `shorthand` its one-letter name."""
     return Flag(name, SWITCH, default, text, shorthand)
 
 
 def string(name: str, text: str, default: str = "") -> Flag:
-    """Returns a flag for a text."""
+    """Returns a flag whose value is a string. `text` is its help."""
     return Flag(name, TEXT, default, text)
 
 
 def number(name: str, text: str, default: int = 0) -> Flag:
-    """Returns a flag for an integer."""
+    """Returns a flag for an integer. `text` is its help."""
     return Flag(name, NUMBER, default, text)
 
 
 def unsigned(name: str, text: str, default: int = 0) -> Flag:
-    """Returns a flag for an unsigned integer."""
+    """Returns a flag for an unsigned integer. `text` is its help."""
     return Flag(name, UNSIGNED, default, text)
 
 
@@ -124,7 +124,7 @@ class FlagSet:
     def parse(self, words: list[str]) -> tuple[dict[str, Any], list[str], int | None]:
         """Returns the given flags, the other arguments, and how many of those came before `--`.
 
-        Raises FlagError.
+        The number is None without `--`. Raises FlagError.
         """
         before_dash = None
         given: dict[str, Any] = {}

@@ -49,7 +49,7 @@ class Invocation(Call):
         self.options = gather(self.given, self.console)
 
     def run(self) -> None:
-        """See Call.run."""
+        """Runs the command, and closes its connection afterwards. Raises CommandError, and SilentExit."""
         for name in self.flags_with_wrong_dash():  # the command may succeed, and do something else
             self.console.error_line(
                 f"Warning: \u2013{name} begins with a typographic dash: it is not a flag."
@@ -78,7 +78,10 @@ class Invocation(Call):
         return connect(self.options, self.console)
 
     def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
-        """See `Cluster.send`."""
+        """Sends a request to the cluster and returns the response. Raises CommandError.
+
+        `limited` applies --command-timeout, and shows a notice if the response is slow.
+        """
         if not limited:
             return self.cluster.send(rpc, request, limited=False)
         with self.notice_when_slow():
@@ -100,7 +103,7 @@ class Invocation(Call):
         return [name for name in map(flag_with_wrong_dash, words) if name in known]
 
     def note_ignored(self, used: int) -> None:
-        """Reports surplus arguments, which etcdctl silently ignores."""
+        """Reports any arguments after the first `used`, which etcdctl silently ignores."""
         if len(self.arguments) > used:
             self.console.error_line(f"Note: ignored: {' '.join(self.arguments[used:])}")
 
@@ -128,7 +131,7 @@ def run(arguments: list[str], console: Console, root: Group, kind: type[Call] = 
 
 
 def run_tool(arguments: list[str], console: Console) -> int:
-    """Like `run`, for one of `TOOLS` as a command of `miniraft`."""
+    """Runs a command line for one of `TOOLS`, such as `miniraft doctor`, and returns its exit code."""
     return run(arguments, console, TOOLS_ROOT)
 
 

@@ -57,7 +57,9 @@ class Output:
         """Returns the function that writes a response in the chosen format.
 
         Raises CommandError (exit 4) if the command does not support that format. Commands call this before
-        they send their request, so that no change is made whose result cannot be shown.
+        they send their request, so that no change is made whose result cannot be shown. Each parameter is the
+        function for the format of that name; None means the whole message for JSON and protobuf, and
+        otherwise no support.
         """
         messages: dict[str, Show] = {"json": Output.message_as_json, "protobuf": Output.message_as_protobuf}
         own = {"simple": simple, "fields": fields, "table": table, "json": json, "protobuf": protobuf}
@@ -67,7 +69,10 @@ class Output:
         return lambda answer: show(self, answer)
 
     def done(self, text: str) -> Callable[[Any], None]:
-        """Returns the formatter of a command whose only output is that it has succeeded."""
+        """Returns the formatter of a command whose only output is that it has succeeded.
+
+        In the simple format it writes `text`.
+        """
         return self.formatter(lambda output, _: output.line(text), Output.header_fields)
 
     def rows(self, rows: Iterable[Sequence[str]]) -> None:
@@ -127,7 +132,7 @@ class Output:
         self.field("RaftTerm", header.raft_term)
 
     def pair_fields(self, pair: pb.KeyValue, prefix: str = "") -> None:
-        """Writes all fields of a key-value pair."""
+        """Writes all fields of a key-value pair. `prefix`, such as "Prev", begins their names."""
         self.field(f"{prefix}Key", pair.key)
         self.field(f"{prefix}CreateRevision", pair.create_revision)
         self.field(f"{prefix}ModRevision", pair.mod_revision)

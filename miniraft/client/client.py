@@ -233,7 +233,8 @@ class AnyClient(Handle[Mode]):
     ) -> RevertResult:
         """Makes keys what they were at a revision, by new writes: `plan_revert`, then its `apply`.
 
-        `progress` counts the writes.
+        `source` is a client for another server that has the revision, and `where` chooses among the keys.
+        `progress` counts the writes. `plan_revert` describes the other options.
         """
         planner = self._planner(keys, source, None, allow_other_history=allow_other_history)
         plan = await planner.plan(to_revision, where, only_deleted=only_deleted, drop_leases=drop_leases)
@@ -281,7 +282,10 @@ class AnyClient(Handle[Mode]):
         return Mirror(self._connection, to_keys(keys))
 
     def lease(self, ttl: int, lease_id: int = 0) -> Lease[Mode]:
-        """Opens a lease of `ttl` seconds that is kept alive until it is closed. See `Lease`."""
+        """Opens a lease of `ttl` seconds that is kept alive until it is closed. See `Lease`.
+
+        With a `lease_id` of 0, the server chooses the id.
+        """
         from miniraft.client.leases.lease import Lease
 
         return Lease(self._connection, ttl, lease_id)

@@ -104,7 +104,8 @@ class Connection(NamedTuple):
     async def finish(self, work: Callable[[Connection], Coroutine[Any, Any, Result]]) -> Result:
         """Runs clean-up work that is safe to repeat.
 
-        If it is interrupted, it runs again in the background.
+        If it is interrupted, it runs again in the background. `work` is called with the connection to use,
+        and its result is returned.
         """
         try:
             return await work(self)
@@ -157,7 +158,10 @@ class Connection(NamedTuple):
                 hedged.close()
 
     async def perform(self, operation: Operation[Result], *, repeatable: bool = False) -> Result:
-        """Carries out one operation and returns its result. Raises EtcdError."""
+        """Carries out one operation and returns its result. Raises EtcdError.
+
+        `repeatable` declares that it is safe to send again after a lost response.
+        """
         harmless = repeatable or operation.repeatable
         return operation.read(await self.call(operation.rpc, operation.request, repeatable=harmless))
 
@@ -172,7 +176,7 @@ class Connection(NamedTuple):
             raise client_closed()
 
     def retry(self, timeout: float, *, repeatable: bool) -> Retry:
-        """Returns the retry state for a new request."""
+        """Returns the retry state for a new request. `repeatable`: it is safe to send twice."""
         return Retry(
             self.endpoints,
             repeatable=repeatable,
@@ -187,7 +191,8 @@ class Connection(NamedTuple):
     async def recover(self, retry: Retry, failure: RpcFailure, endpoint: str, token: str) -> None:
         """Prepares the next attempt after a failure: switches endpoint, logs in again or waits, as needed.
 
-        Raises EtcdError if the request is not to be retried.
+        Raises EtcdError if the request is not to be retried. `endpoint` and `token` are those of the failed
+        attempt.
         """
         self.check_open()
         was_current = endpoint == self.endpoints.current

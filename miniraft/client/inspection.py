@@ -58,7 +58,8 @@ def certificate_at(
 ) -> Certificate:
     """Returns the certificate that a server presents, valid or not, without sending any request.
 
-    With `only_looks`, the handshake is not completed (see `_look_at`). Raises OSError and ValueError.
+    `cert` and `key` are the client's own. With `only_looks`, the handshake is not completed, so that the
+    server has no client certificate to refuse. Raises OSError and ValueError.
     """
     context = make_context(None, cert, key, verify=False)
     if only_looks:
@@ -91,7 +92,10 @@ def _look_at(url: str, context: ssl.SSLContext, timeout_seconds: float) -> bytes
 
 
 def read_page(url: str, path: str, timeout_seconds: float, context: Callable[[], ssl.SSLContext]) -> str:
-    """Returns a page of an endpoint. `context` is called if it uses TLS. Raises OSError and ValueError."""
+    """Returns the body of an HTTP GET of `path`, such as /metrics. Raises OSError and ValueError.
+
+    `context` is called if the URL uses TLS.
+    """
     host = "localhost" if url.startswith("unix") else url.partition("://")[2]
     connection = connect(url, timeout_seconds)
     if uses_tls(url):

@@ -39,7 +39,10 @@ class _Pages(Feed[Mode, Item]):
         self._step = 1
 
     def _take(self, page: RangeResult) -> bytes | None:
-        """Queues a page's items, sets the next page's size, and returns the key at which that page begins."""
+        """Queues a page's items, sets the next page's size, and returns the key at which that page begins.
+
+        None means that no key follows.
+        """
         raise NotImplementedError
 
     async def _open(self) -> None:

@@ -61,7 +61,10 @@ class Verdict(Enum):
 
 
 def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdict:
-    """Returns what to do after a failure, by the table in the module's docstring."""
+    """Returns what to do after a failure, by the table in the module's docstring.
+
+    `repeatable`: the request is safe to send twice. `has_password`: the client can log in again.
+    """
     if failure.message in STALE_TOKEN:
         if has_password:
             return Verdict.LOG_IN

@@ -47,5 +47,5 @@ def env(folder: str) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs `miniraft embed` and returns its exit code, see `run_command`."""
+    """Runs `miniraft embed` with these arguments, and returns its exit code."""
     return run_command(command, "miniraft embed", arguments, EmbedError)

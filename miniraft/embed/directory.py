@@ -140,7 +140,7 @@ class MemberDirectory:
                 link.symlink_to(self.private / name)
 
     def release_lock(self, release: str) -> Path:
-        """Returns the lock that the users with this release share."""
+        """Returns the path of the lock file that the users with this release of miniraft share."""
         return self.private / f"release-{release}.lock"
 
     def has_data(self) -> bool:

@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 def check_same_member(directory: MemberDirectory, recorded: EmbedSettings, desired: EmbedSettings) -> None:
-    """Raises EmbedError if the directory has the data of another instance or cluster."""
+    """Raises EmbedError if the directory has the data of another instance or cluster.
+
+    `recorded` are the settings stored in it.
+    """
     if not (recorded.fingerprint and directory.has_data()):
         return
     found = (

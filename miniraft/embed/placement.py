@@ -106,7 +106,7 @@ class Embedded(SelfHeal):
             self._node, self._is_serving = None, False
 
     async def wait_before_serving(self, node: Node) -> None:
-        """Waits as `SelfHeal` does, and for a second voter if others are expected; then reports the start.
+        """Delays serving as `SelfHeal` does, and until a second voter has joined if others are expected.
 
         A sole voter's writes would have no copy.
         """

@@ -52,7 +52,7 @@ def fingerprint(secret: str) -> str:
 
 
 def issue(secret: str, name: str, host: str) -> Certificates:
-    """Returns a new key and its certificate. Raises ValueError."""
+    """Returns a new key and certificate for a member, signed by the secret's CA. Raises ValueError."""
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
     from miniraft.certs import CertificateError

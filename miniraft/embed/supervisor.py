@@ -288,7 +288,7 @@ class Supervisor:
 
 
 def _is_like(recorded: EmbedSettings, desired: EmbedSettings) -> bool:
-    """Whether the recorded settings have the same arguments as `desired`, and are from this release."""
+    """Whether the stored settings have the same arguments as `desired`, and come from this release."""
     arguments = {
         (settings.name, *settings.members.items(), settings.fingerprint, settings.listen)
         for settings in (recorded, desired)

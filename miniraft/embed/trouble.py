@@ -18,12 +18,18 @@ _LOST_MAJORITY = f"If a majority is permanently lost, {_FORCE}"
 
 
 def listening_argument(listen: str) -> str:
-    """Returns the name of the argument that sets the listening address, for a message."""
+    """Returns the name of the argument that sets the listening address, for a message.
+
+    That is `listen=` if its value `listen` is given, and else `members=`.
+    """
     return "listen=" if listen else "members= (behind NAT, in listen=)"
 
 
 def words_for(listen: str) -> Words:
-    """Returns the wording for advice that names the arguments of `EmbeddedEtcd` in place of server flags."""
+    """Returns the wording for advice that names the arguments of `EmbeddedEtcd` in place of server flags.
+
+    `listen` is the value of that argument, or "".
+    """
     settings = {
         "--listen-peer-urls": listening_argument(listen),
         "--listen-client-urls": listening_argument(listen),
@@ -82,7 +88,7 @@ def refusal(own: Own, answers: Sequence[Answer]) -> str:
 
 
 def trouble(own: Own, answers: Sequence[Answer]) -> str:
-    """Returns why a member that does not serve, or has no leader, is waiting."""
+    """Returns a sentence for the user on why this member does not serve, or has no leader."""
     if text := refusal(own, answers):
         return text
     if not own.history:

@@ -77,7 +77,7 @@ def inputs_in(directory: Path) -> list[Path]:
 def the_input(path: Path, scratch: Path) -> Path:
     """Returns the only data directory or database in an archive or directory; any other path as it is.
 
-    Raises SnapshotError if there are several; OSError.
+    Raises SnapshotError if there are several; OSError. An archive is unpacked into `scratch`.
     """
     place = unpacked(path, scratch)
     found = inputs_in(place) if place.is_dir() else []
@@ -162,7 +162,10 @@ def unpacked(path: Path, scratch: Path) -> Path:
 
 
 def _members(file: IO[bytes], packer: str) -> Iterator[tuple[str, IO[bytes] | None]]:
-    """Yields the name of each member, and its content if it is a regular file."""
+    """Yields the name of each member, and its content if it is a regular file.
+
+    A member is an entry of the archive, and `packer` is its format, such as "zip".
+    """
     import bz2
     import gzip
     import lzma
@@ -194,7 +197,10 @@ class _Target:
         self._count, self._size_bytes = len(earlier), sum(file.stat().st_size for file in earlier)
 
     def write(self, name: str, content: IO[bytes] | None) -> Iterator[None]:
-        """Writes one file as a sparse file, yielding after each step. No name can escape the directory."""
+        """Writes one file as a sparse file, yielding after each step. No name can escape the directory.
+
+        Without `content`, as for a directory, the entry is only counted.
+        """
         self._count += 1
         if self._count > MAX_FILES:
             raise SnapshotError(f"{self._archive} holds more than {MAX_FILES:,} files", _UNPACK_YOURSELF)

@@ -21,7 +21,8 @@ class NewerFormatError(FilesError):
 def check_storage_version(stored: bytes | None, file: object) -> None:
     """Raises NewerFormatError if a storage version is too new, or ValueError if it is malformed.
 
-    An empty one is accepted: etcd 3.6 leaves it so while it is upgrading.
+    An empty one is accepted: etcd 3.6 leaves it so while it is upgrading. `stored` is the version in the
+    database, and `file` names that in the message.
     """
     if stored and (version := parse_version(stored.decode())) > _NEWEST:
         raise NewerFormatError(
@@ -30,7 +31,7 @@ def check_storage_version(stored: bytes | None, file: object) -> None:
 
 
 def parse_release(text: str) -> Release:
-    """Parses a release such as 3.5.21. Raises ValueError, also for an unknown one."""
+    """Parses a release such as 3.5.21 into (5, 21). Raises ValueError, also for an unknown one."""
     found = re.fullmatch(r"v?3\.([0-9]{1,3})\.([0-9]{1,3})([-+].*)?", text)
     if found is None or not _OLDEST <= Version(3, int(found[1])) <= _NEWEST:
         raise ValueError(f"{text!r} is not a release of {KNOWN}, such as 3.5.21")

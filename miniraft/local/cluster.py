@@ -57,7 +57,7 @@ class LocalCluster:
         return self.processes[name]
 
     def poll(self) -> None:
-        """See `Process.poll`."""
+        """Lets each member's `Process` notice an exit, and do a kill or start that is due."""
         for process in self.processes.values():
             process.poll()
 

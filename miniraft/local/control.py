@@ -34,7 +34,10 @@ LAST_REPLIES_SECONDS = 1.0
 
 @contextlib.asynccontextmanager
 async def serving(directory: Path, answer: Answer) -> AsyncIterator[None]:
-    """Serves requests from other terminals while the body runs."""
+    """Serves requests from other terminals while the body runs.
+
+    `answer` gets each request and a function that reports a step, and returns the reply.
+    """
     import asyncio
 
     with contextlib.ExitStack() as stack:

@@ -124,7 +124,7 @@ class _Children:
         self._exit_codes: dict[int, int | None] = {}  # None while it runs
 
     def start(self, command: list[str], log_file: str, environment: dict[str, str] | None) -> int | str:
-        """Returns the process id, or an error text."""
+        """Starts a process, and returns its id, or an error text."""
         parent = os.getpid()
         try:
             log = os.open(log_file, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
@@ -161,7 +161,10 @@ class _Children:
 
 
 def _become(parent: int, command: list[str], log: int, environment: dict[str, str] | None) -> None:
-    """Runs a program in the forked process. Does not return."""
+    """Runs a program in the forked process. Does not return.
+
+    Its output goes to the descriptor `log`, and it ends with the process `parent`.
+    """
     code: object = 1
     try:
         signal.set_wakeup_fd(-1)

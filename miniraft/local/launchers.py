@@ -27,7 +27,10 @@ def write_launcher(file: Path, command: Sequence[str]) -> None:
 
 
 def write_launchers(directory: Path, modules: Mapping[str, str]) -> None:
-    """Writes a script for each of our modules, by its name, into a directory. Raises OSError."""
+    """Writes launcher scripts into a directory. Raises OSError.
+
+    `modules` maps the name of each script to the Python module that it runs.
+    """
     directory.mkdir(exist_ok=True)
     for name, module in modules.items():
         write_launcher(directory / name, module_command(module))

@@ -139,7 +139,7 @@ class ClusterLayout(NamedTuple):
             yield self.directory / f"{member.name}.old{number if number > 1 else ''}"
 
     def existing_old_data_directories(self, member: MemberLayout) -> list[Path]:
-        """Returns those of `old_data_directories` that exist. The user may have deleted any of them."""
+        """Returns the directories with a member's earlier data that still exist: NAME.old, and so on."""
         first = f"{member.name}.old"
         return [
             path for path in self.directory.glob(f"{first}*") if re.fullmatch(r"\d*", path.name[len(first) :])
@@ -158,7 +158,7 @@ class ClusterLayout(NamedTuple):
         raise ClusterError(f"there is no member {text!r}; use one of {names}")
 
     def member_flags(self, member: MemberLayout, initial_cluster: str = "") -> list[str]:
-        """Returns the command-line flags of a member. `initial_cluster` is needed if there are others too."""
+        """Returns a member's flags. Give `initial_cluster` if the cluster has members that run elsewhere."""
         client, peer = self.client_url(member), self.peer_url(member)
         flags = [
             f"--name={member.name}",
@@ -199,7 +199,10 @@ def as_typed(directory: Path) -> str:
 
 
 def plan(directory: Path, nodes: int, base_port: int | None, *, tls: bool) -> ClusterLayout:
-    """Returns the layout of a new cluster. Raises ClusterError for invalid options."""
+    """Returns the layout of a new cluster. Raises ClusterError for invalid options.
+
+    Ports count up from `base_port`; None gives the default ones.
+    """
     if not 1 <= nodes <= MAX_NODES:
         raise ClusterError(f"--nodes {nodes}: must be from 1 to {MAX_NODES}")
     ports = DEFAULT_CLIENT_PORTS if base_port is None else range(base_port, base_port + 2 * nodes, 2)

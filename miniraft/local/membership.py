@@ -64,7 +64,7 @@ class Owner(Protocol):
     etcdctl: str  # the program in the reported lines
 
     def standing(self) -> Standing:
-        """Returns the cluster's state, as the members last reported it."""
+        """Returns the cluster's members, leader and cut links, as the members last reported them."""
 
     def states(self) -> dict[str, ProcessState]:
         """Returns the process state of each member that it runs, even if the cluster does not list it."""
@@ -72,20 +72,24 @@ class Owner(Protocol):
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
         """Returns the name and peer URL for a member to add. `text` is the name that the user gave.
 
-        Without one, a member in `waiting` (listed, but not fully joined) is preferred.
+        Without one, a member in `waiting` (listed, but not fully joined) is preferred. `joined` has the names
+        of the full members.
         """
 
     def prepare(self, name: str, peer_url: str) -> None:
         """Makes sure that a member could start, before the cluster is changed."""
 
     async def start(self, name: str, peer_url: str, listed: MemberStanding) -> None:
-        """Starts a listed member unless it runs. It may be new to the owner."""
+        """Starts a member that the cluster lists as `listed`, unless it runs. It may be new to the owner."""
 
     def why_exited(self, name: str) -> str:
-        """Returns the state of a member's process, with the reason."""
+        """Returns a text on how a member's process has ended, and why, for an error message."""
 
     async def retire(self, name: str, *, keeps_data: bool) -> None:
-        """Stops and forgets the member of that name, if there is one. Its data is set aside or deleted."""
+        """Stops and forgets the member of that name, if there is one.
+
+        With `keeps_data` its data is set aside; otherwise it is deleted.
+        """
 
     async def call(self, name: str, rpc: rpcs.Rpc[Any], request: Message) -> None:
         """Sends a request to a member. Raises RpcFailure."""
@@ -94,7 +98,7 @@ class Owner(Protocol):
         """Returns the time in seconds."""
 
     def sleep(self, seconds: float) -> Awaitable[None]:
-        """Lets time pass."""
+        """Returns an awaitable that waits for `seconds`, of real or simulated time."""
 
 
 class Change:
@@ -107,7 +111,8 @@ class Change:
     async def execute(self, command: str, name: str) -> str:
         """Carries out add, remove or replace, and returns a line with the result. Raises ClusterError.
 
-        `name` is that of a member which is listed or run by the owner; for add, see `Owner.place`.
+        `name` is that of a member which is listed or run by the owner. For add it is the new member's, or
+        empty to let the owner choose.
         """
         await self._until(lambda: bool(self._members()), "no member answers; restart them")
         if command == "add":

@@ -63,7 +63,7 @@ class Cutter:
         """Cuts these links and heals all others; returns the members that were told. Raises ClusterError.
 
         `able` are the members that can be told now, `away` those that do not answer. `stays`: whether the
-        caller will still run when they are back.
+        caller will still run when they are back. `before` are the links that were cut until now.
         """
         told = set(able)
         # New links are cut before old ones heal, so that no message passes that neither partition allows.

@@ -136,7 +136,10 @@ class Process:
 
     # Time --------------------------------------------------------------------------------------
     def poll(self) -> Failure | None:
-        """Notices an exit, and kills or starts the process when that is due. Returns a new failure."""
+        """Notices an exit, and kills or starts the process when that is due.
+
+        Returns a `Failure` if the process has just failed and will be restarted; otherwise None.
+        """
         if self.pid is not None:
             return self._check_exit(self.pid)
         if not self.state.is_scheduled or time.monotonic() < self._start_at:
@@ -179,7 +182,10 @@ class Process:
         self._change(ProcessState.RUNNING, now)
 
     def _end(self, state: ProcessState, number: signal.Signals) -> bool:
-        """Signals the process to end, or cancels a scheduled start. Returns whether a signal was sent."""
+        """Signals the process to end, or cancels a scheduled start. Returns whether a signal was sent.
+
+        `state` is the one that it has afterwards.
+        """
         self._delay_seconds = 0.0
         if self.state.is_scheduled:
             self._change(state)

@@ -254,7 +254,10 @@ class EtcdCluster:
             self._cut(frozenset())
 
     def wait_for_leader(self, other_than: str | None = None) -> str:
-        """Waits until a majority follows a leader, other than the one named. Raises ServerError."""
+        """Waits until a majority follows a leader, other than the one named. Raises ServerError.
+
+        Returns the leader's name.
+        """
 
         def leader() -> str | None:
             found = self.leader
@@ -342,7 +345,8 @@ class EtcdCluster:
     async def _tell_cuts(self, cuts: Mapping[str, set[str]]) -> dict[str, RpcFailure]:
         """Tells each member which peers it is cut off from, and blocks until all have confirmed.
 
-        Raises ServerError if a member does not confirm, or has exited.
+        Raises ServerError if a member does not confirm, or has exited. The result, the failures by member
+        that `Cutter` expects, is therefore always empty.
         """
         from miniraft.pb.observer_pb2 import CutRequest
 

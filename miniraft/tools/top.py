@@ -135,7 +135,7 @@ class _Members:
         return problem
 
     def _ask(self, url: str, seconds: float) -> pb.SampleResponse | str:
-        """Returns a member's sample, or why there is none."""
+        """Has the member at `url` count its traffic for `seconds`. Returns that, or an error text."""
         call = self._call
         request = pb.SampleRequest(duration_ms=round(seconds * 1000), depth=call.flags["depth"])
         timeout_seconds = seconds + max(call.options["command-timeout"], _MIN_SECONDS)

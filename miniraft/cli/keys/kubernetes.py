@@ -191,7 +191,8 @@ def _time(encoded: bytes) -> Any:
 def _message(fields: list[tuple[str, int | bytes]], depth: int, *, is_object: bool = False) -> dict[str, Any]:
     """Returns the fields of a protobuf message as a dict by field number, decoding nested messages.
 
-    Empty texts and messages are left out, because Kubernetes writes them for every field that is not set.
+    Empty texts and messages are left out, because Kubernetes writes them for every field that is not set. It
+    decodes `depth` levels. `is_object`: the message is a whole Kubernetes object.
     """
     repeated: dict[str, list[Any]] = {}
     for number, field in fields:

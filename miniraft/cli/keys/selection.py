@@ -147,7 +147,10 @@ def wants_json(call: Invocation) -> bool:
 
 @contextmanager
 def progress_if_long(call: Invocation, label: str) -> Iterator[OnProgress]:
-    """Yields a function that shows progress, once the work has taken a second."""
+    """Yields a function that shows progress, once the work has taken a second.
+
+    It takes the work that is done, and the total.
+    """
     with Progress(label, None if call.console.uses_process_streams else call.console.error_line) as progress:
         yield AtIntervals(0, progress, _QUIET_SECONDS)
 
@@ -164,7 +167,10 @@ def to_json(item: Any) -> str:
 
 
 def write_json_list(call: Invocation, head: dict[str, Any], name: str, items: Iterable[Any]) -> None:
-    """Writes an object whose last field is a list, an item on each line. The caller writes the `}`."""
+    """Writes an object whose last field is a list, an item on each line. The caller writes the `}`.
+
+    `head` has the other fields, and `name` is the name of the list.
+    """
     call.console.write(f'{to_json(head)[:-1]},"{name}":['.encode())
     for number, item in enumerate(items):
         separator = "," if number else ""

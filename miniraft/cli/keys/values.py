@@ -40,7 +40,7 @@ def is_secret(key: bytes, value: bytes) -> bool:
 
 
 def summary(key: bytes, value: bytes, *, show_secrets: bool = False) -> str:
-    """Says in a few words what a value is."""
+    """Says in a few words what a value is. A Kubernetes Secret stays hidden unless `show_secrets`."""
     if encrypted := kubernetes.read_encrypted(value):
         return f"encrypted by {word(encrypted.provider)} with key {word(encrypted.key_name)}"
     if found := kubernetes.read_object(value):

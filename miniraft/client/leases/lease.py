@@ -113,7 +113,10 @@ class Lease(Handle[Mode]):
         return state
 
     def _end(self, event: Occurrence, detail: str = "") -> None:
-        """Records the event that ends the lease, and wakes everything that waits for its end."""
+        """Records the event that ends the lease, and wakes everything that waits for its end.
+
+        `detail` is added to the reason that errors give.
+        """
         self._states.report(event, detail)
         self._over.set()
 
@@ -255,7 +258,10 @@ class Leases(Part[Mode]):
 
     @sync_or_async
     async def grant(self, ttl: int, lease_id: int = 0) -> int:
-        """Makes a lease that expires after `ttl` seconds unless it is renewed; returns its id."""
+        """Makes a lease that expires after `ttl` seconds unless it is renewed; returns its id.
+
+        With a `lease_id` of 0, the server chooses it.
+        """
         request = pb.LeaseGrantRequest(TTL=ttl, ID=lease_id)
         return (await self._connection.call(LEASE_GRANT, request, repeatable=not lease_id)).ID
 

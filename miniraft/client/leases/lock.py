@@ -119,7 +119,7 @@ class _Ticket(Lease[Any]):
         return found.revision
 
     async def _guard(self, revision: int) -> None:
-        """Ends the ticket as soon as its key is deleted after `revision`.
+        """Watches the ticket's key, and marks the lock as lost once the key is deleted after `revision`.
 
         If that fails, renewals still check.
         """
@@ -333,7 +333,10 @@ class Election(Part[Mode]):
         self.name: bytes = to_bytes(name)
 
     def campaign(self, value: Text, *, ttl: int = 10, timeout: float | None = None) -> Leadership[Mode]:
-        """Returns a candidacy. Entering it waits until it wins; `value` is what observers see."""
+        """Returns a candidacy. Entering it waits until it wins, at most `timeout` seconds.
+
+        `value` is what observers see. If the leader dies, the next one takes over after `ttl` seconds.
+        """
         return Leadership(self._connection, self.name, ttl, timeout, value)
 
     @sync_or_async

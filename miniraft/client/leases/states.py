@@ -116,7 +116,7 @@ class LeaseStates:
         return any(state is State.LOST for state in accumulate(self._events, _after, initial=State.NEW))
 
     def report(self, event: Occurrence, detail: str = "") -> State:
-        """Applies an event and returns the state after it."""
+        """Applies an event and returns the state after it. `detail` is added to `reason`."""
         if event in TRANSITIONS[self.state]:
             self._events.append((event, detail))
         return self.state

@@ -29,13 +29,13 @@ class EventLoop:
         return work
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Starts a task."""
+        """Runs a coroutine in the background, as a task of the running event loop."""
         task = asyncio.get_running_loop().create_task(work, name=f"etcd {name}")
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def event(self) -> _Event:
-        """Makes an event."""
+        """Returns a new event that tasks can wait for, and any thread can set."""
         return _Event()
 
 

@@ -49,7 +49,7 @@ class LoopThread:
         return await self.run(lambda: self._transport.call(endpoint, path, request, metadata, timeout))
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
-        """Opens a stream."""
+        """Returns a blocking stream for the gRPC method `path`, which is opened on first use."""
         return _Stream(self, lambda: self._transport.open(endpoint, path, metadata))
 
     async def close(self) -> None:

@@ -20,7 +20,10 @@ GRACE_SECONDS: Final = 0.8  # how long the requests of a call may go on after it
 async def within(
     connection: Connection, timeout: float | None, work: Callable[[Connection], Coroutine[Any, Any, Result]]
 ) -> Result:
-    """Runs `work`, whose requests get `timeout` seconds and a short grace. Raises TimeoutError after that."""
+    """Runs `work`, whose requests get `timeout` seconds and a short grace. Raises TimeoutError after that.
+
+    `work` gets the connection with that limit; a `timeout` of None adds no limit.
+    """
     if timeout is None:
         return await work(connection)
     deadline = connection.runtime.now() + timeout

@@ -39,7 +39,7 @@ class Threads:
         threading.Thread(target=self.run, args=(work,), name=f"etcd {name}", daemon=True).start()
 
     def event(self) -> ThreadEvent:
-        """Makes an event."""
+        """Returns a new event that threads can wait for, and even a signal handler can set."""
         return ThreadEvent()
 
 

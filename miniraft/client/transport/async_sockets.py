@@ -75,7 +75,7 @@ class AsyncSocketGrpc(ResumableTransport):
         return _Unary(self, endpoint, path, request, metadata, timeout)
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
-        """Opens a stream."""
+        """Opens a stream for the gRPC method `path`, without waiting for a connection."""
         self._check_open()
         return _Stream(self, endpoint, path, metadata)
 
@@ -138,7 +138,8 @@ class AsyncSocketGrpc(ResumableTransport):
     def connect(self, endpoint: str) -> asyncio.Task[ConnectionFailure | None]:
         """Returns the task that connects to an endpoint, and starts one if none is running.
 
-        The task outlives the calls that wait for it, so that calls with short timeouts connect too.
+        The task outlives the calls that wait for it, so that calls with short timeouts connect too. Its
+        result is the failure, or None.
         """
         attempts = self._pool().attempts
         if endpoint not in attempts or attempts[endpoint].done():
@@ -371,7 +372,7 @@ class _Call(GrpcClientCall):
 
 
 class _Unary:
-    """See `PendingCall`."""
+    """A call with one request and one response, which can be waited for in steps: a `PendingCall`."""
 
     def __init__(
         self,

@@ -106,8 +106,9 @@ def make_context(
 ) -> ssl.SSLContext:
     """Makes an SSL context for gRPC. Without `cacert` it trusts the system's CAs.
 
-    `server_name` is the name that certificates must have, if not that of the endpoint.
-    Raises OSError for files that cannot be read, ValueError for files that are not certificates.
+    `server_name` is the name that certificates must have, if not that of the endpoint. Raises OSError for
+    files that cannot be read, ValueError for files that are not certificates. Without `verify`, any server
+    certificate is accepted.
     """
     import ssl
 

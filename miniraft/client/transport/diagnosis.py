@@ -89,6 +89,7 @@ def find_cause(
     """Probes an endpoint and returns why a request to it failed.
 
     `timed_out`: the request failed by its timeout, not by an error. `timeout` is in seconds, for each step.
+    `verify` and `server_name` say how the server's certificate is checked; `given_context` replaces `files`.
     """
     is_socket = url.startswith("unix")
     where = ("localhost", 0, url.partition("://")[2]) if is_socket else (*host_and_port(url), "")

@@ -132,7 +132,7 @@ class Grpcio:
             raise _to_failure(error) from None
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
-        """Opens a stream."""
+        """Opens a stream for the gRPC method `path`, without waiting for a connection."""
         return _Stream(self, endpoint, path, metadata)
 
     async def close(self) -> None:

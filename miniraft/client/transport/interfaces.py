@@ -184,4 +184,4 @@ class Runtime(Protocol):
         """Returns a random number from 0 up to, not including, 1."""
 
     def event(self) -> Signal:
-        """Makes an event."""
+        """Returns a new flag, not yet set, that this runtime's threads or tasks can wait for."""

@@ -35,6 +35,7 @@ class SocketLink:
         """Starts TLS and HTTP/2 on a socket, and waits for the server's first data.
 
         Requests therefore go only to a working server. Raises OSError, which includes TimeoutError.
+        `deadline` is on the monotonic clock.
         """
         self.pool = pool
         self.used_at = 0.0  # when it was opened, or its last call ended

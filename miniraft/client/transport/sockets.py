@@ -92,7 +92,7 @@ class SocketGrpc(ResumableTransport):
         return call
 
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
-        """Opens a stream."""
+        """Returns a stream for the gRPC method `path`, which connects at its first `receive`."""
         if self.is_closed:
             raise closed_failure()
         return _Stream(self, endpoint, path, metadata, math.inf)
@@ -301,7 +301,7 @@ class _Stream(LimitedStream):
         return None
 
     def _check(self) -> None:
-        """Raises RpcFailure if the call cannot go on."""
+        """Raises RpcFailure if the call was cancelled, the client closed, or the process forked."""
         if self._transport.is_closed:
             raise closed_failure(sent=self.has_begun)
         if self._process_id != os.getpid():
@@ -381,7 +381,7 @@ class _Stream(LimitedStream):
 
 
 class _Unary(_Stream):
-    """See `PendingCall`."""
+    """A call with one request and one response, which can be waited for in steps: a `PendingCall`."""
 
     _answer: bytes | None = None
 

@@ -61,7 +61,7 @@ def make_resolver() -> dns.asyncresolver.Resolver:
 async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
     """Returns the records of a service (`etcd-server` or `etcd-client`), with and without TLS.
 
-    Raises DiscoveryError if there are none.
+    Raises DiscoveryError if there are none. `suffix` is the cluster's name, or "".
     """
     import dns.exception
 
@@ -86,6 +86,6 @@ async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
 
 
 def service_name(service: str, suffix: str, scheme: str) -> str:
-    """Returns the DNS name of a service, without the leading underscore."""
+    """Returns the DNS name of a service, without the leading underscore. `suffix` is the cluster's name."""
     secure = f"{service}-ssl" if scheme == "https" else service
     return f"{secure}-{suffix}" if suffix else secure

@@ -244,7 +244,10 @@ class _Replay:
         self._is_probing = False
 
     async def receive(self, connection: Connection, min_revision: int) -> pb.WatchResponse | None:
-        """Returns events, progress or a cancellation, or None if none has come yet. Raises RpcFailure."""
+        """Returns events, progress or a cancellation, or None if none has come yet.
+
+        Raises RpcFailure, also if the member has not reached `min_revision`.
+        """
         try:
             message = await self.stream.receive(min(self._pause_seconds, connection.left))
         except TimeoutError:

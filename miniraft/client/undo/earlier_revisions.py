@@ -30,7 +30,10 @@ async def current_revision(connection: Connection, keys: Keys) -> int:
 
 
 async def oldest_revision(connection: Connection, keys: Keys, first: int, last: int) -> int:
-    """Returns the first revision from `first` to `last` that is not compacted, by a binary search."""
+    """Returns the first revision from `first` to `last` that is not compacted, by a binary search.
+
+    It needs no more permissions than reading `keys`.
+    """
     tried = first
     while first < last:
         try:

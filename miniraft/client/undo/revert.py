@@ -91,7 +91,7 @@ class RevertPlan(Part[Mode]):
 
     @sync_or_async
     async def pairs(self, step: Step) -> tuple[KeyValue | None, KeyValue | None]:
-        """Returns the key of a step as it was at `revision`, and at `to_revision`."""
+        """Returns the pair of a step's key at `revision` and at `to_revision`; None where it is missing."""
         return (
             await self._connection.perform(get(step.key, revision=self.revision)),
             await self._source.perform(get(step.key, revision=self.to_revision)),
@@ -167,7 +167,11 @@ class Planner:
         only_deleted: bool,
         drop_leases: bool,
     ) -> RevertPlan[Any]:
-        """Returns the plan. Raises CompactedError, InvalidRequestError, OtherHistoryError."""
+        """Returns the writes that make the keys what they were at `to_revision`. Changes nothing.
+
+        `where` chooses among the keys; `only_deleted` leaves existing keys alone; `drop_leases` puts keys
+        without their lease if it has ended. Raises CompactedError, InvalidRequestError, OtherHistoryError.
+        """
         lowest = 0 if self._has_source else 1
         if to_revision < lowest:
             raise ValueError(f"to_revision must be at least 1, or 0 with a source, not {to_revision}")
@@ -254,7 +258,8 @@ class Planner:
     async def _compare_histories(self, now: dict[bytes, KeyValue], then: dict[bytes, KeyValue]) -> None:
         """Raises OtherHistoryError if the source's keys contradict the cluster's, unless that is allowed.
 
-        Cluster ids cannot show this: a snapshot has none, and a restore changes it.
+        Cluster ids cannot show this: a snapshot has none, and a restore changes it. `now` has the cluster's
+        pairs, `then` those of the source.
         """
         if self._to_revision > self._revision:
             self._contradict(f"it has revision {self._to_revision}, but the cluster is at {self._revision}")

@@ -313,9 +313,10 @@ class Watch(ResumingFeed[Mode, Event]):
         return events
 
     def _continue(self, continuity: Continuity, on_resumed: Callable[[], None]) -> None:
-        """Makes the watch follow on from a read that was just made.
+        """Ties the watch to a read that was just made, so that it detects a restore since that read.
 
-        Its first stream then counts as resumed.
+        `continuity` has what the read saw. The watch skips its start-up, and so retries without a time limit.
+        `on_resumed` is called whenever an interruption is over.
         """
         self._continuity, self._on_resumed, self._opened = continuity, on_resumed, True
 

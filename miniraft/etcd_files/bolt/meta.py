@@ -60,7 +60,10 @@ def encode_meta(meta: Meta) -> bytes:
 
 
 def read_meta(data: bytes | mmap, name: str) -> Meta:
-    """Returns the current meta page, checked against the length of the file. Raises BoltError."""
+    """Returns the current meta page, checked against the length of the file. Raises BoltError.
+
+    `name` is the file's name, for messages.
+    """
     found: list[Meta] = []
     reason = ""
     try:

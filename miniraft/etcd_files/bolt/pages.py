@@ -97,7 +97,7 @@ class PageReader:
         self._page_count = meta.page_count
 
     def error(self, number: int, reason: str) -> BoltError:
-        """Returns the error for a page."""
+        """Returns a BoltError that names the file, the page `number` and the reason."""
         return BoltError(self._name, reason, number)
 
     def read(self, number: int) -> Page:

@@ -42,7 +42,7 @@ class VisitedPages:
         self._seen = bytearray(page_count)
 
     def visit(self, number: int, span: int) -> bool:
-        """Marks a page and its overflow pages as visited. Returns False if any of them already was."""
+        """Marks `span` pages from `number` on as visited. Returns False if any of them already was."""
         if any(self._seen[number : number + span]):
             return False
         self._seen[number : number + span] = b"\1" * span
@@ -68,7 +68,7 @@ class Database:
         return self._meta.page_count * self._meta.page_bytes
 
     def runs(self, bucket: bytes, visited: VisitedPages | None = None) -> Iterator[Run]:
-        """Yields the pairs of a bucket in key order, in runs of one or more pages.
+        """Yields the pairs of a bucket in key order, in runs: (keys, values) of one or more pages.
 
         Yields nothing if the bucket does not exist. Pages that are already in `visited` are rejected. Raises
         BoltError.
@@ -99,7 +99,7 @@ class Database:
         yield keys, values
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
-        """Yields each bucket with its runs, which must be consumed before the next bucket.
+        """Yields each bucket's name with its batches of pairs, to be consumed before the next bucket.
 
         Finally checks that every page is either used exactly once or free. Raises BoltError.
         """

@@ -101,7 +101,10 @@ class _PageWriter:
         self._next = META_PAGES
 
     def add(self, kind: int, count: int, content: Sequence[bytes]) -> int:
-        """Writes a page, with as many overflow pages as it needs; returns its number."""
+        """Writes a page, with as many overflow pages as it needs; returns its number.
+
+        `kind` and `count`, the number of elements, go into its header.
+        """
         number = self._next
         length = HEADER.size + sum(map(len, content))
         span = -(-length // PAGE_BYTES)
@@ -113,7 +116,7 @@ class _PageWriter:
         return number
 
     def finish(self, kind: int, count: int, content: bytes) -> None:
-        """Writes the free pages that are left, and the last page."""
+        """Writes the free pages that are left, and then the root page, which has `count` elements."""
         page = HEADER.pack(self._last, kind, count, 0) + content
         if len(page) > PAGE_BYTES:
             raise ValueError(f"{count} buckets do not fit in the root page")
@@ -150,7 +153,10 @@ def _write_leaf(pages: _PageWriter, runs: list[Packed]) -> _Child:
 
 
 def _elements(runs: list[Packed], flags: int = 0) -> bytes:
-    """Encodes the elements of a leaf page. For speed, all loops over pairs run in C."""
+    """Encodes the elements of a leaf page. For speed, all loops over pairs run in C.
+
+    Each element gets `flags`.
+    """
     key_bytes = [*chain.from_iterable(map(len, run.keys) for run in runs)]
     value_bytes = [*chain.from_iterable(run.value_bytes for run in runs)]
     _check_lengths(max(key_bytes, default=0), max(value_bytes, default=0))

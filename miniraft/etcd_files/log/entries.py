@@ -101,7 +101,10 @@ def change_in(entry: Entry) -> ConfigChange:
 
 
 def publication_in(entry: Entry) -> PublishMember | None:
-    """Returns the name and client URLs that a member publishes in a normal entry. Raises UnusableError."""
+    """Returns the name and client URLs that a member publishes in a normal entry. Raises UnusableError.
+
+    Returns None if the entry is about something else.
+    """
     try:
         return _publication(entry, etcd.Request.FromString(entry.data))
     except _MALFORMED as error:
@@ -167,7 +170,10 @@ def _publication(entry: Entry, request: etcd.Request) -> PublishMember | None:
 
 
 def _without_clear_password(entry: Entry, kind: int, body: bytes, cost: int) -> bytes:
-    """Returns a user request with its password replaced by a hash. etcd 3.4 logs passwords in clear text."""
+    """Returns a user request with its password replaced by a hash. etcd 3.4 logs passwords in clear text.
+
+    `body` is the encoded request, `kind` its RequestKind, and `cost` bcrypt's.
+    """
     request: rpc.AuthUserAddRequest | rpc.AuthUserChangePasswordRequest
     if kind == RequestKind.USER_ADD:
         request = rpc.AuthUserAddRequest.FromString(body)

@@ -95,7 +95,8 @@ class RecordReader:
     def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[tuple[int, Record | None]]:
         """Yields each record's offset in a segment, and its entry, hard state or snapshot marker, if any.
 
-        Raises UnusableError.
+        Raises UnusableError. `name` is for messages. Only the log's last segment (`is_last`) may end with a
+        torn write.
         """
         for offset, record in self._with_gaps(name, data):
             if not isinstance(record, Gap):
@@ -113,9 +114,10 @@ class RecordReader:
             raise UnusableError(f"{name} is empty")
 
     def salvage(self, name: str, data: bytes, *, follows: bool) -> Iterator[tuple[int, Record | Gap | None]]:
-        """Like `read`, but yields a `Gap` for damage and continues.
+        """Yields the records of a segment with their offsets, and a `Gap` for each damaged part.
 
-        `follows` says whether the segment directly before this one was read.
+        Unlike `read`, it continues after damage. None stands for a record without an entry, hard state or
+        snapshot marker. `follows` says whether the segment directly before this one was read.
         """
         if not follows:
             self._crc = None
@@ -176,7 +178,10 @@ class LogReader:
         self._has_entries_since_marker = False
 
     def read(self, name: str, data: bytes, *, is_last: bool) -> Iterator[int]:
-        """Reads one segment, and yields the offset of each record. Raises UnusableError."""
+        """Reads one segment, and yields the offset of each record. Raises UnusableError.
+
+        Only the log's last segment (`is_last`) may end with a torn write.
+        """
         for offset, record in self._records.read(name, data, is_last=is_last):
             if isinstance(record, Entry):
                 self._append(record)
@@ -246,7 +251,10 @@ def _frame_end(data: bytes, offset: int) -> int:
 
 
 def _frame_at(data: bytes, offset: int) -> tuple[etcd.Record | None, int]:
-    """Returns the record at `offset`, not verified, and the end of its frame."""
+    """Returns the record at `offset`, not verified, and the end of its frame.
+
+    The record is None if it cannot be decoded.
+    """
     end = _frame_end(data, offset)
     if not 0 < end <= len(data):
         return None, 0
@@ -279,7 +287,10 @@ def _next_intact(data: bytes, start: int, written_end: int) -> tuple[int, int | 
 
 
 def _not_a_torn_write(data: bytes, offset: int, *, is_last: bool) -> str:
-    """Returns why the bad record at `offset` is damage, or "" if it can be a write torn by a crash."""
+    """Returns why the bad record at `offset` is damage, or "" if it can be a write torn by a crash.
+
+    That is possible only in the log's last segment (`is_last`).
+    """
     start, end = offset + _WORD.size, _frame_end(data, offset)
     if not end and start <= len(data) and any(data[offset:start]):
         return "a record has no valid length"

@@ -66,10 +66,17 @@ class Pages(Protocol):
         """Returns the decoded page with this number; None if it is damaged, or is no branch or leaf."""
 
     def bucket(self, value: bytes) -> int | Node | None:
-        """Returns the root of a bucket, from its entry in the list of buckets."""
+        """Returns the root of a bucket, from its entry in the list of buckets.
+
+        That is a page number, or the leaf itself for an inline or empty bucket; None if the entry is damaged.
+        """
 
     def value(self, pair: Pair, part: Callable[[bytes, bytes], bytes] | None) -> bytes | None:
-        """Returns a value as etcd would store it. `part` looks up a key in a bucket of parts."""
+        """Returns a pair's value as etcd would store it, or None if it is damaged.
+
+        miniraft stores a large value compressed or in pieces. `part(bucket, key)` returns the piece that is
+        in another bucket; with None, such a value is not unpacked.
+        """
 
 
 def pages_of(file: File) -> Pages:

@@ -87,7 +87,7 @@ class Contents(Protocol):
         """
 
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
-        """Like `walk`, but yields the pairs in the form that the bbolt writer takes."""
+        """Yields each bucket's name and pairs, laid out for the bbolt writer; otherwise like `walk`."""
 
     def verify_hash(self, progress: OnProgress) -> None:
         """Verifies the file against its trailing hash.
@@ -294,12 +294,15 @@ class StoreContents(Contents):
             yield keys, [value[:-CHECKSUM_BYTES] for value in stored]
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:
-        """Yields all buckets as `Contents.walk` does, and verifies the checksum of every value."""
+        """Yields each bucket's name and runs, in order, and verifies the checksum of every value."""
         for bucket in self._databases:
             yield bucket, self.runs(bucket)
 
     def walk_packed(self) -> Iterator[tuple[bytes, Iterator[Packed]]]:
-        """Like `walk`, for the bbolt writer. The checksums stay in as unused bytes, which is faster."""
+        """Yields each bucket's name and pairs, laid out for the bbolt writer.
+
+        The checksums stay in as unused bytes, which is faster.
+        """
         for bucket in self._databases:
             yield bucket, starmap(_as_stored, self._checked(bucket))
 

@@ -98,7 +98,7 @@ def _without_cluster_version(contents: Contents) -> Iterator[tuple[bytes, Iterab
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs the module as a program. An error is printed as one line on stderr."""
+    """Exports the store that `arguments` name, and returns the exit code. Errors go to stderr."""
     source = Path(arguments[0])
     target = int(arguments[1]) if arguments[1].isdigit() else Path(arguments[1])
     gc.disable()  # the export creates no reference cycles

@@ -244,7 +244,10 @@ def _save(call: Invocation, source: Source, target: Target) -> tuple[Backup, int
 
 
 def _verify(file: Path) -> int:
-    """Reads a snapshot back, for its checksum and structure. Returns the revision of its last change."""
+    """Reads a snapshot back, for its checksum and structure. Returns the revision of its last change.
+
+    On Windows it checks nothing, and returns 0.
+    """
     if IS_WINDOWS:  # etcdutl-py does not run there; the checksum was verified on arrival
         return 0
     status = module_command(

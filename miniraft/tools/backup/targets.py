@@ -56,7 +56,7 @@ class Target(Protocol):
 
 
 def open_target(text: str, console: Console) -> Target:
-    """Returns the target that the user has named."""
+    """Returns the directory or S3 bucket that the user has named as the place for backups."""
     scheme, is_url, rest = text.partition("://")
     if is_url and scheme == "s3" and rest.partition("/")[0]:
         return Bucket(rest, console)

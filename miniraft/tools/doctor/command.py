@@ -121,7 +121,10 @@ def _settings(call: Invocation) -> DoctorSettings:
 
 
 def line_of(console: Console, options: Options, fix: Command, *, is_whole: bool = False) -> str:
-    """Formats a recommended command for the shell, with its endpoints and the user's TLS and login flags."""
+    """Formats a recommended command for the shell, with its endpoints and the user's TLS and login flags.
+
+    With `is_whole`, it also has the options that this shell exports as variables.
+    """
     if not fix.endpoints:
         return str(fix)
     values = {flag.long: options[flag.long] for flag in GLOBAL_FLAGS}

@@ -73,7 +73,10 @@ class Answering:
         return self.status is not self.first.status
 
     def increase(self, metric: str, **labels: str) -> int:
-        """Returns how much a counter has grown between the two readings; 0 if either lacks it."""
+        """Returns how much a counter has grown between doctor's two readings of /metrics.
+
+        It is 0 if either lacks the counter.
+        """
         before, now = (look.metrics.value(metric, **labels) for look in (self.first, self.last))
         return 0 if before is None or now is None else max(int(now - before), 0)
 
@@ -164,7 +167,7 @@ class Facts:
         return max((member.first.status.raftIndex for member in self.answering), default=0)
 
     def is_behind(self, member: Answering) -> bool:
-        """Whether a member has no leader, or still lacks what was committed at the beginning."""
+        """Whether a member has no leader, or has not applied what was committed when doctor began."""
         return not member.status.leader or member.status.raftAppliedIndex < self.first_commit_index
 
     def find(self, member_id: int) -> Answering | None:
@@ -194,7 +197,10 @@ class Facts:
         return None if started is None else max(self.now_unix_seconds - started, 1.0)
 
     def working_urls(self, without: int = 0) -> tuple[str, ...]:
-        """Returns the URLs of the voters that take requests, the leader last."""
+        """Returns the URLs of the voters that take requests, the leader last.
+
+        `without` is the id of a member to leave out.
+        """
         working = [
             member for member in self.answering if member.status.leader and not member.status.isLearner
         ]
@@ -215,7 +221,8 @@ class Facts:
     def quoted(self, *words: str, without: int = 0) -> str:
         """Returns a command in backticks, for use in a sentence of advice.
 
-        That is for commands that must wait for an earlier step, or that have a placeholder.
+        That is for commands that must wait for an earlier step, or that have a placeholder. `without` is the
+        id of a member to leave out of its endpoints.
         """
         urls = self.working_urls(without) or tuple(member.url for member in self.answering)
         return f"`{self.write(Command(words, urls))}`"

@@ -42,7 +42,7 @@ class Metrics:
         return bool(self._samples)
 
     def value(self, name: str, **labels: str) -> float | None:
-        """Returns the first sample with these labels."""
+        """Returns the value of the metric's first sample with these labels; None if there is none."""
         samples = self._samples.get(name, ())
         return next((value for own, value in samples if labels.items() <= own.items()), None)
 

@@ -39,7 +39,8 @@ def survey(
 ) -> Usage:
     """Returns the usage below a prefix. Raises what the client raises.
 
-    `exact` replays the history, instead of estimating it; None does so if that is cheap for the server.
+    `exact` replays the history, instead of estimating it; None does so if that is cheap for the server. Keys
+    are grouped by `depth` levels of / below the prefix `base`.
     """
     main, further = find_roots(client)
     keys, usage = prefix(base), Usage(base, depth, tuple(dict.fromkeys((kubernetes.ROOT, *main, *further))))
@@ -68,7 +69,7 @@ def survey(
 
 
 def _then_and_now(client: Client, usage: Usage) -> Iterator[tuple[KeyValue | None, KeyValue | None]]:
-    """Yields each key as it was at the compacted revision, and as it is."""
+    """Yields each key's pair at the compacted revision, and its current one; None where it is missing."""
     keys = prefix(usage.base)
     then = iter(client.scan(keys, revision=usage.compact_revision) if usage.compact_revision else ())
     old = next(then, None)

@@ -28,6 +28,7 @@ def group_of(key: bytes, base: bytes, depth: int, roots: Iterable[bytes] = (kube
     """Returns the name of the group that a key is counted in: its folder `depth` levels below `base`.
 
     The prefix of a Kubernetes resource is one level. A key higher up gets its folder, followed by DIRECT.
+    `roots` are the prefixes of Kubernetes's keys.
     """
     end = max(len(base), len(kubernetes.resource_of(key, roots)))
     if end > len(base):
@@ -90,7 +91,10 @@ class Usage:
     _rewritten: dict[bytes, tuple[int, int]] = field(default_factory=dict)
 
     def add_key(self, old: KeyValue | None, new: KeyValue | None) -> None:
-        """Counts a key as it was at `compact_revision` and as it is now, and estimates its history."""
+        """Counts a key as it was at `compact_revision` and as it is now, and estimates its history.
+
+        `old` or `new` is None if the key did not exist at that time.
+        """
         if new is not None:
             group, size_bytes = self._group(new.key), len(new.key) + len(new.value)
             group.keys += 1
@@ -109,7 +113,10 @@ class Usage:
             self.add_history(old.key, 2, 2 * len(old.key) + len(old.value))
 
     def add_history(self, key: bytes, revisions: int, size_bytes: int) -> None:
-        """Counts earlier values or deletions of a key."""
+        """Counts earlier values or deletions of a key.
+
+        `revisions` is their number, and `size_bytes` their total size.
+        """
         group = self._group(key)
         group.history_revisions += revisions
         group.history_bytes += size_bytes

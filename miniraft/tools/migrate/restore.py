@@ -69,7 +69,8 @@ def restore_snapshot(
 ) -> Restored:
     """Creates and syncs the data directory, or changes nothing on failure. Blocks.
 
-    Raises SnapshotError, ConfigError, DataDirectoryError, WalError, BoltError, OSError.
+    Raises SnapshotError, ConfigError, DataDirectoryError, WalError, BoltError, OSError. `verifying` and
+    `importing` get the progress of the hash check and of the copy.
     """
     first = _first_state(request)
     with open_contents(request.snapshot) as contents:

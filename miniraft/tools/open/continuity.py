@@ -85,9 +85,7 @@ class Continuity:
         )
 
     def different(self, finding: str) -> MisfitError:
-        """Returns the error for a log that does not continue the backup, with `finding` as the
-        reason.
-        """
+        """Returns the error for a log that does not continue the backup; `finding` is the reason."""
         cause = (
             "This log begins with a restore: use a backup made after it, or the log from before it"
             if self._is_restored
@@ -98,7 +96,10 @@ class Continuity:
         return MisfitError(f"the log in {self.directory} does not continue {backup}: {finding}", cause)
 
     def check_owner(self, owner: WalMetadata, members: Collection[int]) -> None:
-        """Raises FilesError unless the log was written by one of the backup's members."""
+        """Raises FilesError unless the log was written by one of the backup's members.
+
+        `owner` has the ids in the log, and `members` those in the backup.
+        """
         if self._backup and members and owner.member_id and owner.member_id not in members:
             known = ", ".join(f"{member_id:x}" for member_id in sorted(members))
             raise FilesError(

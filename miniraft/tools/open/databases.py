@@ -88,7 +88,10 @@ class Database(NamedTuple):
 
 @contextmanager
 def open_database(path: Path, scratch: Path, *, checks_hash: bool = True) -> Iterator[Database]:
-    """Opens a file, or the newest keyspace in a data directory. Raises FilesError, OSError."""
+    """Opens a file, or the newest keyspace in a data directory. Raises FilesError, OSError.
+
+    Any copy is made in `scratch`. `checks_hash`: a snapshot must match the hash at its end.
+    """
     if not path.is_dir():
         with _open_file(path, scratch, checks_hash=checks_hash) as database:
             yield database

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 def of_backup(source: str, backup: Database, members: Mapping[int, str], *, has_log: bool) -> Iterator[Line]:
-    """Yields the lines that describe the backup. `source` is its kind and its path."""
+    """Yields the lines that describe the backup. `source` is its kind and its path.
+
+    `members` has names by id. `has_log`: a log is replayed on the backup.
+    """
     yield "Source", f"{source}, up to log entry {backup.applied_index}"
     if not has_log:
         names = ", ".join(sorted(filter(None, members.values())))
@@ -26,7 +29,10 @@ def of_backup(source: str, backup: Database, members: Mapping[int, str], *, has_
 
 
 def of_log(log: Log, members: Mapping[int, str], replayed_count: int, left_count: int) -> Iterator[Line]:
-    """Yields lines that say which member wrote the log, and how many entries were replayed or left out."""
+    """Yields lines that say which member wrote the log, and how many entries were replayed or left out.
+
+    `members` has names by id.
+    """
     if log.owner.member_id:
         name = members.get(log.owner.member_id) or f"{log.owner.member_id:x}"
         yield "Cluster", f"{log.owner.cluster_id:x}; the log is that of member {name}"
@@ -35,7 +41,10 @@ def of_log(log: Log, members: Mapping[int, str], replayed_count: int, left_count
 
 
 def of_end(log: Log, replayed: Replayed, revision: int, compacted: int) -> Iterator[Line]:
-    """Yields notes on why the replay ended early, and on how to get revisions that were compacted."""
+    """Yields notes on why the replay ended early, and on how to get revisions that were compacted.
+
+    `revision` is the last revision, and `compacted` the compacted one.
+    """
     if replayed.stop:
         yield "Note", f"the replay ends at revision {revision}: {replayed.stop.cause}"
     elif log.torn_end:
@@ -45,7 +54,10 @@ def of_end(log: Log, replayed: Replayed, revision: int, compacted: int) -> Itera
 
 
 def of_rewind(last: int, to_revision: int, backup_revision: int, lost_lease_count: int) -> Iterator[Line]:
-    """Yields the lines about --to-rev: how far the keys were rewound, and what could not be rewound."""
+    """Yields the lines about --to-rev: how far the keys were rewound, and what could not be rewound.
+
+    `last` is the revision before the rewind.
+    """
     yield "Rewound", f"from revision {last} to {to_revision}"
     if to_revision < backup_revision:
         yield (

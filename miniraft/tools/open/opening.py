@@ -142,7 +142,10 @@ def _log_in(path: Path | None, scratch: Path) -> Path | None:
 
 
 def _roll(store: LmdbStore, request: OpenRequest, inputs: _Inputs, wrote: Callable[[], None]) -> Opened:
-    """Replays the log on the loaded backup, then rewinds the store to the requested revision, if any."""
+    """Replays the log on the loaded backup, then rewinds the store to the requested revision, if any.
+
+    `wrote` is called after writes, so that the caller can commit the store.
+    """
     backup, log, to_revision = inputs.backup, inputs.log, request.to_revision
     members, applied = (backup.members(), backup.applied_index) if backup else ({}, 0)
     lines: list[Line] = [("Source", "no backup: the log goes back to the beginning")]

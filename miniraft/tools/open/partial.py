@@ -42,7 +42,10 @@ class PartialHistory:
         self._leased: defaultdict[int, set[bytes]] = defaultdict(set)
 
     def add(self, data: bytes, *, is_committed: bool) -> None:
-        """Records the writes that the next entry's data asks for. Raises DecodeError, ValueError."""
+        """Records the writes that the next entry's data asks for. Raises DecodeError, ValueError.
+
+        Unless `is_committed`, they count as writes that may have failed.
+        """
         request, is_sure = request_in(data), is_committed and not may_have_failed(data)
         if isinstance(request, LeaseRevokeRequest):
             self._begin(is_sure=is_sure)

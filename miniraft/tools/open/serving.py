@@ -81,7 +81,8 @@ def frozen_member(
 ) -> Member:
     """Makes a store without members into a single-member cluster, and returns its elected leader.
 
-    Blocks. Raises the errors of `restore_member`.
+    Blocks. Raises the errors of `restore_member`. `urls` are its client URLs. With `is_partial`, its name
+    tells clients that the history is partial.
     """
     random = SystemRandom()
     name = PARTIAL_NAME if is_partial else NAME
@@ -120,7 +121,10 @@ async def serve(
     hosts: Sequence[str],
     on_ready: Callable[[], None],
 ) -> None:
-    """Serves until a signal comes. `hosts`: the names that HTTP requests may use. Raises OSError."""
+    """Serves etcd's API read-only on `listener`, until a signal comes. Raises OSError.
+
+    `hosts` are the names that HTTP requests may use. `on_ready` is called once it listens.
+    """
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     for number in stop_signals():

@@ -26,7 +26,7 @@ def release_of(text: str) -> Release:
 
 
 def explain(error: OSError, scratch_dir: Path) -> str:
-    """Returns an error of the file system with its remedy."""
+    """Returns the message for a file system error, with its remedy. A full disk is `scratch_dir`'s."""
     reason = error.strerror or str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return f"{scratch_dir}: {reason}. Name a disk with more free space with --scratch-dir"

@@ -62,7 +62,8 @@ class EtcdRules:
     def __init__(self, replay: Replay, release: Release | None, *, is_backup_of_3_4: bool) -> None:
         """Wraps `replay`, which must have been created with `commands_of(release)`.
 
-        `release` is the etcd that wrote the log, or None if unknown.
+        `release` is the etcd that wrote the log, or None if unknown. `is_backup_of_3_4`: etcd 3.4 wrote the
+        backup that the replay starts from.
         """
         self.doubts: dict[str, str] = {}  # the first of each kind
         self._replay = replay
@@ -83,6 +84,7 @@ class EtcdRules:
         """Applies an entry that comes after the backup.
 
         Raises FilesError if the result depends on etcd's release and that is unknown; also ApplyError.
+        `member_id` is the member that wrote the log.
         """
         replay = self._replay
         applied = replay.apply(entry)

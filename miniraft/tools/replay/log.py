@@ -66,7 +66,7 @@ class Commits:
                 yield Entry(record.term, record.index, SNAPSHOT, b"")
 
     def up_to(self, commit: int) -> Iterator[Entry]:
-        """Removes and yields the pending entries up to `commit`, and a SNAPSHOT entry for a snapshot."""
+        """Yields the held-back entries up to the index `commit`, and a SNAPSHOT entry for a snapshot."""
         pending = self.pending
         while self._markers and self._markers[0].index <= commit:
             index, term, _ = self._markers.pop(0)
@@ -81,7 +81,7 @@ class Commits:
                 yield pending.popleft()
 
     def term_at(self, index: int) -> int:
-        """Returns the term of a pending entry, or 0."""
+        """Returns the term of an entry that is not yet known to be committed; 0 for any other index."""
         position = index - self.pending[0].index if self.pending else -1
         return self.pending[position].term if 0 <= position < len(self.pending) else 0
 

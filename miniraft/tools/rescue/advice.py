@@ -34,6 +34,7 @@ def steps(
     """Returns what the user should do next.
 
     `new_cluster` has the names and peer URLs for a restore; if it is empty, the members stay the same.
+    `output` is the snapshot that was written, if any, and `loss` what --lost has declared.
     """
     found = []
     if loss.refusal:
@@ -126,7 +127,10 @@ def _with_quorum(outcome: Outcome, loss: Loss) -> Iterator[Step]:
 
 
 def _addition(outcome: Outcome, asked: Sequence[MemberInfo], member: MemberInfo) -> Step:
-    """Returns the step that adds a removed member again, as a learner, so that it cannot cost quorum."""
+    """Returns the step that adds a removed member again, as a learner, so that it cannot cost quorum.
+
+    Its command goes to the members in `asked`.
+    """
     name = shlex.quote(member.name) if member.name else to_be_set("NAME", "the name of the member")
     urls = shlex.quote(",".join(member.peer_urls)) if member.peer_urls else to_be_set("PEER_URL", "its URL")
     return Step(

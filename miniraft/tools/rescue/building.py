@@ -101,7 +101,7 @@ class Outcome:
 def rescue(given: Evidence, scratch: Path, release: Release | None = None, bar: Bar | None = None) -> Outcome:
     """Diagnoses each directory, and builds the best keyspace that the evidence allows in `scratch`.
 
-    Blocks. Raises RescueError, OSError.
+    Blocks. Raises RescueError, OSError. `release` is the etcd that wrote the logs, if known.
     """
     evidence, bar = (
         replace(given, members=[member for member in given.members if not member.is_blank]),
@@ -156,7 +156,10 @@ def _severity(saved: Saved) -> int:
 
 
 def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
-    """Returns a doubt that later writes may be missing, unless the result reaches the log's intact end."""
+    """Returns a doubt that later writes may be missing, unless the result reaches the log's intact end.
+
+    `last_index` is the highest log index that any file mentions.
+    """
     logs = newest_logs(evidence)
     if saved.index >= last_index and any(log.last_index >= last_index and not log.bad_end for log in logs):
         return []
@@ -172,7 +175,10 @@ def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> 
 
 
 def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Iterator[Doubt]:
-    """Yields a doubt for each file that may have writes which etcd dropped when it truncated its log."""
+    """Yields a doubt for each file that may have writes which etcd dropped when it truncated its log.
+
+    `left_out` has the database commits that the rescue has not used.
+    """
     for member in evidence.members:
         files = [member.log.abandoned_file] if member.log else []
         if member.log and member.log.has_lost_end:

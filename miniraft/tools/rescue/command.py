@@ -166,7 +166,7 @@ def run(
 ) -> Outcome:
     """Rescues what the files hold, and writes it to `output` as a snapshot, if one is named.
 
-    Blocks. Raises RescueError, OSError.
+    Blocks. Raises RescueError, OSError. `release` is the etcd that wrote the logs, if known.
     """
     from miniraft.etcd_files.snapshot.contents import StoreContents
     from miniraft.etcd_files.snapshot.export import write_snapshot
@@ -187,7 +187,10 @@ def run(
 
 
 def _check(paths: Sequence[Path], snapshots: Sequence[Path], seen_text: str, scratch_dir: Path) -> None:
-    """Carries out --before-restore: raises RescueError unless a restore may replace the directories."""
+    """Carries out --before-restore: raises RescueError unless a restore may replace the directories.
+
+    `seen_text` is the flag's value, which says what the rescued snapshot was made from.
+    """
     from miniraft.tools.rescue.judging.replacing import Seen, objection
 
     try:

@@ -29,7 +29,7 @@ def verdict(outcome: Outcome) -> str:
 
 
 def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Iterator[str]:
-    """Yields the report for a terminal."""
+    """Yields the report for a terminal. `output` is the snapshot that was written, if any."""
     for member, damage in outcome.findings.items():
         findings = _findings(member, outcome)
         name = _name_of(member, outcome)
@@ -133,7 +133,10 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
 
 
 def fields(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> dict[str, Any]:
-    """Returns the report as the fields of its JSON form."""
+    """Returns the report as the fields of its JSON form.
+
+    `output` is the snapshot that was written, if any.
+    """
     found: dict[str, Any] = {
         "verdict": verdict(outcome),
         "directories": [

@@ -153,7 +153,10 @@ def _afterwards(
 
 
 def _by_the_platform(platform: Platform, snapshot: str, check: str) -> Iterator[Step]:
-    """Yields the restore steps for k3s, RKE2 and OpenShift, which manage etcd and its members themselves."""
+    """Yields the restore steps for k3s, RKE2 and OpenShift, which manage etcd and its members themselves.
+
+    `snapshot` is the file's path, and `check` the --before-restore command that runs first.
+    """
     directory = (
         "/var/lib/etcd" if platform is Platform.OPENSHIFT else f"/var/lib/rancher/{platform}/server/db/etcd"
     )

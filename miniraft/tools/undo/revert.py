@@ -252,7 +252,8 @@ def _apply(
 ) -> None:
     """Applies the plan, and reports the result.
 
-    The undo command is printed before the first write, because the process may be interrupted after it.
+    The undo command is printed before the first write, because the process may be interrupted after it. The
+    fields for the JSON output are added to `report`.
     """
     console = call.console
     revision = client.get_range(selection.keys.start, count_only=True).revision

@@ -66,7 +66,7 @@ def url_update(facts: Facts, member_id: int) -> str:
 def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
     """Returns the advice and the commands that remove a member and add it again as a learner.
 
-    Adding a learner cannot cost the majority.
+    Adding a learner cannot cost the majority. Both are empty if the member is not listed.
     """
     member = next((member for member in facts.members if member_id == member.ID), None)
     if member is None:

@@ -251,7 +251,10 @@ def hashes(facts: Facts) -> Results:
 
 
 def _is_idle(member: Answering) -> bool:
-    """Whether a member has applied nothing between both readings, so its index and revision match."""
+    """Whether a member has applied its whole log, and nothing since doctor first read its status.
+
+    Only then do its index and its revision belong together.
+    """
     status = member.status
     is_still = member.answered_twice and _position(member.first.status) == _position(status)
     return is_still and status.raftAppliedIndex == status.raftIndex

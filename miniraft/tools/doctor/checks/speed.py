@@ -59,7 +59,10 @@ def _exceeds(timings: Timings, share: float, least: int) -> bool:
 
 
 def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> str:
-    """Returns a line of evidence if too many of a member's timings exceed `limit`; else an empty string."""
+    """Returns a line of evidence if too many of a member's timings exceed `limit`; else an empty string.
+
+    `labels` choose the series of the metric, such as that for one peer.
+    """
     total = member.metrics.timings(limit.metric, limit.seconds, **labels)
     recent = Timings()
     if member.first.metrics:

@@ -141,7 +141,8 @@ def _by_text(text: str, index: _Index) -> Message | None:
 def _by_cause(cause: str, text: str) -> Message | None:
     """Returns the message for a miniraft line's `cause` field.
 
-    The line's text is used only if the cause is vague or, as in the log of a later release, unknown.
+    The line's text is used only if the cause is vague or, as in the log of a later release, unknown. None
+    means that the line shows no known problem.
     """
     if cause in _BY_CAUSE and cause not in LINES["vague_ids"]:
         return _BY_CAUSE[cause]

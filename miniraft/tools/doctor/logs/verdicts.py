@@ -40,7 +40,7 @@ def has_served_since(sighting: Sighting, member: Member) -> bool:
 
 
 def judge(member: Member) -> list[tuple[Sighting, Verdict]]:
-    """Returns the state of each sighting at the end of the member's log.
+    """Returns each problem that the member has logged, with whether it still holds at the log's end.
 
     One recent line is enough for the cause of something that holds: etcd logs "bad certificate" ten times a
     second, and why it is bad only when it probes the peer.

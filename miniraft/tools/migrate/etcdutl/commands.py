@@ -80,7 +80,7 @@ class Invocation(Call):
         return self._scratch.enter_context(taken(Path(name)))
 
     def run(self) -> None:
-        """See Call.run."""
+        """Runs the command, and removes what it has unpacked. Errors of files become CommandError."""
         from miniraft.datadir.directory import DataDirectoryError
         from miniraft.errors import EtcdError
         from miniraft.etcd_files.bolt.pages import BoltError

@@ -56,7 +56,8 @@ def migrate_in_place(
 ) -> Migrated:
     """Converts the data directory of a stopped etcd. Blocks. Raises MigrationError.
 
-    `reading` reports on the log, `importing` on the keyspace. A negative `quota_bytes` is no quota.
+    `reading` reports on the log, `importing` on the keyspace. A negative `quota_bytes` is no quota. `wal` is
+    the --wal-dir, if there is one.
     """
     log_directory = wal or layout.default_log_directory(root)
     try:

@@ -55,7 +55,8 @@ def locked(root: Path, wal: Path) -> Iterator[None]:
 def read_member(root: Path, wal: Path, progress: OnProgress) -> Iterator[tuple[EtcdMember, Contents]]:
     """Yields a stopped etcd's state and its open keyspace.
 
-    Raises MigrationError, UnusableError, BoltError, OSError.
+    Raises MigrationError, UnusableError, BoltError, OSError. `root` is its data directory, and `wal` the
+    directory of its log.
     """
     file = layout.keyspace_file(root)
     decoded = dict(filter(None, (decode_snap_file(path.read_bytes()) for path in snap_files(file.parent))))

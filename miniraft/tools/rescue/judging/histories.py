@@ -156,7 +156,10 @@ def revision_before_log(state: State, log: Log) -> int:
 
 
 def _misfit(state: State, log: Log, fewest_puts: int = _UNLIKELY_FAILURES) -> str:
-    """Returns a sentence that says how the log contradicts a state; empty if it does not."""
+    """Returns a sentence that says how the log contradicts a state; empty if it does not.
+
+    If the log has `fewest_puts` puts before the state's end, one must be among the state's last.
+    """
     index = state.index
     if state.term and log.term_at(index) not in (0, state.term):
         return f"entry {index} has term {state.term} in it, but {log.term_at(index)} in the log"
@@ -193,7 +196,10 @@ def _out_of_order(states: list[State], log: Log) -> dict[State, str]:
 
 
 def _foreign(backup: State, states: list[State], evidence: Evidence) -> str:
-    """Returns why a backup does not seem to belong to the members' history; empty if it does."""
+    """Returns why a backup does not seem to belong to the members' history; empty if it does.
+
+    `states` are those of the members' databases.
+    """
     relations = {relation(backup, state) for state in states}
     if Relation.DIFFERENT in relations:
         return "it has other writes at the same revisions"

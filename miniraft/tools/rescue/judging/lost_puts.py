@@ -25,8 +25,7 @@ if TYPE_CHECKING:
 
 
 def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
-    """Returns the log's last put of each key that was written in a gap of the plan and not deleted
-    since.
+    """Returns the log's last put of each key that was written in a gap and not deleted since.
 
     The rescued keyspace may have some of these keys anyway.
     """

@@ -76,7 +76,10 @@ def last_known_index(evidence: Evidence, states: list[State]) -> int:
 
 
 def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
-    """Returns the plans worth trying, the best first. Only the last one can have doubts from the start."""
+    """Returns the plans worth trying, the best first. Only the last one can have doubts from the start.
+
+    A doubt is something that may be missing or wrong in the result.
+    """
     log, states = evidence.log, found.states
     last_index = max(log.last_index, *(state.index for state in states), 0)
     plans = [_plan(state, states, evidence) for state in states]
@@ -160,7 +163,7 @@ def _empty(index: int) -> State:
 
 
 def _beginning(evidence: Evidence) -> State | None:
-    """Returns the state before the first entry, if a log goes back to it."""
+    """Returns the empty state before the first entry if a log goes back that far; otherwise None."""
     logs = [member.log for member in evidence.members if member.log]
     if evidence.log.is_migrated or any(log.is_restored for log in logs):
         return None  # it may have begun with a snapshot

@@ -61,7 +61,8 @@ class Replaying:
     ) -> None:
         """Sets up a replay on `store`, starting at the base's index and with the plan's doubts.
 
-        `wrote` is called after each write, so that the caller can commit the store.
+        `wrote` is called after each write, so that the caller can commit the store. `release` is the etcd
+        that wrote the log, if known.
         """
         self.replay = Replay(store, MAX_REVISION, wrote, commands_of(release))
         self.index = plan.base.index  # of the last entry that was applied
@@ -89,7 +90,7 @@ class Replaying:
         return self._first_revision if self.doubts or self.listed else self.replay.keyspace.revision
 
     def run(self, evidence: Evidence, progress: OnProgress) -> None:
-        """Applies all entries after the base. Raises OSError."""
+        """Applies the log's entries after the plan's base state to the store. Raises OSError."""
         base, log = self._plan.base, evidence.log
         owners = [member.log.member_id for member in evidence.members if member.log and member.log.is_etcds]
         for logged in log.entries(base.index) if self._plan.uses_log else ():

@@ -67,9 +67,9 @@ class _Sequence:
         self._keys: set[int] = set()  # their hashes
 
     def add(self, record: Record | None, low: int) -> bool:
-        """Takes the next record, or None if the tree is damaged from place `low` on.
+        """Notes the tree's next record, and any gap before it. Returns whether the record is intact.
 
-        Returns whether the record is intact.
+        None means that the tree is damaged from `low` on, which is a revision and a position in it.
         """
         if record is None or record.place <= self._last or self._is_stray(record):
             self._lost_from = min(self._lost_from, max(self._last + 1, low))
@@ -234,7 +234,7 @@ class _Reader:
         return found
 
     def _part(self, roots: dict[bytes, Root], bucket: bytes, key: bytes) -> bytes:
-        """Returns one part of a packed value; empty if it is lost.
+        """Returns the piece of a large miniraft value that `bucket` has for `key`; empty if it is lost.
 
         Tries the leaf of the last lookup first.
         """
@@ -356,7 +356,10 @@ class _Reader:
         return revision
 
     def _loose(self, spans: list[Span]) -> Iterator[Record]:
-        """Yields the records in `spans` from all scanned leaves, in order. Leaves overlap, so some repeat."""
+        """Yields the records of all leaf pages, whether or not a tree reaches them, in order.
+
+        Only those in the revision ranges `spans` count. Leaves overlap, so some repeat.
+        """
         waiting: list[Record] = []
         for first, last, number in self._loose_leaves:
             if not overlaps(spans, (first, last + 1)):

@@ -38,7 +38,10 @@ _OF_A_NEW_VOLUME = ("member", "lost+found", "lock", "wal.tmp", "fixtures")
 
 @contextmanager
 def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar: Bar) -> Iterator[Evidence]:
-    """Yields the evidence, with its files open. Raises RescueError, SnapshotError, FilesError, OSError."""
+    """Reads the data directories and backups, and yields what they hold, with the files still open.
+
+    Archives are unpacked into `scratch`. Raises RescueError, SnapshotError, FilesError, OSError.
+    """
     with ExitStack() as opened:
         gatherer = _Gatherer(scratch, opened, bar)
         places = [place for path in paths for place in gatherer.inputs(path, "directory")]
@@ -93,7 +96,10 @@ class _Gatherer:
         self._seen: set[Path] = set()
 
     def inputs(self, path: Path, kind: str) -> Iterator[Path]:
-        """Yields the data directories in a path; if there are none, or for a backup, the files."""
+        """Yields the data directories in a path; if there are none, or for a backup, the files.
+
+        `kind` is "directory" or "backup". An archive is unpacked first.
+        """
         if kind == "directory" and path.is_file() and segments_in([path.name]):
             path = path.parent  # a segment is read with its neighbours
         place = unpacked(path, self._scratch)

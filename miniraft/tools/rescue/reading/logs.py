@@ -251,7 +251,10 @@ def is_clients_write(entry: Entry) -> bool:
 
 
 def untouched(log: LogFiles) -> MemberLog | None:
-    """Returns the facts of a log if it is intact and no leader has ever written to it. Raises OSError."""
+    """Returns a log's summary if it is intact and no leader has written to it; else None.
+
+    Raises OSError.
+    """
     facts = MemberLog(log.facts.directory, log.facts.is_etcds)
     if any(found.entry.term > FIRST_TERM for found in log.entries(0, facts)):
         return None
@@ -307,7 +310,10 @@ def _contradict(best: LogCandidate, other: LogCandidate) -> bool:
 
 
 def _translated(entries: Iterator[LogCandidate], applied_from: int) -> Iterator[Logged]:
-    """Yields the entries in miniraft's encoding, skipping those that cannot be decoded."""
+    """Yields the entries in miniraft's encoding, skipping those that cannot be decoded.
+
+    Entries before the index `applied_from` are only inspected, so their passwords get a cheap hash.
+    """
     for entry, is_committed, (facts, _) in entries:
         settings = ApplySettings() if entry.index >= applied_from else _ONLY_LOOKED_AT
         try:
