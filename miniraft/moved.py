@@ -397,7 +397,7 @@ class Importer:
     """Imports the earlier paths. Python asks it last, when it has found no file."""
 
     def find_spec(self, path: str, *_where: object) -> ModuleSpec | None:
-        """See `importlib.abc.MetaPathFinder`."""
+        """Returns a module spec if `path` is an earlier import path that has moved, else None."""
         below = path.removeprefix("miniraft.")
         if full_path(below) != path:
             return None
@@ -416,8 +416,8 @@ class Importer:
         return compile(program, path, "exec")
 
     def create_module(self, _spec: ModuleSpec) -> None:
-        """See `importlib.abc.Loader`."""
+        """Returns None, so that Python creates the module in its default way."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """See `importlib.abc.Loader`."""
+        """Fills the module of an earlier path with the names from where its contents are now."""
         vars(module).update(_contents(module.__name__))

@@ -116,7 +116,10 @@ class Split(NamedTuple):
 
 
 def split(text: str) -> Split:
-    """Takes a message apart at its first `Fix`. Of several causes, the outermost counts."""
+    """Splits a message into its cause ID, the evidence before its first `Fix`, and the remedy after it.
+
+    Of several causes, the outermost counts.
+    """
     if not isinstance(text, Advice):
         return Split("", text, "")
     parts = list(_flattened(text))

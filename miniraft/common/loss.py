@@ -56,7 +56,10 @@ class Loss(NamedTuple):
     refusal: str = ""
 
     def check(self, words: Sequence[str]) -> None:
-        """Raises AssertionError if this command may not be printed, which is a bug in the caller."""
+        """Raises AssertionError if the command `words` is more destructive than the declared loss permits.
+
+        That is a bug in the caller.
+        """
         if _required_for(words) > self.permission:
             raise AssertionError("a destructive command needs a declared loss")
 

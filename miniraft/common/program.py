@@ -49,7 +49,10 @@ def report_output_error(name: str, error: OSError) -> int:
 
 
 def most_similar(word: str, known: Iterable[str], *, cutoff: float = 0.75) -> str:
-    """Returns the known word that was most likely meant, or "" if none is similar."""
+    """Returns the known word that was most likely meant, or "" if none is similar.
+
+    `cutoff` is the least similarity that counts, from 0 to 1.
+    """
     from difflib import get_close_matches
 
     return next(iter(get_close_matches(word, list(known), n=1, cutoff=cutoff)), "")
@@ -80,7 +83,7 @@ def windows_command(words: Sequence[str]) -> str:
 
 
 def windows_word(text: str) -> str:
-    """Quotes a word of a `windows_command`."""
+    """Quotes one word of a command line for cmd.exe and PowerShell, if it needs quotes."""
     import re
 
     if re.fullmatch(r"(?!-[^-].*[.:]|-[.:])[\w+=:./\\-]+", text, re.ASCII):  # PowerShell splits -a.b
@@ -101,7 +104,10 @@ def _needs_powershell(text: str) -> bool:
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """Returns the command that runs one of our modules as a program. See `python_command`."""
+    """Returns the command that runs a module as `python -m` would, with this process's miniraft.
+
+    `python_command` describes its `sys.path`.
+    """
     return python_command(f"import runpy; runpy.run_module({module!r}, None, '__main__', True)", *arguments)
 
 

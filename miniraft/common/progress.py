@@ -16,7 +16,7 @@ _TERMINAL_INTERVAL_SECONDS, _PLAIN_INTERVAL_SECONDS = 0.2, 10.0
 
 
 def no_progress(_done: int, _total: int) -> None:
-    """Shows nothing."""
+    """Ignores a progress report. It is the `OnProgress` for callers that show none."""
 
 
 def percent(done: int, total: int) -> int:

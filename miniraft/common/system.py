@@ -61,7 +61,7 @@ def sync(descriptor: int) -> None:
 
 
 def sync_data(descriptor: int) -> None:
-    """Like `sync`, but without a file's times where the system can leave them out."""
+    """Makes a file's content durable, without its timestamps where the system allows. Raises OSError."""
     if hasattr(os, "fdatasync") and not IS_MACOS:
         os.fdatasync(descriptor)
     else:
@@ -120,7 +120,7 @@ def is_pipe(path: str | os.PathLike[str]) -> bool:
 
 
 def read_named_file(path: str | os.PathLike[str], max_bytes: int | None = None) -> bytes:
-    """Returns a small file that the user has named, such as a key, or its start. Raises OSError.
+    """Reads a small file that the user has named, such as a key, up to `max_bytes`. Raises OSError.
 
     A pipe is read only at the first call; later ones return the same content.
     """
@@ -170,7 +170,10 @@ def calling_after(seconds: float, function: Callable[[], object]) -> Iterator[No
 
 # Sockets -----------------------------------------------------------------------------------
 def wait_for_socket(connection: socket.socket, seconds: float, *, or_writable: bool) -> None:
-    """Waits until a socket is readable, at most `seconds`. May return earlier."""
+    """Waits up to `seconds` until a socket is readable or, with `or_writable`, writable.
+
+    It may return earlier.
+    """
     import select
 
     seconds = min(seconds, WAIT_SLICE_SECONDS or seconds)

@@ -58,7 +58,7 @@ class Reach(Enum):
 
 
 def reach_of(text: str) -> Reach:
-    """Returns where a URL leads."""
+    """Classifies a URL as a Unix socket, loopback, unspecified or network address, without DNS."""
     from ipaddress import ip_address
 
     try:
@@ -76,7 +76,8 @@ def reach_of(text: str) -> Reach:
 def parse_initial_cluster(text: str, source: str = "--initial-cluster") -> dict[str, tuple[str, ...]]:
     """Parses `name=url,name=url` into name -> sorted peer URLs; a name may occur several times.
 
-    Raises ValueError for a part that is not NAME=URL, an invalid URL, or a URL that occurs twice.
+    Raises ValueError for a part that is not NAME=URL, an invalid URL, or a URL that occurs twice. Its message
+    names `source` as the origin of the text.
     """
     parts = [part.strip() for part in text.split(",") if part.strip()]
     if not parts:

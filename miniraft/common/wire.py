@@ -36,7 +36,7 @@ def varint(value: int) -> bytes:
 
 
 def varints(values: list[int]) -> list[bytes]:
-    """Like `varint`, for many values. Small ones need no call of a Python function."""
+    """Encodes each value as a varint, faster than calling `varint` for each."""
     try:
         return [_SHORT[value] for value in values]
     except IndexError:

@@ -192,4 +192,4 @@ class ServerConnection(Protocol):
         """Accepts no further requests; sets `is_over` once the pending ones are answered."""
 
     def advance(self, now_ms: int) -> None:
-        """Advances the monotonic clock: sends due pings and closes stalled connections."""
+        """Tells the connection the current monotonic time, so that it sends due pings and times out."""

@@ -61,7 +61,10 @@ class GrpcStream(Http2Stream):
 
     # Receiving --------------------------------------------------------------------------------
     def data_received(self, data: bytes, ended: bool) -> None:
-        """See Http2Stream. The fast path handles a frame that holds exactly one message."""
+        """Splits received body data into messages, and calls `message_received` for each.
+
+        `ended` marks the last data. The fast path handles a frame that holds exactly one message.
+        """
         if self._partial is None and len(data) >= PREFIX_BYTES:
             flags, length = _unpack_prefix(data)
             if length == len(data) - PREFIX_BYTES and not flags:
@@ -76,7 +79,10 @@ class GrpcStream(Http2Stream):
             self.message_rejected(error)
 
     def _assemble(self, data: bytes, *, ended: bool) -> None:
-        """Assembles messages from several frames. Raises EtcdError for a malformed or too large message."""
+        """Buffers `data`, and delivers each message that is now complete. `ended` marks the last data.
+
+        Raises EtcdError for a malformed or too large message.
+        """
         if self._partial is None:
             self._partial = bytearray()
         held = self._partial
@@ -151,7 +157,7 @@ class GrpcStream(Http2Stream):
 
     @property
     def is_finished(self) -> bool:
-        """Whether further messages are ignored."""
+        """Whether the call is over for this end, so that further received messages are ignored."""
         raise NotImplementedError
 
     def message_received(self, message: bytes, /) -> None:
@@ -278,7 +284,7 @@ class GrpcServerCall(GrpcStream):
             self.requests_ended()
 
     def message_rejected(self, error: EtcdError) -> None:
-        """See GrpcStream. Sends the error to the client, and ends the call for the application too."""
+        """Ends the call after a malformed or too large message: sends `error`, and calls `client_gone`."""
         self.finish_call(error.code, error.message)
         self.client_gone()
 
@@ -296,7 +302,7 @@ class UnknownMethodCall(GrpcServerCall):
         self.finish_call(Code.UNIMPLEMENTED, text if service else f"malformed method name: {head.path!r}")
 
     def message_received(self, message: bytes) -> None:
-        """See GrpcStream."""
+        """Ignores the message, since the call has already been answered."""
 
 
 class GrpcClientCall(GrpcStream):
@@ -358,7 +364,7 @@ class GrpcClientCall(GrpcStream):
             self._end(_read_status(fields))
 
     def messages_ended(self) -> None:
-        """See GrpcStream. The response ended without trailers."""
+        """Ends the call with status UNKNOWN, because the response ended without trailers."""
         self._end(_read_status(()))
 
     def _check_prefix(self, flags: int, length: int) -> None:

@@ -134,7 +134,7 @@ class Http1Connection(ServerConnection):
             self._is_receiving = False
 
     def take_output(self) -> bytes:
-        """See ServerConnection. Also resumes a waiting writer and buffered requests."""
+        """Returns the bytes to write now, and resumes a waiting writer and buffered requests."""
         self._is_flush_scheduled = False
         if self._is_paused:
             return b""
@@ -229,7 +229,10 @@ class Http1Connection(ServerConnection):
         return True
 
     def _read_new_head(self, end: int) -> Http1Head | None:
-        """Parses and caches the head that ends at `end`; returns None if it is incomplete (0)."""
+        """Parses and caches the request head in the first `end` bytes of the input. Raises BadRequest.
+
+        Returns None if the head is still incomplete, for which `end` is 0.
+        """
         is_whole = end > 0
         raw = self._input[:end] if is_whole else self._input
         if len(raw) > MAX_HEAD_BYTES:
@@ -270,7 +273,10 @@ class Http1Connection(ServerConnection):
             exchange.accept_body()
 
     def _read_body(self) -> bool:
-        """Delivers received body data to the application, or discards it after the response."""
+        """Delivers received body data to the application, or discards it after the response.
+
+        Always returns True, which tells `_read` to continue with the remaining input.
+        """
         data = self._input
         if self._chunks is not None:
             piece, self._input = self._chunks.decode(data)
@@ -294,7 +300,7 @@ class Http1Connection(ServerConnection):
             self.exchange.receiver.body_received(piece, ended=ended)
 
     def consumed(self, size_bytes: int) -> None:
-        """See Exchange."""
+        """Reports that this much of the body was processed, so that reading from the socket may resume."""
         was_full = not self.wants_input
         self._unconsumed_bytes -= size_bytes
         if was_full:
@@ -358,7 +364,7 @@ class Http1Connection(ServerConnection):
         return b"connection: keep-alive\r\n" if self._head.is_http10 else b""
 
     def end_response(self) -> None:
-        """Completes the response."""
+        """Marks the response as complete; the connection then reads the next request, or closes."""
         self._is_last_request = self._is_last_request or self.discards_too_much
         if self.exchange is not None:
             # Breaks the reference cycle, so that both are freed without the garbage collector.
@@ -398,7 +404,10 @@ class Http1Connection(ServerConnection):
         self._since_ms = None
 
     def close(self, phase: int = Phase.OVER) -> None:
-        """Closes the connection in any phase, and notifies the receiver of an open request."""
+        """Stops serving the connection, and tells the receiver of an open request that its client is gone.
+
+        `phase` is the next phase: OVER, or LINGER to discard input for a moment before the socket is closed.
+        """
         exchange, self.exchange = self.exchange, None
         self._phase = phase
         self._since_ms = None

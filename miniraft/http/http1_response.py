@@ -73,7 +73,7 @@ class Http1Exchange(Exchange):
         connection.send(b"%b%b%b\r\n" % (response_head(status, tuple(headers)), coding, closing))
 
     def write(self, *pieces: bytes) -> None:
-        """See Exchange. Each call sends a separate chunk, because some clients rely on it."""
+        """Sends `pieces` as one chunk of the body. Calls are never merged: some clients rely on that."""
         connection = self._connection
         size = sum(map(len, pieces))
         if connection.exchange is not self or self._is_bodiless or not size:
@@ -97,7 +97,10 @@ class Http1Exchange(Exchange):
 
     @property
     def unsent_bytes(self) -> int:
-        """See Exchange. The next request is read only when little of this response is left."""
+        """How much of this response is still queued; 0 once the next request has begun.
+
+        The next request is read only when little of this response is left.
+        """
         connection = self._connection
         return connection.unsent_bytes if connection.request_count == self._number else 0
 

@@ -64,7 +64,7 @@ class WebSocketExchange(Http1Exchange):
 
     # The request -------------------------------------------------------------------------------
     def accept_body(self) -> None:
-        """See Http1Exchange. Accepts the WebSocket."""
+        """Accepts the WebSocket handshake, and switches the connection to frames."""
         self._connection.begin_response()
         self._connection.send(self._frames.send(AcceptConnection(subprotocol=self._subprotocol)))
         self._connection.upgrade(self._receive)
@@ -86,7 +86,10 @@ class WebSocketExchange(Http1Exchange):
                     return
 
     def _message_received(self, piece: bytes, *, ended: bool) -> None:
-        """Delivers a message or part of one. Long messages are not buffered here."""
+        """Passes a piece of a message to the application as body data. `ended` marks its last piece.
+
+        Long messages are not buffered here.
+        """
         if self._has_request:
             return
         if ended:
@@ -101,7 +104,7 @@ class WebSocketExchange(Http1Exchange):
         headers: Sequence[tuple[bytes, bytes]],
         body: bytes = b"",
     ) -> None:
-        """See Exchange. Any response before the WebSocket is accepted rejects it."""
+        """Sends `body` as the last message. If the WebSocket is not accepted yet, rejects it with a 403."""
         if self._is_accepted:
             self.write(body)
             self.end()
@@ -113,7 +116,7 @@ class WebSocketExchange(Http1Exchange):
             self.respond(status, headers)
 
     def write(self, *pieces: bytes) -> None:
-        """See Exchange. Each call sends one message."""
+        """Sends `pieces` as one text message, without a final newline."""
         if self._connection.exchange is not self:
             return
         if sum(map(len, pieces)) > _LARGE_BYTES:  # wsproto would copy it several times

@@ -195,7 +195,10 @@ class Simulation:
 
 
 def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None = None) -> tuple[bool, str]:
-    """Runs one seed. Returns whether it passed, and a summary to print."""
+    """Runs one seed. Returns whether it passed, and a summary to print.
+
+    `echo` is called with each line of the trace.
+    """
     options = generate_options(seed, overrides)
     simulation = Simulation(seed, options, echo)
     try:

@@ -141,7 +141,7 @@ class Trace:
         self._echo = echo
 
     def add(self, source: str, text: str) -> None:
-        """Adds one line."""
+        """Appends a line with the virtual time and its `source`, such as a server's name, and echoes it."""
         line = f"[{self._scheduler.now_us / 1e6:10.6f}] {source:<8} {text}"
         self.lines.append(line)
         if self._echo is not None:

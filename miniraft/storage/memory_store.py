@@ -139,7 +139,7 @@ class MemoryStore(CheckedStore):
         return self._commit
 
     def write_commit(self, commit: MemoryCommit) -> None:
-        """Implements `Commit.write`."""
+        """Copies a commit's changes to the durable state. Raises OSError if `before_write` does."""
         self._check_usable()
         if commit is not self._commit or commit.written:
             raise ValueError("this commit was already written, or its store closed")
@@ -161,13 +161,13 @@ class MemoryStore(CheckedStore):
         commit.written = True
 
     def finish_commit(self, commit: MemoryCommit) -> None:
-        """Implements `Commit.finish`."""
+        """Ends the running commit after it was written, so that the next one can begin."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
         self._commit = None
 
     def size_bytes(self) -> int:
-        """See `Store.size_bytes`. As with a file, only `defragment` reduces the size."""
+        """Returns the largest size that the data has had. As with a file, only `defragment` reduces it."""
         return self._largest_bytes
 
     def size_in_use_bytes(self) -> int:
@@ -209,7 +209,10 @@ class MemoryStore(CheckedStore):
         return after
 
     def copy(self, before_write: Callable[[], None] | None = None) -> MemoryStore:
-        """Returns an independent store with the last committed state, for instance for a snapshot."""
+        """Returns an independent store with the last committed state, for instance for a snapshot.
+
+        `before_write` is the copy's hook for simulated disk failures.
+        """
         copied = MemoryStore(before_write)
         copied._durable = {bucket: dict(pairs) for bucket, pairs in self._durable.items()}
         copied._buckets = {bucket: SortedDict(pairs) for bucket, pairs in self._durable.items()}

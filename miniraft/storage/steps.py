@@ -96,7 +96,7 @@ class Sorting(Generic[Item]):
         self._levels: list[list[list[Item]]] = [[]]
 
     def add(self, items: Iterable[Item]) -> Steps[None]:
-        """Adds up to STEP_KEYS items."""
+        """Adds up to STEP_KEYS items to those to sort, and yields between the steps of any merge."""
         if self._limit and self._limit <= STEP_KEYS and self._levels[0]:  # one run is enough
             items = chain(self._levels[0].pop(), items)
         run = sorted(items, key=self._key, reverse=self._reverse)[: self._limit]

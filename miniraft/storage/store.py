@@ -111,7 +111,7 @@ class Store(Protocol):
         """
 
     def get_all(self, bucket: Bucket, keys: Sequence[bytes]) -> list[bytes]:
-        """Like `get_many`, for a caller that knows a bound on the size of the values."""
+        """Returns the values of all `keys`, however large. Raises StoreDamaged if a key is missing."""
 
     def damaged(self, reason: str) -> StoreDamaged:
         """Records that the data is corrupt, and returns the error to raise."""
@@ -131,8 +131,9 @@ class Store(Protocol):
     def drop(self, places: list[bytes], *, is_last: bool) -> None:
         """Removes compacted revisions from the bucket KEY: at once, or in the course of later commits.
 
-        The places of one compaction come in ascending order, and are removed in that order, so a crash never
-        leaves a pair without the deletion that followed it. Until then, reads may still find them.
+        `places` are their keys in that bucket, and `is_last` marks a compaction's last call. They come in
+        ascending order, and are removed in that order, so a crash never leaves a pair without the deletion
+        that followed it. Until then, reads may still find them.
         """
 
     def pending_drops(self) -> int:
@@ -150,7 +151,7 @@ class Store(Protocol):
         """Returns the number of writes that are not part of a finished or running commit."""
 
     def pending_bytes(self) -> int:
-        """Returns the approximate memory used by these writes, so that large values can trigger a commit."""
+        """Returns about the memory of the writes that no commit has yet, so that large values trigger one."""
 
     def begin_commit(self) -> Commit | None:
         """Freezes the buffered writes for a commit.
@@ -183,7 +184,7 @@ class CheckedStore(Store):
         return damage
 
     def wrong_checksum(self, bucket: Bucket, key: bytes) -> StoreDamaged:
-        """Like `damaged`, for a value with a wrong checksum."""
+        """Records that a value has a wrong checksum, which makes the store unusable; returns the error."""
         table = BUCKET_NAMES[bucket].decode()
         return self.damaged(f"the checksum of {key.hex()} in the table {table} is wrong")
 

@@ -122,7 +122,7 @@ def heal(context: click.Context, /, **_flags: str | None) -> None:
 
 
 def _address(text: str) -> tuple[str, int]:
-    """Parses --listen."""
+    """Parses the `[IP:]PORT` of --listen into an IP address and a port. Raises click.BadParameter."""
     host, _, port = text.rpartition(":")
     host = "127.0.0.1" if host in ("", "localhost") else host.strip("[]")
     try:
@@ -161,5 +161,5 @@ def _connection(context: click.Context) -> tuple[list[str], Access]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs `miniraft view` and returns its exit code, see `run_command`."""
+    """Runs `miniraft view`. Returns 0 for success, 1 for failure, 2 for wrong usage, 130 on Ctrl-C."""
     return run_command(command, "miniraft view", arguments, ClusterError)

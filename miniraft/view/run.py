@@ -38,12 +38,19 @@ class Page(NamedTuple):
 def show(
     urls: Sequence[str], access: Access, page: Page | None, compose: Sequence[str], *, interactive: bool
 ) -> None:
-    """Shows the cluster until a signal or the user ends it. Raises ClusterError."""
+    """Shows the cluster until a signal or the user ends it. Raises ClusterError.
+
+    `page` None serves no web UI. `compose` begins a Docker Compose command line, if Compose runs the members.
+    `interactive` shows the live screen instead of plain lines.
+    """
     asyncio.run(_show(Remote(urls, access, compose), page, interactive=interactive))
 
 
 def cut(urls: Sequence[str], access: Access, groups: Sequence[str]) -> str:
-    """Partitions the cluster, or without groups heals it. Returns the result. Raises ClusterError."""
+    """Partitions the cluster into groups such as "n1,n2", or without groups heals it.
+
+    Returns a description of the sides. Raises ClusterError.
+    """
     return asyncio.run(_cut(Remote(urls, access), groups))
 
 

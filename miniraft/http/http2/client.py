@@ -53,7 +53,7 @@ class Http2Client(Http2Connection):
         return self._last_stream_id
 
     def stream_sent(self, stream: Http2Stream) -> None:
-        """See Sender. The request was sent completely; the response may already be complete, too."""
+        """Closes a stream whose request has just been sent completely, if its response is complete too."""
         if stream.inbound == ENDED:
             self.forget(stream)
 
@@ -81,7 +81,10 @@ class Http2Client(Http2Connection):
             stream.headers_received(fields, False)
 
     def _is_final(self, fields: list[Field], *, ended: bool) -> bool:
-        """Whether these are the headers of the final response, and not of an interim one (8.1)."""
+        """Whether these are the headers of the final response, and not of an interim one (8.1).
+
+        Raises Malformed for invalid headers. `ended` is the frame's END_STREAM flag.
+        """
         check_fields(fields, _RESPONSE_PSEUDO_FIELDS)
         status = dict(fields).get(b":status", b"")  # 8.3.2
         if len(status) != 3 or not status.isdigit():

@@ -164,7 +164,7 @@ class Http2Connection(BodyReceiver):
         self.end(CONNECTION_LOST)
 
     def advance(self, now_ms: int) -> None:
-        """Advances the monotonic clock: sends pings and applies timeouts."""
+        """Tells the connection the current monotonic time, so that it sends due pings and times out."""
         self._abuse = 0
         self._tick_ms = now_ms - (self._now_ms or now_ms)
         self._now_ms = now_ms
@@ -376,13 +376,19 @@ class Http2Connection(BodyReceiver):
             self._close_stream(stream, fault.code, fault.text)
 
     def _close_stream(self, stream: Http2Stream, code: int | None, text: str) -> None:
-        """Closes a stream early. A server stream whose response was written completely is not notified."""
+        """Closes a stream early. A server stream whose response was written completely is not notified.
+
+        `code` is that of the reset, or None if the connection was closed; `text` is the reason.
+        """
         self.forget(stream)
         if stream.end_frame is None or not self.is_server:
             stream.closed(code, text)
 
     def _check_reset(self, stream_id: int, kind: str, code: ErrorCode = ErrorCode.STREAM_CLOSED) -> None:
-        """Raises ConnectionFault for a frame on a closed or idle stream, unless this end had reset it."""
+        """Raises ConnectionFault for a frame on a closed or idle stream, unless this end had reset it.
+
+        `kind` is the frame type's name, for the message. `code` is the error code for a closed stream.
+        """
         if self._is_idle(stream_id):  # 5.1, idle
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, f"{kind} came on a stream that was never opened")
         if stream_id not in self._reset_streams and stream_id not in self._older_reset_streams:  # 5.1, closed
@@ -483,7 +489,7 @@ class Http2Connection(BodyReceiver):
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "unexpected CONTINUATION or PUSH_PROMISE")
 
     def count_abuse(self, text: str, weight: int = 1) -> None:
-        """Counts frames that cause useless work. Raises ConnectionFault when there are too many.
+        """Adds `weight` to the count of useless frames. Raises ConnectionFault with `text` above the limit.
 
         Cancelled calls do not count, because the work for a call ends when it is cancelled.
         """
@@ -504,7 +510,7 @@ class Http2Connection(BodyReceiver):
             self.end(text)
 
     def end(self, text: str) -> None:
-        """Closes all streams, and ignores further input."""
+        """Marks the connection as over, closes all streams with the reason `text`, and ignores input."""
         if self.is_over:
             return
         self.is_over = True

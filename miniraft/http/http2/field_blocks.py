@@ -121,7 +121,7 @@ class FieldTable:
         self.free_bytes = free_bytes if free_bytes >= 0 else self._evict(free_bytes)
 
     def _evict(self, free_bytes: int) -> int:
-        """Evicts the oldest entries until the rest fits (4.3); returns the free bytes."""
+        """Evicts the oldest entries while `free_bytes` is negative (4.3); returns the bytes free then."""
         while free_bytes < 0:
             name, value = self.entries.pop()
             self.evicted += 1
@@ -193,7 +193,10 @@ def write_fields(fields: Iterable[Field]) -> bytes:
 
 
 def _integer(value: int, pattern: int, mask: int) -> bytes:
-    """Encodes an integer. Its first byte starts with the bits of `pattern` (5.1)."""
+    """Encodes an integer. Its first byte starts with the bits of `pattern` (5.1).
+
+    `mask` selects the bits of that byte that are left for the value.
+    """
     if value < mask:
         return bytes((pattern | value,))
     written = bytearray((pattern | mask,))

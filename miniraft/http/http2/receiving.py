@@ -79,7 +79,7 @@ class BodyReceiver(Sender):
             self._credit(stream)
 
     def body_consumed(self, stream: Http2Stream, size_bytes: int) -> None:
-        """See `Http2Stream.consumed`."""
+        """Records that the application has processed body data, and reopens the stream's window when due."""
         if stream.inbound != ENDED and stream.stream_id in self.streams:
             stream.unconsumed_bytes -= size_bytes
             stream.uncredited_bytes += size_bytes
@@ -141,7 +141,7 @@ class BodyReceiver(Sender):
 
     # The window of the connection -------------------------------------------------------------
     def _update_connection_window(self, *, is_busy: bool) -> None:
-        """Reopens the window. It doubles if half of it was used in a short time, and otherwise shrinks.
+        """Reopens the connection's window. It doubles if `is_busy` (half was used quickly), else shrinks.
 
         Throttling has no effect on what is already on its way, which is at most this window. So it stays
         closed until the other end has acknowledged the throttling.

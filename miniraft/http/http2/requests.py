@@ -187,7 +187,10 @@ class RequestReader:
         return parsed
 
     def _parse(self, fields: tuple[Field, ...]) -> tuple[RequestHead, int | None]:
-        """Like `parse_request`, but returns the same head for equal fields."""
+        """Returns the request head and the content-length (None if absent), cached for equal fields.
+
+        Raises Malformed or FieldsTooLarge.
+        """
         cached = self._heads.get(fields)
         if cached is None:
             size_bytes = sum([ENTRY_BYTES + len(name) + len(value) for name, value in fields])

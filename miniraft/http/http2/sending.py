@@ -83,7 +83,10 @@ class Sender:
             self._on_output(self)
 
     def headers_frame(self, stream_id: int, block: bytes, *, ended: bool = False) -> bytes:
-        """Returns HEADERS for a field block, with CONTINUATION frames if necessary (4.3)."""
+        """Returns HEADERS for a field block, with CONTINUATION frames if necessary (4.3).
+
+        `ended` sets END_STREAM.
+        """
         if not self._has_sent_headers:
             self._has_sent_headers = True
             self._set_first_frame()
@@ -111,7 +114,7 @@ class Sender:
         raise NotImplementedError
 
     def end(self, text: str) -> None:
-        """Closes the connection."""
+        """Closes the connection, with `text` as the reason that its streams are given."""
         raise NotImplementedError
 
     # DATA frames ------------------------------------------------------------------------------
@@ -157,7 +160,7 @@ class Sender:
             size_bytes -= len(piece)
 
     def queue(self, stream: Http2Stream) -> None:
-        """Schedules a stream with queued data."""
+        """Puts a stream with unsent data in line for its turn to send, unless it is in line already."""
         queue = self._unfinished_streams if stream.end_frame is None else self._finished_streams
         if stream.queue is not queue:
             stream.queue = queue

@@ -121,7 +121,7 @@ class Http2Server(Http2Connection):
             self._handle_unusual_data(stream, END_STREAM, stream_id, b"")
 
     def stream_sent(self, stream: Http2Stream) -> None:
-        """See Sender. The response is complete, so the rest of the request is no longer needed (8.1)."""
+        """Closes a stream whose response has been sent, and resets it if its request is unfinished (8.1)."""
         self.forget(stream)
         if stream.inbound != ENDED:
             self._send_reset(stream.stream_id, ErrorCode.NO_ERROR)

@@ -65,7 +65,10 @@ class Http2Stream:
         raise NotImplementedError
 
     def headers_received(self, fields: list[Field], ended: bool) -> None:
-        """The headers or trailers of a response arrived. Not called for the trailers of requests."""
+        """The headers or trailers of a response arrived. Not called for the trailers of requests.
+
+        `ended` says that they end the response.
+        """
         raise NotImplementedError
 
     def closed(self, code: int | None, text: str) -> None:
@@ -178,6 +181,6 @@ class Http2Exchange(Http2Stream, Exchange):
         self.reset(ErrorCode.ENHANCE_YOUR_CALM)
 
     def respond(self, status: int, headers: Sequence[Field], body: bytes = b"") -> None:
-        """See Exchange. A response to HEAD has the content-length of the omitted body."""
+        """Sends a complete response. One to HEAD has the content-length of the omitted body."""
         self.start(status, (*headers, (b"content-length", b"%d" % len(body))))
         self.send_end(*((body,) if self.head.method != b"HEAD" else ()))

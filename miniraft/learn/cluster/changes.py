@@ -42,7 +42,11 @@ class ProcessOwner(Owner):
         return {name: process.state for name, process in self._cluster.processes.items()}
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """Returns the name and peer URL for a new member. The names are n1 to n7, each with its ports."""
+        """Returns the name and peer URL for a new member. The names are n1 to n7, each with its ports.
+
+        `text` is the requested name, or empty. `joined` has the names in use, and `waiting` the members whose
+        join is unfinished.
+        """
         layout = self._cluster.layout
         free = {place.name: place for place in layout.places() if place.name not in joined}
         for pending in waiting:

@@ -119,7 +119,7 @@ def _confirm(directory: Path) -> None:
 
 
 def _directory(context: click.Context, data_dir: str | None) -> Path:
-    """Returns the --data-dir given after or before the subcommand, or the default."""
+    """Returns the --data-dir given after the subcommand (`data_dir`) or before it, or the default."""
     outer = context.parent.params.get("data_dir") if context.parent else None
     return Path(data_dir or outer or layouts.DEFAULT_DIRECTORY)
 
@@ -347,5 +347,5 @@ def extended(extensions: Sequence[Extension]) -> click.Group:
 
 
 def main(arguments: Sequence[str], extensions: Sequence[Extension] = ()) -> int:
-    """Runs `miniraft cluster` and returns its exit code, see `run_command`."""
+    """Runs `miniraft cluster`. Returns 0 for success, 1 for failure, 2 for wrong usage, 130 on Ctrl-C."""
     return run_command(extended(extensions), "miniraft cluster", arguments, ClusterError)

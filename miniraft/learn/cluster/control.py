@@ -48,7 +48,7 @@ async def _reply(
 
 
 def status_of(supervisor: Supervisor) -> dict[str, Any]:
-    """Returns the cluster's status as JSON."""
+    """Returns what `miniraft cluster status --json` prints: members, leader, quorum and partitions."""
     view = supervisor.source.view()
     leader = view.leader
     return {

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) -> AsyncIterator[str]:
     """Serves the web UI while the body runs. Yields a notice if it is not on its usual port, or else "".
 
-    Raises ClusterError if the port was set by the user and cannot be used.
+    Raises ClusterError if the port was set by the user and cannot be used. `has_keys` enables the key
+    browser.
     """
     if where.port is None:
         yield ""

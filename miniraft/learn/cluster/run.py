@@ -52,7 +52,7 @@ def run(
 ) -> int:
     """Runs the cluster until it is stopped. Returns the exit code. Raises ClusterError.
 
-    `values` are those of the extensions' options.
+    `values` are those of the extensions' options. `interactive` shows the live view instead of plain lines.
     """
     with (
         locked(options.directory, fresh=options.fresh, extensions=extensions),
@@ -121,7 +121,10 @@ def page_place(layout: ClusterLayout, options: Options) -> WebPort:
 
 @contextlib.contextmanager
 def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
-    """Creates the directory and locks it, so that only one cluster can run in it. Raises ClusterError."""
+    """Creates the directory and locks it, so that only one cluster can run in it. Raises ClusterError.
+
+    With `fresh`, it also deletes the existing cluster and the files of the `extensions`.
+    """
     known = (directory / layouts.LAYOUT_FILE).exists()
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)

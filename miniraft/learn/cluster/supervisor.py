@@ -165,7 +165,7 @@ class Supervisor:
 
     # Commands --------------------------------------------------------------------------------
     async def change(self, command: str, text: str, report: Callable[[str], None]) -> str:
-        """Adds, removes or replaces the member named by `text`, and returns the result. See `Change`.
+        """Adds, removes or replaces (`command`) the member named by `text`, and returns a result message.
 
         Only one change runs at a time. `report` is called with each step.
         """
@@ -236,7 +236,7 @@ class Supervisor:
         return leader
 
     def _leader_last(self) -> tuple[list[Process], list[Process]]:
-        """Returns the members in two groups, to be stopped one after the other.
+        """Returns the processes of the other members and that of the leader, to be stopped in this order.
 
         If the leader stopped first, it would transfer its leadership to a member that is stopping too, and
         wait.

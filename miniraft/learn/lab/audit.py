@@ -40,7 +40,7 @@ class AuditLog:
         self._tail = Tail(file)
 
     def read(self) -> None:
-        """Counts the new requests."""
+        """Reads the new lines of the audit log, and updates `requests` and `last`."""
         for line in self._tail.read():
             try:
                 entry = json.loads(line)

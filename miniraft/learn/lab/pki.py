@@ -65,7 +65,10 @@ def write_certificates(path: Path, first: Path | None = None, host_name: str = "
 
 
 def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str = "") -> None:
-    """Writes a kubeconfig that contains a new certificate for the user. Raises CertificateError."""
+    """Writes a kubeconfig that contains a new certificate for the user. Raises CertificateError.
+
+    The CA in the directory `pki` signs it. `server` is the API server's URL.
+    """
     issuer, key = _issuer(CertificateDirectory(pki), "ca"), new_key()
     certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization=group)
     ca = _text(issuer.certificate.public_bytes(Encoding.PEM))

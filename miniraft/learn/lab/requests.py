@@ -46,7 +46,7 @@ class Requests:
         self._processes: set[Process] = set()
 
     async def kubectl(self, body: bytes) -> dict[str, Any]:
-        """Runs kubectl. The answer's `message` is its output."""
+        """Runs the kubectl line in a request's JSON body. Returns `ok`, and the output as `message`."""
         line, name = _fields(body, "line", "node")
         if not _LINES.fullmatch(line):
             raise BadRequest(
@@ -62,7 +62,7 @@ class Requests:
         return {"ok": ok, "message": text.strip()[:MAX_TEXT]}
 
     async def key(self, body: bytes) -> dict[str, Any]:
-        """Reads a Deployment of the default namespace from etcd."""
+        """Reads the etcd key of the Deployment that a request names. Returns `ok` and a `message`."""
         name, revision = _fields(body, "deployment", "revision")
         if not re.fullmatch(_NAME, name):
             raise BadRequest('"deployment" is not a name; send up to 40 small letters, digits and hyphens')

@@ -118,7 +118,7 @@ def as_json(value: Any, spelling: Callable[[str], str] = str) -> Any:
 
 
 def as_record(value: Any) -> dict[str, Any]:
-    """Like `as_json`, but with field names in camel case, for the web UI."""
+    """Converts nested named tuples to dicts and lists with camel-case keys, for the web UI."""
     return dict(as_json(value, lambda name: re.sub(r"_(.)", lambda found: found[1].upper(), name)))
 
 

@@ -137,7 +137,10 @@ def _installed_pyodide() -> Path:
 
 # The snapshot ---------------------------------------------------------------------------------
 def _add_snapshot(directory: Path, report: Callable[[str], None]) -> bool:
-    """Adds a snapshot of Python's memory, with which tabs start faster. Cached until the code changes."""
+    """Adds a snapshot of Python's memory, with which tabs start faster. Cached until the code changes.
+
+    Returns whether it did: creating one needs Node.js.
+    """
     maker, target = _HERE / "snapshot.mjs", directory / "memory.gz"
     parts = [
         maker,

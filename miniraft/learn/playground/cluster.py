@@ -169,7 +169,7 @@ class TabCluster(Observer):
         return self._shown[name].server if name in self._shown else None
 
     def states(self) -> dict[str, ProcessState]:
-        """Returns the state of each server."""
+        """Returns each member's process state, such as running or paused, by name."""
         return {name: shown.state for name, shown in self._shown.items()}
 
     def take_in(self, server: SimServer) -> None:

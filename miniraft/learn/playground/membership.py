@@ -39,7 +39,11 @@ class SimulatedOwner(Owner):
         return self._cluster.states()
 
     def place(self, text: str, joined: Collection[str], waiting: Sequence[MemberStanding]) -> tuple[str, str]:
-        """Returns the name and peer URL for a new member. The name may be any short host name."""
+        """Returns the name and peer URL for a new member. The name may be any short host name.
+
+        `text` is the requested name, or empty. `joined` has the names in use, and `waiting` the members whose
+        join is unfinished.
+        """
         free = (name for number in range(len(joined) + 1) if (name := f"n{number + 1}") not in joined)
         name = text or (waiting[0].name if waiting else next(free))
         if not _NAME.fullmatch(name):

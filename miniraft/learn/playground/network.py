@@ -80,7 +80,10 @@ class TabNetwork(Network):
         self.changed(flight)
 
     def close(self, member_id: int, to: int | None = None) -> None:
-        """Closes a member's connections, which its peers notice after the messages that it has sent."""
+        """Closes a member's connections, which its peers notice after the messages that it has sent.
+
+        With `to`, only the connection to that member is closed.
+        """
         shortest_us, longest_us = self._options.delay_us
         self._scheduler.after(longest_us - shortest_us, partial(super().close, member_id, to))
 
@@ -99,11 +102,11 @@ class TabNetwork(Network):
             self._launch(flight)
 
     def drop(self, number: int) -> None:
-        """Loses a message. Raises ClusterError."""
+        """Drops the message in flight that has this number. Raises ClusterError if there is none."""
         self._lose(self._flight(number), "you dropped it")
 
     def delay(self, number: int, delay_ms: int) -> None:
-        """Makes a message arrive later. Raises ClusterError."""
+        """Delays the message in flight that has this number. Raises ClusterError if it is gone or held."""
         flight = self._flight(number)
         if flight.fate == "held":
             raise ClusterError(f"message {number} is held; let the requests for votes go first")

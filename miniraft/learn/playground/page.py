@@ -97,7 +97,10 @@ class Page:
         self._inbox.append((number, path, body))
 
     def advance(self, clock_ms: float) -> None:
-        """Runs a frame: carries out the requests, lets time pass, and sends all changes."""
+        """Runs a frame: carries out queued requests, advances simulated time, and sends the UI all changes.
+
+        `clock_ms` is the browser's clock.
+        """
         try:
             self._take_controls()
             if self._next_script is not None:

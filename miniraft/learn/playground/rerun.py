@@ -65,7 +65,10 @@ class Program:
         self.answer(None, None, KeyboardInterrupt())
 
     def answer(self, question: int | None, result: Any, error: BaseException | None) -> None:
-        """Records the result of something that the program waits for, and runs the program again."""
+        """Records the result of something that the program waits for, and runs the program again.
+
+        `question` numbers the program's waits from its start; None is an interrupt.
+        """
         if self.ended.is_done or isinstance(error, Cancelled):
             return
         self.journal.append(_Answer(self.scheduler.now_us, question, result, error))

@@ -49,7 +49,10 @@ class Run:
         )
 
     def act(self, path: str, body: str, answered: Callable[[Answer], None]) -> None:
-        """Schedules a user's action for now, discarding any later actions. The next `step` carries it out."""
+        """Schedules a user's action for now, discarding any later actions. The next `step` carries it out.
+
+        `path` and `body` are the web UI's request. `answered` is called with its answer.
+        """
         self.actions[self.done :] = [Action(self.scheduler.now_us, path, body)]
         self._answered[self.done] = answered
 

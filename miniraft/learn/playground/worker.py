@@ -13,5 +13,9 @@ if TYPE_CHECKING:
 
 
 def begin(send: Callable[[str], None], clock_ms: float, start_ms: float, link: str) -> Page:
-    """Creates the web UI's back end, for `link` or a random seed. Call its `advance` regularly."""
+    """Creates the web UI's back end, for `link` or a random seed. Call its `advance` regularly.
+
+    `send` gets each message for the web UI, as JSON. `clock_ms` is the browser's clock, and `start_ms` the
+    displayed time at which a run starts.
+    """
     return Page(send, clock_ms, start_ms, SystemRandom().randint(0, MAX_SEED), link)

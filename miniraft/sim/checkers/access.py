@@ -43,7 +43,10 @@ class AccessChecker(Observer):
         self._committed_at_start[server] = self._model.last_index
 
     def oldest_rules(self, server: SimServer, request: object, observed_index: int) -> int:
-        """Returns the oldest log index whose permissions may be used to authorize a call that begins now."""
+        """Returns the oldest log index whose permissions may be used to authorize a call that begins now.
+
+        `observed_index` is the highest index that any client has observed.
+        """
         oldest = max(self._committed_at_start.get(server, 0), server.applied_index)
         is_strict = type(request).__name__.startswith(_NEVER_BY_OLD_RULES)
         return max(oldest, observed_index) if is_strict else oldest

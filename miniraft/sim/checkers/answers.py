@@ -154,7 +154,10 @@ class AnswerChecker:
 
     # Checks -----------------------------------------------------------------------------------
     def _may_fail(self, invocation: Invocation, error: EtcdError, index: int) -> bool:
-        """Whether the member may return this error without a matching outcome in the log."""
+        """Whether the member may return this error without a matching outcome in the log.
+
+        `index` is the member's applied index when it answered.
+        """
         state = self._model.state(index)
         if isinstance(error, INDEFINITE_ERRORS) or error.message == invocation.expected_error:
             return True
@@ -216,7 +219,7 @@ class AnswerChecker:
         self.observed_index = max(self.observed_index, index)
 
     def _expected_read(self, invocation: Invocation, index: int) -> tuple[Any, str]:
-        """Returns the model's response at an entry, or its error message."""
+        """Returns the model's (response, "") for a read at log index `index`, or (None, error message)."""
         try:
             if not isinstance(invocation.request, rpc.AlarmRequest):
                 users = self._model.state(index).users

@@ -80,7 +80,7 @@ class MembershipModel:
         self._memberships = [_membership(listed)]
 
     def follow(self, entry: Entry) -> None:
-        """Applies the next committed entry."""
+        """Applies the next committed entry to the model, if it is a membership change that etcd accepts."""
         if entry.kind != EntryKind.CONFIG_CHANGE:
             return
         change = ConfigChange.FromString(entry.data)
@@ -178,7 +178,7 @@ class MembershipChecker(Observer):
 
     # Observer ---------------------------------------------------------------------------------
     def started(self, server: SimServer, recovered: object) -> None:  # noqa: ARG002 (see Observer)
-        """Checks the recovered member list and commit index."""
+        """Checks a restarted member's member list, and that it knows its last change to be committed."""
         self._check_members(server)
         applied_change = self._applied_change.get(server.name, 0)
         if server.member is not None and server.member.raft.committed < applied_change:
@@ -194,7 +194,7 @@ class MembershipChecker(Observer):
         self._applied_change.pop(server.name, None)
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
-        """Checks the member after a batch, in which it may have applied changes."""
+        """Checks a member after a batch: its membership must be the model's, and it stops only if removed."""
         applied = member.raft.applied
         if effects.membership_changed:
             self._check_members(server)

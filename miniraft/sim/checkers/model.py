@@ -166,7 +166,7 @@ class Model:
         return self._states[index]
 
     def outcomes(self, kind: int, name: object) -> Sequence[Outcome]:
-        """Returns the outcomes of all requests with this kind and `identity`, in log order."""
+        """Returns the outcomes of all requests of this kind whose `identity` is `name`, in log order."""
         return self._outcomes.get((kind, name), ())
 
     def history(self, first: int, last: int) -> Iterator[Change]:

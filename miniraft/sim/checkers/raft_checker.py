@@ -165,7 +165,7 @@ class RaftChecker(Observer):
             self._check_leader(server, member, record)
 
     def persisted(self, server: SimServer, sequence: int) -> None:
-        """Records that writes have become durable."""
+        """Records that the server's log writes up to the Persist numbered `sequence` are durable."""
         record = self._records[server.member_id]
         while record.in_flight and record.in_flight[0].sequence <= sequence:
             persist = record.in_flight.pop(0)
@@ -291,7 +291,11 @@ class RaftChecker(Observer):
     def _check_commit(
         self, server: SimServer, member: Member, record: _ServerRecord, applied_before: int
     ) -> None:
-        """Checks that newly committed entries are durable on a majority."""
+        """Checks that newly committed entries are durable on a majority.
+
+        `applied_before` is the server's applied index before this batch; any membership since then may give
+        the majority.
+        """
         committed = max(member.raft.committed, record.applied)
         memberships = self._membership.between(applied_before, record.applied)
         for index in range(self._max_commit + 1, committed + 1):

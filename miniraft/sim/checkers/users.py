@@ -48,7 +48,10 @@ class Users(NamedTuple):
     permissions_of: Mapping[str, Mapping[tuple[bytes, bytes], int]] = {}  # role -> range -> permission type
 
     def after(self, kind: int, request: Any) -> Users:
-        """Returns the state after a request that changes it. Raises EtcdError when it is refused."""
+        """Returns the users and roles after an Auth request of this `RequestKind`.
+
+        Raises EtcdError if the request is refused.
+        """
         if kind == RequestKind.AUTH_ENABLE:
             _refuse(RootUserMissing, when=ROOT not in self.roles_of)
             _refuse(RootRoleNotGranted, when=ROOT not in self.roles_of[ROOT])

@@ -166,7 +166,7 @@ class Clients(Observer):
 
     # Observer ---------------------------------------------------------------------------------
     def crashed(self, server: SimServer) -> None:
-        """Breaks the connections to this server."""
+        """Fails the clients' pending requests to a crashed server, and closes their streams to it."""
         for future in [waiting for waiting, asked in self._waiting.items() if asked is server]:
             self._end(future, Answer(None, _ConnectionLost(), server))
         self._streams = {stream: None for stream in self._streams if not stream.is_closed}

@@ -34,7 +34,7 @@ class _Certified:
         super().__init__(*arguments, **options)
 
     def client_certificate(self) -> bytes | None:
-        """See Call."""
+        """Returns a DER certificate for the user `certified`, or None if the call has no such user."""
         return _certificate(self._certified) if self._certified else None
 
 

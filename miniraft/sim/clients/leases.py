@@ -125,7 +125,10 @@ class LeaseChecker(Observer):
         return [lease_id for lease_id, lease in self._leases.items() if lease.exists]
 
     def follow(self, entry: Entry) -> None:
-        """Processes the next committed entry, after the model has applied it."""
+        """Tracks the lease grant, revocation or checkpoint in a committed entry that the model has applied.
+
+        Raises Violation if a lease ends too early.
+        """
         self._term = entry.term
         if entry.kind != EntryKind.NORMAL or not entry.data:
             return
@@ -167,7 +170,7 @@ class LeaseChecker(Observer):
                     raise Violation(f"lease {lease_id} ends early: {age_us / 1e6:.3f} s after its grant")
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
-        """Compares the changed leases on the first member that has applied the whole log."""
+        """Checks the TTLs of recently changed leases against the log, on a member that has applied it all."""
         if not self._changed or server.applied_index != self._model.last_index:
             return
         changed, self._changed = self._changed, set()

@@ -180,8 +180,9 @@ class WatchClients:
     def poll_lagging(self, members: Collection[SimServer]) -> list[str]:
         """Describes the watches that have not caught up, and requests progress notifications for them.
 
-        A client reconnects instead if its server was removed, or to drop the watches that have caught up:
-        one that starts at a future revision would block the stream's progress notifications.
+        A client reconnects instead if its server was removed, or to drop the watches that have caught up: one
+        that starts at a future revision would block the stream's progress notifications. `members` are the
+        servers that are still in the cluster.
         """
         missing: list[str] = []
         for client in self._watching:

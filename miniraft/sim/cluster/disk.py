@@ -42,17 +42,17 @@ class SimFile(AppendFile):
         self._content = content
 
     def rewrite(self, offset: int, data: bytes) -> None:
-        """See `AppendFile.rewrite`. Does nothing: this disk never mistakes unsynced data for synced."""
+        """Does nothing: this disk never mistakes unsynced data for synced, so nothing needs rewriting."""
 
     def append(self, data: bytes) -> None:
-        """See `AppendFile.append`. A full disk writes part of the data before it fails."""
+        """Appends unsynced data. A full disk writes part of it, then raises OSError."""
         if self._disk.is_full:
             self._content.current += data[: self._disk.random.randrange(len(data) + 1)]
             raise OSError(errno.ENOSPC, "no space left on the simulated disk", self.name)
         self._content.current += data
 
     def sync(self) -> None:
-        """See `AppendFile.sync`. A failed sync loses unsynced data, as a power loss does."""
+        """Makes the file durable. A failing disk loses unsynced data instead, and raises OSError."""
         if self._disk.fails_to_sync:
             self._disk.lose_unsynced(self._content)
             raise OSError(errno.EIO, "the simulated disk cannot write", self.name)
@@ -62,7 +62,7 @@ class SimFile(AppendFile):
         del self._content.current[length:]
 
     def close(self) -> None:
-        """See `AppendFile.close`."""
+        """Does nothing: a simulated file holds no resources."""
 
 
 class SimDisk(Disk):

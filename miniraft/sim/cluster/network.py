@@ -214,9 +214,11 @@ class Network:
     def ask(
         self, route: tuple[Connections, int, Urls], rpc: tuple[str, bytes], answered: Callable[[bytes], None]
     ) -> None:
-        """Sends an RPC (method and request) to a peer. If it fails or is lost, `answered` is not called.
+        """Sends an RPC (method and request) to a peer, and calls `answered` with the response.
 
         `route`: the sender, the receiver, and the receiver's URLs.
+
+        If the RPC fails or is lost, `answered` is not called.
         """
         caller, receiver, urls = route
         sender = caller.member_id
@@ -355,7 +357,10 @@ class Connections:
 
     # Connecting -------------------------------------------------------------------------------
     def handshake(self, caller: int, url: str) -> Handshake:
-        """Handles a connection from a peer that listens at `url`."""
+        """Returns this member's reaction to a connection from the member `caller`, which listens at `url`.
+
+        If it accepts, it remembers the URL.
+        """
         if self._process.is_paused:
             return Handshake.NO_RESPONSE
         if self._member.cluster.is_removed(caller):
@@ -390,7 +395,8 @@ class Connections:
         """Checks a peer's introduction, and returns whether this member accepts the peer.
 
         Stops this member if the introduction shows that its data directory is wrong. Raises Violation if it
-        stops without cause, or fails to stop.
+        stops without cause, or fails to stop. `is_listed`: this member dialled the peer at a URL from its
+        member list.
         """
         server, peer = self._server, other._introduce(self)
         is_heard = is_listed or self._member.recognition.may_be_expected

@@ -143,7 +143,7 @@ class Persistence:
             proceed()
 
     def store_identity(self, identity: DirectoryIdentity) -> bool:
-        """See `Recognition.store_identity`."""
+        """Stores the data directory's identity. Returns True for success: here it cannot fail."""
         self.identity = identity
         return True
 
@@ -158,9 +158,10 @@ class Persistence:
         self._received = dict(directory.received)
 
     def replace_store(self, metadata: WalMetadata, copies: Callable[[int], Iterable[MemoryStore]]) -> None:
-        """Replaces the damaged store with the first of `copies` that reaches the start of the log.
+        """Replaces the damaged store with the first peer's copy that reaches the start of the log.
 
-        `copies` takes the end of the log. Raises BootstrapError if there is no such copy, and OSError.
+        `copies` is called with the log's last index, and yields those copies. Raises BootstrapError if none
+        is recent enough, and OSError.
         """
         wal, recovered = open_log(self.disk, metadata, segment_bytes=self._options.segment_bytes)
         try:

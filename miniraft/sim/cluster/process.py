@@ -218,7 +218,7 @@ class Process(Host):
     def answer_peer(
         self, rpc: tuple[str, bytes], answered: Callable[[bytes, BaseException | None], None]
     ) -> None:
-        """Handles a peer's RPC (method and request)."""
+        """Handles a peer's RPC (method and request), then calls `answered(response, error)`."""
         method, request = rpc
         if method == ASK_SPACE:
             Task(self.defragmenter.answer(), answered)
@@ -273,7 +273,7 @@ class Process(Host):
 
     # Notifications from Persistence -----------------------------------------------------------
     def log_durable(self, sequence: int) -> None:
-        """Reports that all Persists up to `sequence` are durable."""
+        """Tells the member and the observers that all log writes (Persists) up to `sequence` are durable."""
         for observer in self._world.observers:
             observer.persisted(self._server, sequence)
         self.connections.send(self._backpressure.filter(self.member.persisted(sequence)))
@@ -285,7 +285,7 @@ class Process(Host):
         self.wake()
 
     def installed(self, snapshot: SnapshotMetadata, store: MemoryStore) -> None:
-        """Reports that a leader's snapshot has replaced the log and the store."""
+        """Tells the member and the observers that a leader's snapshot has replaced the log and the store."""
         for observer in self._world.observers:
             observer.installed(self._server, snapshot)
         self.member.snapshot_installed(snapshot, Keyspace(store, self.member.config.thresholds), store)
@@ -293,7 +293,7 @@ class Process(Host):
 
     # Host -------------------------------------------------------------------------------------
     def now_ms(self) -> int:
-        """See Host. Each server's clock is a little too fast or too slow."""
+        """Returns this server's monotonic time, which runs a little too fast or too slow."""
         return self._world.scheduler.now_us * TICK_MS // self._tick_us
 
     def unix_seconds(self) -> float:

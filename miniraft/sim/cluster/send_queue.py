@@ -29,7 +29,7 @@ class SendQueue:
         self._last_arrival_us = 0
 
     def is_full(self, now_us: int) -> bool:
-        """Whether the sender has to drop further messages."""
+        """Whether the backlog is so long that the sender has to drop further messages."""
         return self._busy_until_us - now_us > _MAX_BACKLOG_US
 
     def is_transmitting(self, now_us: int) -> bool:

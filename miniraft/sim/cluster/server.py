@@ -230,7 +230,10 @@ class SimServer:
         ]
 
     def _fetch_copies(self, last_index: int) -> Iterator[MemoryStore]:
-        """Yields copies of the peers' intact stores. A peer with a damaged store detects that here."""
+        """Yields copies of the peers' intact stores. A peer with a damaged store detects that here.
+
+        `last_index` is the end of this server's log, by which a peer can detect a stale data directory.
+        """
         for server in self._reachable_peers():
             store = server.persistence.store
             with suppress(StoreDamaged):
@@ -291,7 +294,7 @@ class SimServer:
         self._world.scheduler.after(0, self.start_if_needed)
 
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:
-        """Ends the process of a removed member. It may be restarted a limited number of times."""
+        """Ends the process of a removed member. It may be restarted a few times, unless `permanently`."""
         self.crash(power_loss=False, reason=reason)
         self._exits_left = 0 if permanently else self._exits_left - 1
         if self._exits_left == 0 and self in self._world.servers:
@@ -342,7 +345,7 @@ class SimServer:
 
     # Incoming connections ---------------------------------------------------------------------
     def ask(self, request: Callable[[Context], None]) -> bool:
-        """Passes a client's request to the API, after any pause. Returns False if it is not serving."""
+        """Calls `request` with the member's API, after any pause. Returns False if it is not serving."""
         process = self.process
         if process is None or not self.is_serving:
             return False
@@ -350,7 +353,7 @@ class SimServer:
         return True
 
     def handshake(self, caller: int, url: str) -> Handshake:
-        """Handles a connection from a peer that listens at `url`."""
+        """Returns the reaction to a connection from the member `caller` at `url`; NO_RESPONSE while down."""
         return (
             Handshake.NO_RESPONSE if self.process is None else self.process.connections.handshake(caller, url)
         )

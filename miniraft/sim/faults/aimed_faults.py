@@ -139,7 +139,10 @@ class AimedFaults(Observer):
             self._faults.isolate({victim.member_id}, _ISOLATION_MS)
 
     def before_change(self, asked: SimServer, request: ChangeRequest) -> bool:
-        """May isolate the member that a change is about, and a bystander. Returns whether it did."""
+        """May isolate the member that a change is about, and a bystander. Returns whether it did.
+
+        `asked` is the server that is about to receive the membership request.
+        """
         now_us, subject = self._world.scheduler.now_us, getattr(request, "ID", 0)
         if (
             self._faults.is_healed

@@ -61,7 +61,7 @@ class MixUps:
         self._running: dict[SimServer, Mistake] = {}
 
     def back_up(self, server: SimServer) -> None:
-        """Copies the directory of a server that is down."""
+        """Copies the directory of a server that is down for a later rollback, unless it has a copy."""
         if _is_intact(server) and server not in self._backups:
             directory = server.persistence.copy()
             self._backups[server] = _Backup(directory, directory.commit_index())

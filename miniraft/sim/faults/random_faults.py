@@ -101,7 +101,10 @@ class Faults:
             self._world.scheduler.after(int(self._random.expovariate(rate) * 1e6), inject)
 
     def _end_later(self, action: Callable[[], None], duration_ms: tuple[int, int] | None = None) -> None:
-        """Schedules the end of a fault."""
+        """Schedules `action`, which ends a fault, after a random time within `duration_ms`.
+
+        None selects the run's usual range. After `heal`, the action is skipped.
+        """
 
         def end() -> None:
             if not self.is_healed:
@@ -132,7 +135,10 @@ class Faults:
             self.crash(server)
 
     def crash(self, server: SimServer, duration_ms: tuple[int, int] | None = None) -> None:
-        """Kills a server or cuts its power, and starts it again later."""
+        """Kills a server or cuts its power, and starts it again later.
+
+        It stays down for a random time within `duration_ms`; None selects the run's usual range.
+        """
         if server.process is not None:
             self._kept_down.add(server)
             server.crash(power_loss=self._random.random() < 0.7, reason="fault")
@@ -149,7 +155,7 @@ class Faults:
         self.pause(self._random.choice(self._servers))
 
     def pause(self, server: SimServer, duration_ms: tuple[int, int] | None = None) -> None:
-        """Pauses a server's process for a while."""
+        """Pauses a server's process for a random time within `duration_ms` (None: the run's usual range)."""
         server.pause()
         self._end_later(server.resume, duration_ms)
 
@@ -190,7 +196,10 @@ class Faults:
             self._cut(_links_around(minority, ids), _ISOLATION_MS)
 
     def isolate(self, group: Collection[int], duration_ms: tuple[int, int], *, out_of: bool = True) -> None:
-        """Cuts the links into a group of members, and by default those out of it."""
+        """Cuts the links into a group of members and, with `out_of`, those out of it.
+
+        They are restored after a random time within `duration_ms`.
+        """
         ids = [other.member_id for other in self._servers]
         self._cut(_links_around(group, ids, out_of=out_of), duration_ms)
 
@@ -347,7 +356,7 @@ class Faults:
 def _links_around(
     group: Collection[int], ids: Sequence[int], *, into: bool = True, out_of: bool = True
 ) -> list[tuple[int, int]]:
-    """Returns the links between a group of members and the others."""
+    """Returns the (sender, receiver) links `into` and `out_of` a group, among the members `ids`."""
     return [
         (sender, receiver)
         for sender, receiver in permutations(ids, 2)

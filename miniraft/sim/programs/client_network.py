@@ -181,7 +181,10 @@ class _Connection:
         network.calls[self] = None
 
     def begin(self, call: Callable[[Context], DirectUnaryCall | DirectStreamCall]) -> None:
-        """Starts the call at the member. Fails if the member is down, and waits if it is starting."""
+        """Starts the call at the member. Fails if the member is down, and waits if it is starting.
+
+        `call` creates the member's side of the call from its API.
+        """
 
         def arrive() -> None:
             server = self.server
@@ -227,7 +230,7 @@ class _Connection:
 
 
 class _Stream:
-    """See `Stream` in the client's transport."""
+    """A streaming call of a user's program to a simulated member: the client transport's `Stream`."""
 
     def __init__(
         self, network: ClientNetwork, endpoint: str, path: str, headers: Mapping[bytes, bytes]

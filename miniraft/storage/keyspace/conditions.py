@@ -60,12 +60,15 @@ def is_in_index(compare: Compare) -> bool:
 
 
 def holds_for_entries(compare: Compare, entries: Sequence[Entry]) -> bool:
-    """Returns whether a condition that `is_in_index` holds for all of some complete entries."""
+    """Returns whether a condition on revisions or version holds for all of these index entries.
+
+    The entries must be complete: they must have these numbers, and not only a key in the store.
+    """
     return _all_compare(compare, column(entries, _COLUMNS[compare.target]))
 
 
 def holds_for_pairs(compare: Compare, pairs: Sequence[bytes]) -> bool:
-    """Like `holds_for_pair`, for all of many pairs."""
+    """Returns whether the condition holds for all of these serialized pairs."""
     field = _FIELDS.get(compare.target)
     if field is None:
         return _compares(compare.result, 0, 0)

@@ -37,14 +37,17 @@ class KeyLifetimes:
         self._first_number = 0
 
     def add(self, entry: bytes, key: bytes) -> None:
-        """Records that `key` was created, or deleted if `entry` is the place of a tombstone."""
+        """Records that `key` was created or deleted.
+
+        `entry` is the new pair's index entry or, for a deletion, the tombstone's key in the store.
+        """
         if len(self._last) == _SEGMENT_CHANGES:
             self._last = {}
             self._segments.append(self._last)
         self._last[entry] = key
 
     def extend(self, changes: dict[bytes, bytes]) -> None:
-        """Records up to _SEGMENT_CHANGES changes in order: {entry: key}."""
+        """Records up to _SEGMENT_CHANGES creations and deletions in order, as {entry: key}: see `add`."""
         capacity = _SEGMENT_CHANGES - len(self._last)
         if len(changes) > capacity:
             self._last.update(islice(changes.items(), capacity))

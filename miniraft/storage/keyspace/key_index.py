@@ -140,7 +140,10 @@ class KeyIndex:
 
     # Building ---------------------------------------------------------------------------------
     def restore(self, places: Sequence[bytes], pairs: Sequence[bytes], compact_revision: int) -> None:
-        """Adds some hundred stored revisions in ascending order. Call `end_restore` after the last ones."""
+        """Adds some hundred stored revisions in ascending order. Call `end_restore` after the last ones.
+
+        `pairs` are the serialized pairs stored at `places`.
+        """
         tables, after_place = self.newest, _AFTER_PLACE.pack
         changes: dict[Entry, bytes] = {}  # creations and deletions
         has_tombstones = max(map(len, places)) > _PLACE_BYTES
@@ -203,8 +206,8 @@ class KeyIndex:
     ) -> tuple[list[bytes], dict[int, tuple[int, int]]]:
         """Records up to STEP_KEYS puts of one revision, with consecutive sub revisions from `sub` on.
 
-        Returns the places of the pairs in the store. For pairs whose key already existed, it also returns the
-        create revision and the version, by position.
+        `sizes` has the size of each key and value. Returns the places of the pairs in the store, and
+        {position: (create revision, version)} for the keys that already existed.
         """
         places = revision_keys(main, sub, len(keys))
         tables, after_place = self.newest, _AFTER_PLACE.pack
@@ -264,7 +267,10 @@ class KeyIndex:
         return None if start < 0 or older[start + _MARK] else bytes(older[start : start + _MARK])
 
     def find_all(self, keys: list[bytes], revision: int) -> Found:
-        """Like `find`, for keys that exist now or did then. Leaves out those that did not exist then."""
+        """Returns those of `keys` that existed at a main revision, and the entry of each one's pair then.
+
+        Each key must exist now or have existed then.
+        """
         newest = self.newest
         if self.revision <= revision:
             return keys, [newest[key[-1]][key] for key in keys]
@@ -391,7 +397,7 @@ class KeyCursor:
         return count
 
     def take(self, limit: int) -> Steps[Found]:
-        """Returns the next keys, at most `limit` and STEP_KEYS; none only at the end."""
+        """Returns the next keys and their entries, at most `limit` and STEP_KEYS; none only at the end."""
         limit = min(limit, STEP_KEYS)
         while not self._is_done:
             earlier = yield from self._difference()

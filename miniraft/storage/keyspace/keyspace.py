@@ -145,7 +145,10 @@ class Keyspace:
         return self.range_if_small(request) or run(with_pairs(self._range(request)))
 
     def range_if_small(self, request: RangeRequest) -> RangeResult | None:
-        """Like `range`; returns None if the request needs `range_in_steps`."""
+        """Reads a range in one step. Returns None if it is too large for that, or its revision is invalid.
+
+        The caller then uses `range_in_steps`.
+        """
         revision, current, pairs = request.revision, self.revision, self._pairs
         if revision <= 0:
             revision = current
@@ -156,7 +159,10 @@ class Keyspace:
         return result
 
     def range_in_steps(self, request: RangeRequest) -> Steps[RangeResult]:
-        """Like `range`, but yields the pairs while reading instead of including them in the result."""
+        """Reads a range in steps, and yields the pairs instead of including them in the result.
+
+        Raises Compacted, FutureRevision.
+        """
         return self.pinned(lambda: self._range(request))
 
     def _range(self, request: RangeRequest) -> Steps[RangeResult]:
@@ -188,7 +194,10 @@ class Keyspace:
         return run(self._new_transaction().read(request))
 
     def read_only_txn_in_steps(self, request: TxnRequest) -> Steps[TxnResult]:
-        """Like `read_only_txn`, in steps. Yields the pairs as they are read; the result has them too."""
+        """Runs a transaction that has only ranges, in steps. Yields the pairs; the result has them too.
+
+        Raises the errors of `read_only_txn`.
+        """
         return self.pinned(lambda: self._new_transaction().read(request))
 
     def _new_transaction(self) -> Transaction:
@@ -211,7 +220,7 @@ class Keyspace:
         return compacted
 
     def unpin(self, pin: int) -> None:
-        """Undoes one `pin`."""
+        """Releases a result of `pin`, so that compactions may remove the revisions that it protected."""
         self._pins[pin] -= 1
         if not self._pins[pin]:
             del self._pins[pin]
@@ -231,10 +240,10 @@ class Keyspace:
         return self._pairs.read(entry)
 
     def history(self, start: bytes, last: int) -> Iterator[tuple[bytes, Change]]:
-        """Yields the changes up to revision `last` in order, each with its place in the store.
+        """Yields the changes up to revision `last` in order, each after its key in the store.
 
-        `start` is the place to start from (see `revision_key`). If it is before the last compaction, changes
-        are missing. A write invalidates the iterator.
+        `start` is the store key to start from (see `revision_key`). If it is before the last compaction,
+        changes are missing. A write invalidates the iterator.
         """
         for place, pair in self._store.scan(Bucket.KEY, start, revision_key(last + 1)):
             yield place, Change(key_of(pair), pair, is_tombstone(place))
@@ -242,7 +251,10 @@ class Keyspace:
     # Writing ----------------------------------------------------------------------------------
     # `is_awaited=False`: nobody waits for the response, so data that only the response needs is not read.
     def put(self, request: PutRequest, is_awaited: bool = True) -> PutResult:
-        """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease)."""
+        """Writes one key. Raises LeaseNotFound, KeyNotFound (ignore_value, ignore_lease).
+
+        Without `is_awaited`, nobody needs the response, so `prev_kv` is not read.
+        """
         if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         lease = request.lease
@@ -261,7 +273,7 @@ class Keyspace:
         return PutResult(revision, previous)
 
     def put_plain(self, put: PlainPut) -> PutResult:
-        """Like `put`, for a plain put."""
+        """Writes one key in a new revision, for a put that has only a key and a value."""
         if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         revision = self.revision + 1
@@ -272,7 +284,7 @@ class Keyspace:
         return PutResult(revision, None)
 
     def put_each(self, puts: Sequence[PlainPut]) -> None:
-        """Writes plain puts in order, each in its own revision."""
+        """Writes puts that have only a key and a value, in order, each in its own revision."""
         if self.on_changes is not None:  # the listener must see the keyspace as of each revision
             for put in puts:
                 self.put_plain(put)
@@ -294,7 +306,10 @@ class Keyspace:
     def delete_range_in_steps(
         self, request: DeleteRangeRequest, is_awaited: bool = True
     ) -> Steps[DeleteRangeResult]:
-        """Deletes the keys of a range in one revision."""
+        """Deletes the keys of a range in one revision.
+
+        Without `is_awaited`, nobody needs the response, so the previous pairs are not read.
+        """
         self._pairs.counters.transactions += request.prev_kv
         return self._in_one_revision(Transaction.delete_range, request, is_awaited)
 
@@ -308,7 +323,8 @@ class Keyspace:
     def txn_in_steps(self, request: TxnRequest, is_awaited: bool = True) -> Steps[TxnResult]:
         """Evaluates the conditions, then runs one branch in one revision.
 
-        Raises the errors of its operations before anything is written.
+        Raises the errors of its operations before anything is written. Without `is_awaited`, nobody needs the
+        response, so the result has no `responses`.
         """
         return self._in_one_revision(Transaction.run, request, is_awaited)
 
@@ -317,7 +333,8 @@ class Keyspace:
     ) -> TxnResult | None:
         """Runs a transaction at once. Returns None, with nothing changed, if it may fail or need steps.
 
-        `is_read`: it has only ranges, and is not from the log.
+        `request_bytes` is its serialized size. Without `is_awaited`, the result has no `responses`.
+        `is_read`: it has only ranges and is not from the log, which matters for the metrics.
         """
         if self._writing is not None:
             return None
@@ -334,7 +351,11 @@ class Keyspace:
     def _in_one_revision(
         self, write: Callable[[Transaction, Request], Steps[Result]], request: Request, is_awaited: bool
     ) -> Steps[Result]:
-        """Runs a write in steps, which reads do not see until it is complete."""
+        """Runs a write in steps, which reads do not see until it is complete.
+
+        The write is `write(transaction, request)`, on a new `Transaction`. `is_awaited` says whether anyone
+        needs the response.
+        """
         if self._writing is not None:
             raise RuntimeError(_ANOTHER_WRITE)
         is_watched = self.on_changes is not None
@@ -444,7 +465,10 @@ class Keyspace:
         return run(self.hash_in_steps(revision, STEP_KEYS))
 
     def hash_in_steps(self, revision: int, limit: int) -> Steps[RevisionHash]:
-        """Like `hash_kv`, `limit` revisions at a time. As for any read, later compactions wait for it."""
+        """Computes etcd's HashKV at `revision` (0: the current one), `limit` revisions per step.
+
+        As for any read, later compactions wait for it. Raises Compacted, FutureRevision.
+        """
         return self.pinned(lambda: self._hash(revision, limit))
 
     def _hash(self, revision: int, limit: int) -> Steps[RevisionHash]:

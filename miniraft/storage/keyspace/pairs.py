@@ -117,7 +117,10 @@ class Pairs:
         return pair
 
     def short_range(self, request: RangeRequest, revision: int, current: int) -> RangeResult | None:
-        """Like `range`, if one step is enough; otherwise returns None. The read is not counted."""
+        """Reads a range as of `revision` in one step; returns None if it is too large for that.
+
+        The result has the revision `current`. The read is not counted in the metrics.
+        """
         index, key, range_end = self.index, request.key, request.range_end
         if not range_end:
             entry = index.find(key, revision)
@@ -161,7 +164,10 @@ class Pairs:
         return pairs if len(pairs) == len(places) else None
 
     def _select_one(self, request: RangeRequest, entry: Entry) -> Sequence[bytes]:
-        """Applies the options of a request for one key."""
+        """Returns the pair for a single-key request; none if its bounds or `count_only` exclude it.
+
+        With `keys_only`, the pair has no value.
+        """
         if request.count_only:
             return ()
         numbers, lease = numbers_of(entry), self._lease_of.get(request.key, 0)
@@ -181,6 +187,7 @@ class Pairs:
         """Filters, sorts and limits the given keys as requested, and reads their pairs; returns the result.
 
         Returns None if that takes more than one step. `count` is the number of keys in the whole range.
+        `current` is the revision for the result.
         """
         reader = RangeReader(self.store, request, self._lease_of)
         if reader.needs_numbers and next(reader.complete(keys, entries), 0):  # one read is not enough
@@ -195,7 +202,10 @@ class Pairs:
         return None if pairs is None else RangeResult(current, pairs, has_more, count)
 
     def work_of(self, request: RangeRequest, count: int, size_bytes: int) -> tuple[int, int]:
-        """Returns upper bounds on the keys and bytes that `short_range` has read for one result."""
+        """Returns upper bounds on the keys and bytes that `short_range` has read for one result.
+
+        `count` is the result's number of keys in the range, and `size_bytes` the size of its pairs.
+        """
         if not request.range_end and size_bytes and not request.keys_only:
             return 1, size_bytes
         if request.sort_target == _BY_VALUE or request.revision:  # it may have read more than it returns

@@ -167,7 +167,10 @@ class RangeReader:
         return self._target == _BY_KEY and self._is_descending
 
     def first(self, keys: list[bytes], entries: list[Entry]) -> Found:
-        """Sorts a short range, not by value, and applies the limit. The keys are in ascending order."""
+        """Returns the first `limit` keys of a short range in the requested order, with their entries.
+
+        `keys` must be ascending, and the sort target must not be the value.
+        """
         if self._target == _BY_KEY:
             step = -1 if self._is_descending else 1
             return keys[::step][: self.limit], entries[::step][: self.limit]
@@ -192,7 +195,7 @@ class RangeReader:
 
     # Keys -------------------------------------------------------------------------------------
     def _read_selected(self, keys: KeyCursor) -> Steps[bool]:
-        """Reads in key order, filtered by the revision bounds."""
+        """Yields the pairs within the revision bounds, in key order; returns whether the limit cut any."""
         left = self.limit
         while (found := (yield from self.take(keys, left + 1)))[0]:
             yield from self._pairs_in_batches(found[0][:left], found[1][:left])
@@ -202,7 +205,10 @@ class RangeReader:
         return False
 
     def take(self, cursor: KeyCursor, count: int) -> Steps[Found]:
-        """Returns the next keys within the bounds, about `count` at most; none only at the end."""
+        """Returns the next keys within the revision bounds, and their entries; none only at the end.
+
+        It returns about `count` at most.
+        """
         while True:
             keys, entries = yield from cursor.take(STEP_KEYS if self._has_bounds else count)
             if self.needs_numbers:
@@ -213,9 +219,10 @@ class RangeReader:
             yield PAUSE
 
     def complete(self, keys: list[bytes], entries: list[Entry]) -> Iterator[int]:
-        """Completes the entries that are only places. After each read, yields how many are left.
+        """Reads from the store the revisions, version and size that `entries` lack, and fills them in.
 
         Also notes the leases. So it must begin in the step that has found the entries, before any write.
+        After each read, it yields how many entries are left.
         """
         has_leases = self._request.keys_only and self._lease_of
         leases = self._leases = (
@@ -231,7 +238,7 @@ class RangeReader:
             yield left
 
     def within_bounds(self, keys: list[bytes], entries: list[Entry]) -> Found:
-        """Returns the keys whose revisions the request admits."""
+        """Returns the keys whose revisions are within the request's bounds, and their entries."""
         if not self._has_bounds:
             return keys, entries
         request = self._request
@@ -247,7 +254,10 @@ class RangeReader:
 
     # Order ------------------------------------------------------------------------------------
     def _sort(self, cursor: KeyCursor) -> Steps[Iterator[_Row]]:
-        """Returns the rows in the requested order: all of them, or one more than the limit."""
+        """Reads the cursor's keys and sorts them as requested; returns all, or one more than the limit.
+
+        Each row has the sort value, then the key, entry and lease or, if sorted by value, the pair.
+        """
         count = self.limit + 1
         sorting: Sorting[_Row] = Sorting(_FIRST, reverse=self._is_descending, limit=count)
         left = keys_needed(self._request) or NO_LIMIT

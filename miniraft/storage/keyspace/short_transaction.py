@@ -38,9 +38,11 @@ def run_if_short(
     changes: list[Change] | None,
     is_read: bool,
 ) -> TxnResult | None:
-    """Runs a transaction at the revision `current`. Returns None if it needs `Transaction`.
+    """Runs a transaction on the keyspace at revision `current`. Returns None if it may fail or need steps.
 
-    `max_response_bytes` is 0 if nobody awaits the response. The changes are added to `changes`.
+    `request_bytes` is its serialized size. `max_response_bytes` is 0 if nobody awaits the response. The
+    changes are added to `changes`, unless that is None. `is_read` marks a read-only one that is not from the
+    log, for the metrics.
     """
     thresholds = pairs.thresholds
     succeeded = True
@@ -81,7 +83,10 @@ def run_if_short(
 def _checked(
     pairs: Pairs, branch: list[RequestOp], request_bytes: int, max_response_bytes: int
 ) -> list[_Operation] | None:
-    """Returns the operations of a branch, if none can fail and their results fit into one step."""
+    """Returns the operations of a branch; None if one may fail or their results may exceed one step.
+
+    `request_bytes` is the transaction's size. `max_response_bytes` is 0 if nobody awaits the response.
+    """
     operations: list[_Operation] = []
     returned_keys = 0
     for union in branch:
@@ -131,7 +136,8 @@ def _run(
 ) -> TxnResult:
     """Executes the operations of the chosen branch, and returns the transaction's result.
 
-    `seen`: the revision that reads see, which is the transaction's own after its first change.
+    `seen` is the current revision; after the first change, reads see the next one. Without `is_awaited`, the
+    result has no responses. The changes are added to `changes`, unless that is None.
     """
     revision = seen + 1
     change_count = size_bytes = 0

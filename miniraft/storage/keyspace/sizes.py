@@ -71,7 +71,7 @@ class Sizes:
     def in_steps(self, ranges: Sequence[RangeRequest], oldest: int, current: int) -> Steps[Size]:
         """Estimates the bytes and number of the pairs in some ranges, by searching the index.
 
-        A revision that cannot be read counts as the current one.
+        A requested revision that is not between `oldest` and `current` counts as the current one.
         """
         size_bytes, count, pace = 0, 0, Pace()
         for request in ranges:

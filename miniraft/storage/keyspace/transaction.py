@@ -96,7 +96,7 @@ class Transaction:
         return TxnResult(self.seen_revision, succeeded, responses, size_bytes > self._max_bytes, size_bytes)
 
     def read(self, request: TxnRequest) -> Steps[TxnResult]:
-        """Like `run`, for a transaction whose branches contain only ranges.
+        """Evaluates the conditions and runs the selected branch of a transaction that has only ranges.
 
         Raises Compacted, FutureRevision. Raises ValueError for any other transaction.
         """
@@ -254,7 +254,7 @@ class Transaction:
             self._is_awaited = False
 
     def put(self, request: PutRequest) -> bytes | None:
-        """Writes one key; returns the previous pair if that had to be read."""
+        """Writes one key. Returns its previous pair if that exists and an option needed it, else None."""
         pairs = self._pairs
         key, value, lease = request.key, request.value, request.lease
         previous: bytes | None = None

@@ -71,7 +71,7 @@ class Disk(Protocol):
         """
 
     def view(self, name: str) -> FileContents:
-        """Like `read`, but need not hold the whole file in memory."""
+        """Returns a file's contents as an object that may read them on demand, to save memory."""
         return self.read(name)
 
     def create(self, name: str, preallocate_bytes: int = 0) -> AppendFile:

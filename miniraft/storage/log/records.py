@@ -109,7 +109,8 @@ def encode_record(
 ) -> tuple[bytes, int]:
     """Returns the record for the given `offset` in a segment, and its chain value.
 
-    Raises ValueError if the payload is longer than MAX_PAYLOAD_BYTES.
+    Raises ValueError if the payload is longer than MAX_PAYLOAD_BYTES. `previous` is the chain value of the
+    previous record, and `synced_offset` how much of the segment is durable.
     """
     length = len(payload)
     if length > MAX_PAYLOAD_BYTES:

@@ -165,7 +165,7 @@ class LogContents:
 def read_log(
     disk: Disk, expected: WalMetadata | None = None, decode: Callable[[bytes], list[Entry]] = decode_entries
 ) -> LogContents:
-    """Reads a whole log without modifying it. `decode` is for the entries of an earlier format.
+    """Reads a whole log without modifying it. `decode` parses entries, and can be an earlier format's.
 
     Raises LogRefused if the log is damaged or does not belong to `expected`, and WalError if there is no log.
     """
@@ -239,7 +239,7 @@ class _Replay:
         return self.next_index - len(self.entries)
 
     def apply(self, kind: int, payload: bytes) -> None:
-        """Applies one record. Raises ValueError if it is invalid."""
+        """Updates the entries, hard state or snapshot from one record. Raises ValueError if it is invalid."""
         if kind == RecordKind.ENTRIES:
             self._append(self._decode(payload))
         elif kind == RecordKind.HARD_STATE:
@@ -304,7 +304,7 @@ class SegmentReader:
         self.torn_tail = ""  # a description of the torn record to be truncated, if any
 
     def refusal(self, case: Case, reason: str) -> LogRefused:
-        """Returns an error for the current offset."""
+        """Returns the LogRefused error to raise for damage at the current segment and offset."""
         return LogRefused(case, self._segment.name, self.offset, reason, self._metadata)
 
     def begin(self, segment: Segment, chain: int | None) -> SegmentHead:

@@ -57,8 +57,9 @@ def create_segment(
     """Creates a segment with its head record; returns the file, its length and the chain value.
 
     The file is renamed to its final name after the head is durable, so a crash never leaves a segment without
-    a valid head. The rename is durable when this function returns.
-    Raises OSError, in which case the log is unchanged.
+    a valid head. The rename is durable when this function returns. Raises OSError, in which case the log is
+    unchanged. `previous` is the last chain value (running checksum) of the previous segment, and
+    `segment_bytes` the space to preallocate.
     """
     record, chain = encode_record(RecordKind.SEGMENT, encode_head(head), 0, 0, previous)
     name = Segment(head.sequence, head.first_index).name

@@ -172,7 +172,7 @@ class WriteAheadLog:
         self._synced_offset = self._offset
 
     def report_sync(self, error: Exception | None) -> None:
-        """Reports the result of a sync of `file` outside this class.
+        """Records a sync of `file` that ran outside this class: it succeeded (None), or `error` ends the log.
 
         No records may have been appended since that sync started.
         """

@@ -106,7 +106,7 @@ class WatchHub:
         return sum(stream.event_count for stream in self._streams)
 
     def open_stream(self, on_ready: Callable[[], None]) -> WatchStream:
-        """Returns a new stream, which the caller must close. WatchStream describes `on_ready`."""
+        """Returns a new stream, which the caller must close. It calls `on_ready` when it has messages."""
         stream = WatchStream(self, on_ready, self.max_messages)
         self._streams[stream] = None
         return stream
@@ -158,7 +158,7 @@ class WatchHub:
 
     # Watchers ---------------------------------------------------------------------------------
     def add(self, watcher: Watcher) -> None:
-        """Adds a watcher of one of the streams."""
+        """Registers a watcher: it replays the history if it starts at a past revision, else it is synced."""
         self.watcher_count += 1
         if 0 < watcher.start_revision <= self.revision:
             self.join_replay(watcher)
@@ -248,7 +248,7 @@ class WatchHub:
     def _push(
         self, watchers: Iterable[Watcher], revision: int, events: Sequence[WatchEvent], size_bytes: int
     ) -> list[Watcher]:
-        """Sends one revision's events to each watcher, or gathers them for a watcher that is pausing.
+        """Sends one revision's events to each watcher, or buffers them for one that is pausing to batch.
 
         Returns the watchers that were not pausing.
         """
@@ -267,7 +267,10 @@ class WatchHub:
         return served
 
     def _overflow(self, watcher: Watcher, events: Sequence[WatchEvent], size_bytes: int) -> None:
-        """Sends the events gathered so far, then gathers the new ones, or sends them too if large."""
+        """Sends a pausing watcher's buffered events to make space, then buffers the new ones.
+
+        If those are too large to buffer, it sends them too.
+        """
         self.send_gathered(watcher)
         if watcher.state is not _SYNCED:
             return
@@ -277,7 +280,7 @@ class WatchHub:
             watcher.gathered, watcher.gathered_bytes = list(events), size_bytes
 
     def send_gathered(self, watcher: Watcher) -> None:
-        """Sends the events that a watcher has gathered, if any. Its pause continues."""
+        """Sends the events that a watcher has buffered during its pause, if any. The pause continues."""
         if events := watcher.gathered:
             watcher.gathered, watcher.gathered_bytes = [], 0
             self._send(watcher, events)
@@ -359,7 +362,10 @@ class WatchHub:
                 self._advance(watcher, reading)
 
     def _next_group(self) -> list[Watcher]:
-        """Returns the next watcher, and others that can share its reading."""
+        """Returns the next replaying watcher, and those near its revision, which share one read of history.
+
+        It cancels the watchers whose next revision is compacted.
+        """
         compact_revision = self._keyspace.compact_revision
         group: list[Watcher] = []
         for watcher in list(islice(self._replaying, _MAX_WATCHERS)):
@@ -469,9 +475,10 @@ class _Reading:
             self.found[watcher] = [*takewhile(lambda event: event.revision < revision, events)]
 
     def _read_some(self, start: bytes, last: int) -> bytes:
-        """Reads until the limits of a step are reached.
+        """Collects the watchers' events from the store key `start` up to revision `last`, for one step.
 
-        If that is within a revision, returns the place where the next step must continue.
+        If the step ends within a revision, returns the store key at which to continue. Otherwise it sets
+        `last_revision`, and returns `start`.
         """
         reading = main_of(start)
         thresholds = self._keyspace.thresholds

@@ -34,7 +34,10 @@ class PauseRule(NamedTuple):
     client_us: int = 500  # for each further message on its own stream, which one thread has to read
 
     def pause_ms(self, messages: int, on_its_stream: int) -> int:
-        """Returns the length of the pause; 0: none."""
+        """Returns the length of a watcher's pause; 0: none.
+
+        `messages` were just sent at once, `on_its_stream` of them on this watcher's stream.
+        """
         return min(MAX_PAUSE_MS, (messages * self.member_us + (on_its_stream - 1) * self.client_us) // 1000)
 
 

@@ -246,7 +246,7 @@ class WatchStream:
         return message
 
     def resume(self) -> None:
-        """Lets the slow watchers continue."""
+        """Lets the watchers that were waiting for space in the queue continue to replay the history."""
         if self._slow:
             slow, self._slow = self._slow, {}
             for watcher in slow:

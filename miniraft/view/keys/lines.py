@@ -59,6 +59,7 @@ class Lines:
         """Returns the `revert` command line that restores the selected keys to a revision.
 
         If a backup is viewed, the command reads from it (`--from`) and writes to the shell's own endpoints.
+        `flags` are appended to it.
         """
         words = ("revert", "--to-rev", str(revision), *flags)
         if not self.is_backup:

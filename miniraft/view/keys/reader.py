@@ -101,7 +101,7 @@ class Reader:
         return self._client.auth.enabled()
 
     def _shows_values(self) -> bool:
-        """Returns whether listings may include values.
+        """Returns whether listings may include values: only with `lists_values`, and authentication off.
 
         Call it after reading the values, in case authentication was turned on meanwhile.
         """

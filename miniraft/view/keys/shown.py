@@ -50,7 +50,7 @@ def version(pair: KeyValue) -> Fields:
 
 
 def row(pair: KeyValue, folder: bytes, *, with_value: bool) -> Fields:
-    """Returns a key's row in the table of a folder."""
+    """Returns a key's row in the table of a folder: name, version, size, and `with_value` a summary."""
     fields = (
         named(pair.key, b"" if pair.key == folder else folder) | version(pair) | {"bytes": len(pair.value)}
     )

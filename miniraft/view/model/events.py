@@ -45,7 +45,7 @@ class CausalOrder:
         self._held.setdefault(reported.member, deque()).append((now_ms, reported))
 
     def holds(self, member: str) -> bool:
-        """Returns whether an event of the member is still held."""
+        """Returns whether an event of the member is still queued here, waiting to be put in causal order."""
         return bool(self._held.get(member))
 
     def release(self, now_ms: float) -> list[ReportedEvent]:

@@ -72,7 +72,10 @@ class Model:
 
     # Input from a source ---------------------------------------------------------------------
     def expect(self, name: str, url: str, peer_url: str = "", number: int = 0) -> None:
-        """Registers a member whose process the source runs itself, and reports on with `process`."""
+        """Registers a member whose process the source runs itself, and reports on with `process`.
+
+        `url` is its client URL. `number` is its row in the view; 0 keeps its number or takes the next.
+        """
         track = self._track(name)
         track.number = number or track.number or 1 + max(other.number for other in self._tracks.values())
         track.url, track.process = url, "stopped"
@@ -99,7 +102,8 @@ class Model:
     ) -> str:
         """Updates a member's state and events from its Observe response, and returns the member's name.
 
-        `is_first` marks the first response of a stream, which repeats recent events.
+        `is_first` marks the first response of a stream, which repeats recent events. `url` is where it
+        answered.
         """
         state = response.state
         track = self._track(self.name_in(state, url))
@@ -129,7 +133,7 @@ class Model:
             self._responders[url] = Responder(self.name_in(state, url), state.cluster_id, lineage)
 
     def silent(self, name: str, now_ms: float) -> None:
-        """Notes that a member does not answer."""
+        """Marks a member as not answering the viewer. Ignores an unknown name."""
         if name in self._tracks:
             self._tracks[name].fall_silent(now_ms)
 
@@ -139,7 +143,7 @@ class Model:
             self._tracks[name].refuse(printable(refusal), now_ms)
 
     def cut(self, links: Links, now_ms: float, *, is_network: bool = True) -> None:
-        """Records that the source has cut exactly these links.
+        """Sets the cut links to exactly these, and adds an event if they have changed.
 
         With `is_network`, the source controls the network. Otherwise the members' reports update the links.
         """
@@ -219,7 +223,7 @@ class Model:
         )
 
     def advance(self, now_ms: float) -> list[ViewEvent]:
-        """Records all that has changed, and returns the new events in order."""
+        """Adds a record to `history` for each change since the last call; returns the new events in order."""
         self._follow_mismatch(now_ms)
         self._follow_cluster(now_ms)
         self._follow_links(now_ms)

@@ -137,7 +137,10 @@ def event_record(event: ViewEvent) -> Record:
 
 
 def pulse_record(member: str, time_ms: float, state: State, name_of: Callable[[int], str]) -> Record:
-    """Returns the record of a member's election timer, and of what it last heard from the others."""
+    """Returns the record of a member's election timer, and of what it last heard from the others.
+
+    `name_of` maps a member id to its name.
+    """
     timer = {"remainingMs": state.election_timer.remaining_ms, "lengthMs": state.election_timer.length_ms}
     return {
         "kind": "pulse",
@@ -152,7 +155,10 @@ def pulse_record(member: str, time_ms: float, state: State, name_of: Callable[[i
 
 
 def log_record(member: str, time_ms: float, state: State, name_of: Callable[[int], str]) -> Record:
-    """Returns the record of the end of a member's log."""
+    """Returns the record of the end of a member's log.
+
+    `name_of` maps a member id to its name.
+    """
     return {
         "kind": "log",
         "time": time_ms,
@@ -209,7 +215,10 @@ def cuts_record(view: ClusterView, time_ms: float) -> Record:
 
 
 def request_record(request: KeyRequest, answer: KeyAnswer, time_ms: float, *, writer: bool) -> Record:
-    """Returns the record of a put or get and its result. `time` is when it was sent."""
+    """Returns the record of a put or get that was sent at `time_ms`, and of its result.
+
+    `writer`: the web UI's automatic once-a-second writer sent it, not the user.
+    """
     return {
         "kind": "request",
         "time": time_ms,

@@ -70,7 +70,7 @@ class LinkChange(NamedTuple):
 
 
 def read_partition(body: bytes) -> list[list[str]] | LinkChange:
-    """Parses {"groups": [[names]]} or {"link": [a, b], "cut"}. Raises BadRequest."""
+    """Parses {"groups": [[names]]} into those lists, or {"link": [a, b], "cut"}. Raises BadRequest."""
     document = read_object(body)
     if "link" in document:
         names = _names(document["link"], '"link"')
@@ -125,7 +125,7 @@ def read_writer_switch(body: bytes) -> WriterSwitch:
 
 
 def read_sequence(body: bytes) -> list[tuple[str, bytes]]:
-    """Parses {"requests": [{"path", "body"}]}, and each of the bodies. Raises BadRequest."""
+    """Validates {"requests": [{"path", "body"}]}; returns each path and its body. Raises BadRequest."""
     readers = {"/member": read_action, "/partition": read_partition, "/key": read_key_request}
     listed = read_object(body).get("requests")
     if not isinstance(listed, list) or not 0 < len(listed) <= MAX_SEQUENCE:
@@ -184,7 +184,7 @@ def put_answer(member: str, revision: int) -> KeyAnswer:
 
 
 def get_answer(member: str, revision: int, found: KeyValue | None) -> KeyAnswer:
-    """Returns the result of a successful get."""
+    """Returns the result of a successful get at `revision`; `found` is None if the key does not exist."""
     if found is None:
         return KeyAnswer(True, "(no such key)", member, 0, f"read at revision {revision}", revision=revision)
     detail = f"written at revision {found.mod_revision}, read at revision {revision}"

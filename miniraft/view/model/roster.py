@@ -48,7 +48,8 @@ def by_name(name: str) -> list[tuple[str, int]]:
 def listed(members: Sequence[Member], names_by_peer_url: Mapping[str, str]) -> tuple[Listed, ...]:
     """Returns a member list sorted by name, with a distinct name for each member.
 
-    etcd allows two members to have the same name, and a member has none before its first start.
+    etcd allows two members to have the same name, and a member has none before its first start. Then its name
+    comes from `names_by_peer_url`, its peer URL's host, or its id.
     """
     names = [safe_name(member.name) or _unstarted(member, names_by_peer_url) for member in members]
     uses = Counter(names)

@@ -71,7 +71,10 @@ class Track:
         return known is not None and known.start_id == state.start_id and known.uptime_us > state.uptime_us
 
     def take(self, response: pb.ObserveResponse, now_ms: float, *, is_first: bool) -> list[ReportedEvent]:
-        """Updates the state and the clock offset from a response, and returns the events that are new."""
+        """Updates the state and the clock offset from a response, and returns the events that are new.
+
+        `is_first` marks a stream's first response, which repeats recent events.
+        """
         earlier, state = self.state, response.state
         zero_ms = now_ms - state.uptime_us / 1000
         is_new = earlier is None or earlier.start_id != state.start_id

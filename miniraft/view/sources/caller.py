@@ -77,7 +77,10 @@ class Caller:
         return rpc.answer().FromString(answer)
 
     async def observe(self, url: str) -> tuple[Stream, bytes | None]:
-        """Opens a member's stream, and returns it with its first message. Raises RpcFailure, TimeoutError."""
+        """Opens a member's Observe stream; returns it and its first message (None if it ended at once).
+
+        Raises RpcFailure, TimeoutError.
+        """
 
         async def attempt() -> tuple[Stream, bytes | None]:
             stream = self._transport.open(url, OBSERVE.path, self.metadata)
@@ -92,7 +95,10 @@ class Caller:
         return await self._logged_in(url, attempt)
 
     async def log_in(self, url: str, stale: Metadata) -> None:
-        """Gets a new token, unless another request has already replaced the stale one. Raises RpcFailure."""
+        """Logs in at `url` for a new token. Raises RpcFailure.
+
+        Does nothing if another request has already replaced `stale`, the metadata that was refused.
+        """
         async with self._logging_in:
             if self.metadata != stale:
                 return

@@ -32,7 +32,11 @@ class MemberClient:
     async def exchange(
         self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None, metadata: Metadata
     ) -> KeyAnswer:
-        """See `Exchange`."""
+        """Sends a put or get to a member, in a thread, and returns the answer.
+
+        Raises NotSent if it cannot connect within `dial_timeout_seconds` (None: the usual timeout),
+        TimeoutError, and OSError if the connection is lost.
+        """
         if not member.changed_at:  # whoever is at its advertised URL has not shown to be this member
             raise members.NotSent
         work = self._threads.submit(self._ask, member, request, dial_timeout_seconds, metadata)

@@ -40,16 +40,20 @@ class Exchange(Protocol):
     async def __call__(
         self, member: MemberView, request: KeyRequest, dial_timeout_seconds: float | None, /
     ) -> KeyAnswer:
-        """Returns the answer.
+        """Sends a put or get to a member, and returns the answer.
 
         Raises NotSent, TimeoutError after ANSWER_TIMEOUT_SECONDS, and OSError if the connection is lost.
+        `dial_timeout_seconds` limits connecting; None selects the usual timeout.
         """
 
 
 async def exchange(
     transport: Transport, url: str, member: str, request: KeyRequest, metadata: Metadata = ()
 ) -> KeyAnswer:
-    """Sends a put or get to the member at `url`. Raises the same errors as `Exchange`."""
+    """Sends a put or get to the member named `member` at `url`, and returns the answer.
+
+    Raises NotSent, TimeoutError, and ConnectionError if the connection is lost.
+    """
     if request.operation == "put":
         operation: Operation[Any] = put(request.key, request.value)
     else:

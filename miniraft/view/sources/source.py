@@ -61,7 +61,10 @@ class Source:
             observer(events)
 
     def say(self, member: str, text: str, kind: str = "event") -> None:
-        """Adds an event that happens now."""
+        """Adds an event about `member` ("": the whole cluster) to the view's event log, dated now.
+
+        `kind` is its category, as in `ViewEvent`.
+        """
         self.model.note(ViewEvent(moment(self.now_ms() / 1000), member, text, kind))
 
     def view(self) -> ClusterView:

@@ -90,7 +90,10 @@ class Tracker:
         self._said: set[tuple[str, str]] = set()
 
     def follow(self, url: str, member_id: int = 0) -> None:
-        """Starts a task that feeds the model from the member at a URL, replacing any earlier task for it."""
+        """Starts a task that feeds the model from the member at a URL, replacing any earlier task for it.
+
+        `member_id` is the member that advertises the URL; 0 if the user gave it.
+        """
         self.unfollow(url)
         target = self.targets[url] = Target(url, member_id)
         target.task = in_background(self._follow(target))

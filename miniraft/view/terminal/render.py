@@ -58,8 +58,8 @@ def render(
 ) -> list[str]:
     """Renders the view as `height` lines of at most `width` columns.
 
-    `more` follows the members. The last lines have what the user has typed so far, and the result of the
-    last command.
+    The lines of `more` follow the members, and those of `help_` the events. The last lines have what the user
+    has `typed` so far, and `message`, the result of the last command.
     """
     paint = _paint if colour else _plain
     titles, *rows = _table(view, width)

@@ -58,7 +58,10 @@ def valid_names(host: str, port: int, *, is_anywhere: bool) -> frozenset[str]:
 def refusal(
     method: str, headers: Mapping[str, str], port: int, token: str, *, is_anywhere: bool = False
 ) -> Refusal | None:
-    """Returns why a request is refused, or None if it is allowed. Header names are case-insensitive."""
+    """Returns why a request is refused, or None if it is allowed. Header names are case-insensitive.
+
+    `token` is what a POST must carry. `is_anywhere`: the server listens beyond loopback.
+    """
     host = headers.get("Host", "")
     names = valid_names(host, port, is_anywhere=is_anywhere)
     advice = "open it by its IP address" if is_anywhere else f"open http://127.0.0.1:{port}/"
@@ -82,7 +85,8 @@ def refusal(
 def protecting_headers(port: int, page: bytes, names: frozenset[str] = frozenset()) -> dict[str, str]:
     """Returns the security headers of every response: only this server's scripts and styles, and no frames.
 
-    `page` is the HTML file, whose single inline script is allowed. `names`: see `valid_names`.
+    `page` is the HTML file, whose single inline script is allowed. `names` are the hosts to which it may open
+    a WebSocket; by default, the loopback names.
     """
     script = page.partition(b"<script>")[2].partition(b"</script>")[0]
     digest = base64.b64encode(hashlib.sha256(script).digest()).decode()

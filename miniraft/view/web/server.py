@@ -222,7 +222,10 @@ def _reply(status: int, *, ok: bool, message: str) -> web.Response:
 
 @contextlib.asynccontextmanager
 async def serving(source: Source, listener: socket.socket, *, has_keys: bool = True) -> AsyncIterator[None]:
-    """Serves the web UI on a socket from `listen` while the body runs, and sets `source.page_url`."""
+    """Serves the web UI on a socket from `listen` while the body runs, and sets `source.page_url`.
+
+    `has_keys` enables the key browser.
+    """
     host, port = listener.getsockname()[:2]
     server = PageServer(source, port, is_anywhere=host != LOOPBACK, has_keys=has_keys)
     runner = web.AppRunner(

@@ -97,7 +97,7 @@ class Session:
         } | source.offer.facts
 
     def news(self, records: list[Record]) -> dict[str, Any]:
-        """Returns the message with new records."""
+        """Returns the `news` message for a browser tab: these new records, and the writer's state."""
         return {"type": "news", "writer": self.writes.state, "records": records}
 
     async def post(self, path: str, body: bytes) -> dict[str, Any]:
@@ -107,7 +107,10 @@ class Session:
         return await self.posts[path](body)
 
     async def write(self) -> None:
-        """Sends the writer's next write, if it is on. To be called every PERIOD_SECONDS, without waiting."""
+        """Sends the next put of the web UI's automatic writer, if that is on.
+
+        Call it every PERIOD_SECONDS, without waiting for the previous call.
+        """
         request = self.writes.next() if self.writes.is_on else None
         if request is not None:
             await self._ask(request, writer=True)
@@ -158,7 +161,10 @@ class Session:
 
 
 async def carry_out(source: Source, command: str, arguments: str) -> str:
-    """Carries out a typed command, such as `kill n1` or `partition n1,n2 n3`. Raises ClusterError."""
+    """Runs a typed command, such as `kill n1` or `partition n1,n2 n3`; returns its result message.
+
+    Raises ClusterError.
+    """
     if command == "partition":
         groups = partitions.parse_groups(arguments.split())
         return await cut(source, partitions.between_groups(source.view(), groups))

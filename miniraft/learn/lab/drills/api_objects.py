@@ -85,7 +85,10 @@ def static_pod_id(spec: str, node_name: str) -> str:
 
 
 def mirror_pod(spec: str, name: str, owner: Object) -> Object:
-    """Returns the pod that stands for a static one in the API. `spec` is its manifest as JSON."""
+    """Returns the pod that stands for a static one in the API. `spec` is its manifest as JSON.
+
+    `owner` is the Node object.
+    """
     manifest = json.loads(spec)
     metadata, node_name = manifest["metadata"], owner["metadata"]["name"]
     digest = static_pod_id(spec, node_name)
@@ -107,7 +110,10 @@ def mirror_pod(spec: str, name: str, owner: Object) -> Object:
 def pod_status(
     pod: Object, status: ContainerStatus, last_run: tuple[int, float, float] | None, *, is_ready: bool
 ) -> Object:
-    """Returns the status of a mirror pod."""
+    """Returns the status of a mirror pod.
+
+    `last_run` is the exit code, start time and end time of the container's last failed run, if any.
+    """
     last: Object = {}
     if last_run:
         code, began, ended = last_run

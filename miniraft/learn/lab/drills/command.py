@@ -309,5 +309,5 @@ def _program() -> str:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs `miniraft drill` and returns its exit code, see `run_command`."""
+    """Runs `miniraft drill`. Returns 0 for success, 1 for failure, 2 for wrong usage, 130 on Ctrl-C."""
     return run_command(command, "miniraft drill", arguments, ClusterError)

@@ -69,7 +69,7 @@ def claim(directory: Path) -> Iterator[int]:
 
 
 def start_kubelet(site: Site, lock: int) -> None:
-    """Starts the kubelet in the background. It keeps the lock until it ends."""
+    """Starts the kubelet in the background. It holds `lock`, the descriptor from `claim`, until it ends."""
     main = "from miniraft.learn.lab.drills.kubelet import main; main(sys.argv[1])"
     start_detached(python_command(main, str(site.directory)), site.log_file("kubelet"), site.private, lock)
 

@@ -146,20 +146,26 @@ class Drill(ABC):
 
     # For preparations --------------------------------------------------------------------------
     def start_cluster(self, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> None:
-        """Gives each node a manifest, and waits until they serve as one cluster."""
+        """Gives each node a manifest, and waits until they serve as one cluster.
+
+        `more_flags` adds or overrides flags of etcd.
+        """
         self.progress(f"starting etcd on {', '.join(node.name for node in members)}")
         for node in members:
             self.write_manifest(node.manifest, node, members, more_flags)
         self.judge.expect_serving(members)
 
     def start_control_plane(self, balancer_url: str = "") -> None:
-        """Does on cp1 what `kubeadm init` does, and waits until all its static pods are ready."""
+        """Does on cp1 what `kubeadm init` does, and waits until all its static pods are ready.
+
+        With a `balancer_url`, admin.conf points to the load balancer.
+        """
         self.start_cluster([self.cp1])
         self.progress("starting Kubernetes on cp1")
         self.kubernetes.start(self.cp1, balancer_url)
 
     def edit(self, file: Path, *changes: tuple[str, str]) -> None:
-        """Replaces texts in a manifest, and waits until the kubelet has acted on it."""
+        """Applies (old, new) text replacements to a manifest, and waits until the kubelet has acted on it."""
         text = file.read_text(encoding="utf-8")
         for old, new in changes:
             if old not in text:

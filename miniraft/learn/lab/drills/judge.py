@@ -116,7 +116,7 @@ class Judge:
         return f"begin again: miniraft drill stop; miniraft drill start {self._site.drill}"
 
     def containers(self) -> dict[str, ContainerStatus]:
-        """Returns the state of all containers."""
+        """Asks the drill's kubelet for the status of each container, by name."""
         return control.ask(self._site)
 
     def pod(self, node: EtcdNode, program: str = ETCD) -> Pod:
@@ -232,7 +232,7 @@ class Judge:
         return [key for key, value in keys.items() if pairs.get(key.encode()) != value.encode()]
 
     def expect_keys(self, node: EtcdNode, advice: str = "") -> None:
-        """Raises Unsolved if a member has lost keys."""
+        """Raises Unsolved if a member lacks keys of `Drill.put_keys`. `advice` ends the message."""
         if lost := self.lost_keys(node):
             raise Unsolved(
                 f"{node.name} lacks {len(lost)} of the cluster's keys, such as {lost[0]}. "

@@ -107,7 +107,7 @@ class Container:
             self.note(f"the container {self._error}; next attempt in {delay_seconds:g} s", is_error=True)
 
     def status(self) -> ContainerStatus:
-        """Returns the state, in the words of `kubectl get pods`."""
+        """Returns the container's state (in the words of `kubectl get pods`), pid and last failure."""
         if self.process.state.is_alive:
             state = control.CHANGING if self.process.is_ending else control.RUNNING
         else:
@@ -174,7 +174,10 @@ class StaticPod(Container):
         self._logs = PodLogs(site, node, program)
 
     def see(self, all_files: Files) -> None:
-        """Picks this pod's manifests from the node's files, and applies a change when seen twice."""
+        """Picks this pod's manifests from the node's files, and applies them if they have changed.
+
+        A change takes effect only once two calls in a row have seen it, so that no half-written file is used.
+        """
         files = {
             name: content
             for name, content in all_files.items()

@@ -57,7 +57,10 @@ class DrillKubernetes:
         self._judge = judge
 
     def start(self, node: EtcdNode, balancer_url: str = "") -> None:
-        """Writes the kubeconfigs and manifests of a node whose member serves, and waits for its pods."""
+        """Writes the kubeconfigs and manifests of a node whose member serves, and waits for its pods.
+
+        With a `balancer_url`, admin.conf points to the load balancer.
+        """
         self._site.kubernetes_of(node).write_kubeconfigs(balancer_url)
         (self._site.private / "joined").mkdir(exist_ok=True)
         (self._site.private / "joined" / node.name).touch()
@@ -83,7 +86,10 @@ class DrillKubernetes:
         return [pod for pod in found if "deletionTimestamp" not in pod["metadata"]]
 
     def create_deployment(self, image: str, *, on_control_plane: bool = False) -> None:
-        """Creates the Deployment `web`, with one replica."""
+        """Creates the Deployment `web`, with one replica.
+
+        With `on_control_plane`, its pods tolerate the taint of control plane nodes.
+        """
         labels = {"app": "web"}
         spec: Object = {"containers": [{"name": "web", "image": image}]}
         if on_control_plane:
@@ -178,7 +184,7 @@ class DrillKubernetes:
             raise NotYet(f"{name} is not ready", f"if that stays so, see {logs}")
 
     def members_of(self, pod: Pod) -> dict[str, EtcdNode | None]:
-        """Returns the node behind each URL of an API server's --etcd-servers."""
+        """Maps each URL of an API server's --etcd-servers to its node, or to None if no node has it."""
         nodes = {node.client_url: node for node in self._site.nodes}
         urls = pod.flags.get("etcd-servers", "").split(",")
         return {url: nodes.get(url.replace("//localhost:", f"//{HOST}:").rstrip("/")) for url in urls}

@@ -49,6 +49,9 @@ def last_run(site: Site, name: str, *, of_failure: bool = False) -> list[str]:
 
 
 def last_words(site: Site, name: str, *, of_failure: bool = False) -> str:
-    """Returns the fatal error in the log of a container's latest run, or else that log's last line."""
+    """Returns the fatal error in the log of a container's latest run, or else that log's last line.
+
+    With `of_failure`, it reads the latest run that has failed.
+    """
     lines = last_run(site, name, of_failure=of_failure)
     return next(filter(_FATAL.match, lines), lines[-1] if lines else "")

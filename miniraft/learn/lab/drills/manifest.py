@@ -27,7 +27,7 @@ def manifest_text(
     *,
     has_whole_data_path: bool = False,
 ) -> str:
-    """Returns the manifest of a node in a new cluster of these members.
+    """Returns etcd's static pod manifest for `node`, in a new cluster of `members`.
 
     `has_whole_data_path`: the hostPath of the data is its path on this machine.
     """

@@ -40,7 +40,10 @@ def write_pki(site: Site) -> None:
 
 
 def new_etcd_ca(nodes: Sequence[EtcdNode], for_check: Path | None = None) -> None:
-    """Gives nodes a new etcd CA, and certificates issued by it. Raises CertificateError."""
+    """Gives nodes a new etcd CA, and certificates issued by it. Raises CertificateError.
+
+    `for_check` is a directory that gets the CA's certificate and a client certificate for the drill's checks.
+    """
     key = new_key()
     issuer = Issuer(make_ca("etcd-ca", key, 10 * _DAYS), key)
     if for_check:
@@ -167,7 +170,10 @@ def client_certificate_problem(file: Path, key_file: Path, trusted: Path) -> str
 
 
 def server_certificate_problem(site: Site, node: EtcdNode, file: Path, min_days: int = 0) -> str:
-    """Returns why the drill's clients would reject a member with this certificate, or ""."""
+    """Returns why the drill's clients would reject a member with this certificate, or "".
+
+    It must also stay valid for `min_days`.
+    """
     try:
         certificate = read_certificates(file)[0]
     except ValueError as error:

@@ -146,7 +146,7 @@ def read_pod(content: bytes, site: Site, node: EtcdNode) -> Pod:
 
 
 def mount_of(path: PurePosixPath, mounts: Sequence[Mount]) -> Mount | None:
-    """Returns the volume that a container sees at a path."""
+    """Returns the innermost volume that contains a path in the container, or None."""
     covering = [mount for mount in mounts if path.is_relative_to(mount.inside)]
     return max(covering, key=lambda mount: len(mount.inside.parts), default=None)
 
@@ -252,7 +252,10 @@ def absolute(path: str, node: EtcdNode) -> PurePosixPath:
 
 
 def confined(path: Path, directory: Path, what: str) -> Path:
-    """Returns `path` with symbolic links resolved. Raises ManifestError if that is outside `directory`."""
+    """Returns `path` with symbolic links resolved. Raises ManifestError if that is outside `directory`.
+
+    `what` names the path in the message.
+    """
     try:
         resolved = path.resolve()
     except (OSError, RuntimeError) as error:  # a loop of links

@@ -141,7 +141,11 @@ class Reporter:
         return found
 
     async def _tidy(self, nodes: set[str], desired: dict[str, Object]) -> dict[str, Object]:
-        """Removes the pods that are deleted or outdated, and returns the mirror pods that are left."""
+        """Deletes the terminating pods and outdated mirror pods of `nodes` from the API.
+
+        Returns the remaining mirror pods by name; `desired` has those that should exist. Other pods on these
+        nodes get the status Pending.
+        """
         mirrors = {}
         for pod in (await self._call("GET", "/api/v1/pods"))["items"]:
             if pod["spec"].get("nodeName") not in nodes:

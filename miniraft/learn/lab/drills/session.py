@@ -45,7 +45,10 @@ def begin(
     progress: Callable[[str], None],
     cause: str | None = None,
 ) -> Site:
-    """Prepares a drill in place of the directory's last one, and leaves it running. Raises ClusterError."""
+    """Prepares a drill in place of the directory's last one, and leaves it running. Raises ClusterError.
+
+    `cause` is the fault to inject; None picks one at random. Without a `base_port`, free ports are chosen.
+    """
     kind = find_drill(name)
     if cause is not None and cause not in kind.causes:
         remedy = f"use one of {', '.join(kind.causes)}" if kind.causes else "leave --cause out"

@@ -74,7 +74,7 @@ def _current_node(site: Site) -> EtcdNode:
 
 
 def main(directory: str, name: str, *words: str) -> int:
-    """Runs a stand-in, and returns its exit code. An error takes one line."""
+    """Runs the stand-in `name` with the arguments `words` in a drill's directory; returns its exit code."""
     program = name.rpartition("/")[2]
     try:
         site = load(Path(directory))

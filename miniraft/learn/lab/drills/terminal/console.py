@@ -57,7 +57,7 @@ def ago(moment: float) -> str:
 
 
 def read_lines(file: Path, count: int | None, goes_on: Callable[[], bool]) -> Iterator[str]:
-    """Yields the last `count` lines of a log, and then new ones as long as `goes_on` says so."""
+    """Yields the last `count` lines of a log (None: all), then new ones while `goes_on()` is true."""
     with file.open(encoding="utf-8", errors="replace") as log:
         lines = log.readlines()
         yield from lines if count is None else lines[max(0, len(lines) - count) :]

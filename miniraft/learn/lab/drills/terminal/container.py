@@ -79,7 +79,10 @@ def _node_of(site: Site, current: EtcdNode, pod: str) -> EtcdNode:
 
 
 def run_in_container(site: Site, node: EtcdNode, command: list[str], *, has_input: bool) -> int:
-    """Runs a command in a node's etcd container, and returns its exit code. Raises ClusterError."""
+    """Runs a command in a node's etcd container, and returns its exit code. Raises ClusterError.
+
+    With `has_input`, the command gets this process's standard input.
+    """
     name = command[0].removeprefix("/usr/local/bin/")
     if name not in (*_SHELLS, *_PROGRAMS):
         remedy = "leave out the variables, or write them after sh -c" if name == "env" or "=" in name else ""
