@@ -145,16 +145,16 @@ class MonitoringApi:
         self._monitoring = Monitoring(service, self._metrics)
 
     def stop(self) -> None:
-        """See ClientApi. There are no long-running calls here."""
+        """Does nothing: there are no long-running calls to end here."""
 
     def open_stream(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> Http2Stream:
-        """See ClientApi."""
+        """Returns the handler of a request for a monitoring page over HTTP/2."""
         exchange = Http2Exchange(connection, stream_id, head)
         self.open_exchange(exchange)
         return exchange
 
     def open_exchange(self, exchange: Exchange) -> None:
-        """See ClientApi."""
+        """Serves a request for /metrics or a health check; other paths get 404."""
         _PageCall(exchange, (), self._answer, self.scheduler)
 
     async def _answer(self, head: RequestHead, _body: bytes) -> Response:
@@ -221,7 +221,10 @@ class _PageCall(Receiver):
         exchange.receiver = self
 
     def body_received(self, data: bytes, *, ended: bool) -> None:
-        """See Receiver. A body above the limit is truncated, and then rejected as malformed."""
+        """Collects the body, and serves the request once it has ended.
+
+        A body above the limit is truncated, and then rejected as malformed.
+        """
         self._exchange.consumed(len(data))
         self._body = (self._body + data)[:_MAX_PAGE_BODY_BYTES]
         if ended:
@@ -238,7 +241,7 @@ class _PageCall(Receiver):
         return await self._answer(head, self._body)
 
     def capacity_available(self) -> None:
-        """See Receiver."""
+        """Does nothing: the response is written all at once."""
 
     def client_gone(self) -> None:
         if self._task is not None:

@@ -118,7 +118,7 @@ class Endpoint:
                 tally.ended(call, response_bytes, has_failed=code is not _OK)
 
     def stream_failed(self, call: StreamCall, error: BaseException) -> None:
-        """Counts a stream that ends because of a malformed or too large request."""
+        """Counts a failed stream as a receive failure if a malformed or too large request caused it."""
         self.receive_failures += error is call.fault or (
             isinstance(error, EtcdError) and error.code is Code.INTERNAL
         )

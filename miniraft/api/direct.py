@@ -109,7 +109,7 @@ class DirectStreamCall(_DirectCall, StreamCall):
         return self._unread < self._max_unread
 
     def requests_taken(self, count: int, size_bytes: int) -> None:
-        """See StreamCall."""
+        """Does nothing: direct calls have no flow control for requests."""
 
     def write(self, pieces: Sequence[bytes], _size_bytes: int) -> None:
         self._unread += 1

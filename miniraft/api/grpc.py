@@ -75,7 +75,7 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
             self.begin(message)
 
     def requests_ended(self) -> None:
-        """See GrpcServerCall. Rejects the call if there was no request."""
+        """Rejects the call if the client has closed its sending side without a request."""
         if not self._has_begun:
             text = "the request has no message: a unary call sends exactly one"
             self.message_rejected(EtcdError(Code.INTERNAL, text))
@@ -121,7 +121,7 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
         self.refuse_request(error)
 
     def requests_ended(self) -> None:
-        """See GrpcServerCall."""
+        """Tells the operation that the client has closed its sending side."""
         self.end_requests()
 
     def requests_taken(self, count: int, size_bytes: int) -> None:
@@ -139,5 +139,5 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
         self.finish_call(Code.OK)
 
     def capacity_available(self) -> None:
-        """See GrpcServerCall."""
+        """Wakes the operation, because the client has read enough for more to be sent."""
         self.writable.set()

@@ -107,7 +107,12 @@ def unary(
     is_long: bool = False,
     quick: Quick | None = None,
 ) -> Callable[[Serve[Request]], Operation]:
-    """Declares a unary RPC. The function runs only on the member that receives the request."""
+    """Declares a unary RPC. The function runs only on the member that receives the request.
+
+    `json` is its gateway path after /v3/. `quick` is a fast path that gets the undecoded request, and returns
+    the response or None. The flags allow it on a learner, before the member has caught up, and to take
+    arbitrarily long.
+    """
     return lambda serve: _declared(
         path, serve, json, on_learner=on_learner, before_ready=before_ready, is_long=is_long, quick=quick
     )
@@ -121,7 +126,11 @@ def stream(
     before_ready: bool = False,
     is_finite: bool = False,
 ) -> Callable[[ServeStream], Operation]:
-    """Declares an RPC that streams its responses, and possibly its requests."""
+    """Declares an RPC that streams its responses, and possibly its requests.
+
+    `json` is its gateway path after /v3/. `on_learner` and `before_ready` allow it on a learner, and before
+    the member has caught up. `is_finite`: it ends by itself, unlike a watch.
+    """
     return lambda serve: _declared(
         path, serve, json, on_learner=on_learner, before_ready=before_ready, is_long=True, is_finite=is_finite
     )
@@ -144,6 +153,8 @@ def replicated(
     `check` validates the request before it is proposed. `answer` builds the response from the encoded header
     and the function's result; None: the response is only the header. `serve` replaces these steps for
     operations that need other ones.
+    `json` is the gateway path after /v3/. `cost` returns the request's bytes for the quota. `authorize`
+    checks the caller when the entry is applied; None: no check then.
     """
 
     async def propose(call: Call, message: Request) -> bytes:

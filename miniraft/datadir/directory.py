@@ -212,7 +212,7 @@ class DataDirectory:
 
     # The identity --------------------------------------------------------------------------
     def read_identity(self) -> DirectoryIdentity:
-        """Returns the identity of a directory that has a log. Raises DataDirectoryError."""
+        """Reads the directory's id and lineage from member/identity. Raises DataDirectoryError."""
         try:
             return read_identity(self.root)
         except (FileNotFoundError, ValueError) as error:
@@ -230,7 +230,7 @@ class DataDirectory:
             ) from error
 
     def set_identity(self, identity: DirectoryIdentity) -> None:
-        """Durably changes the identity."""
+        """Durably replaces member/identity, which holds the directory's id and lineage."""
         write_identity(self.root, identity)
 
     # The log -------------------------------------------------------------------------------

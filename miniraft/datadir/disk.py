@@ -63,7 +63,7 @@ class RealAppendFile(AppendFile):
             system.sync_data(self._descriptor)
 
     def truncate(self, length: int) -> None:
-        """See `AppendFile.truncate`. The space after `length` is preallocated again."""
+        """Discards the data after `length`, and preallocates that space again."""
         size = os.fstat(self._descriptor).st_size
         self._end = length
         if size == length:
@@ -96,7 +96,7 @@ class RealDisk(Disk):
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
 
     def read(self, name: str) -> bytes:
-        """See `Disk.read`. Omits most of the preallocated space after the data."""
+        """Returns the contents of a file, without most of the preallocated space after the data."""
         with (self._directory / name).open("rb") as file:
             return read_written(file)
 

@@ -33,7 +33,7 @@ def read_identity(root: Path) -> DirectoryIdentity:
 
 
 def write_identity(root: Path, identity: DirectoryIdentity) -> None:
-    """Durably replaces the file. Blocks. Raises OSError."""
+    """Durably replaces member/identity in the data directory `root`. Blocks. Raises OSError."""
     fields = {
         "id": format_id(identity.id),
         "lineage": format_id(identity.lineage),

@@ -40,7 +40,10 @@ def is_disk_full(directory: Path) -> bool:
 
 
 def require_disk(directory: Path, needed_bytes: int, purpose: str) -> None:
-    """Raises OutOfSpaceError unless that much is free, so that work that must fail does not fill the disk."""
+    """Raises OutOfSpaceError unless that much is free, so that work that must fail does not fill the disk.
+
+    `purpose` names that work in the message.
+    """
     free_bytes = free_disk_bytes(directory)
     if free_bytes < needed_bytes:
         reason = f"{purpose} needs {_shown(needed_bytes)}, and {_shown(free_bytes)} are free"

@@ -66,7 +66,10 @@ class Staging:
             self._final_wal, self.wal = wal, wal / _LOG_NAME
 
     def require_empty(self, set_aside: str) -> None:
-        """Raises NotEmptyError unless nothing would be overwritten."""
+        """Raises NotEmptyError unless nothing would be overwritten.
+
+        `set_aside` is the name under which the old data will be kept; empty if there must be none.
+        """
         root, wal = self._final_root, self._final_wal
         if set_aside:
             for flag, directory in (("data-dir", root), ("wal-dir", wal)):

@@ -39,7 +39,10 @@ class LeadershipTransfers:
         self._postponed: list[_Transfer] = []  # until the committed membership changes are applied
 
     def start(self, future: Future[None], target: int, raft: Raft, now_ms: int) -> None:
-        """Starts a transfer, or replies at once if none is needed or possible (checked in etcd's order)."""
+        """Starts to transfer leadership to `target`; `future` resolves once that member leads.
+
+        Replies at once if no transfer is needed or possible (checked in etcd's order).
+        """
         self._start(_Transfer(future, target, now_ms + self._timeout_ms), raft)
 
     def _start(self, transfer: _Transfer, raft: Raft) -> None:

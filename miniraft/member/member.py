@@ -196,9 +196,10 @@ class Member:
         self.stalls.tick()
 
     def advance_start(self, now_ms: int) -> bool:
-        """Establishes the directory and publishes the member now, instead of at the next tick.
+        """Does two steps of the start now instead of at the next tick, which shortens it.
 
-        That shortens the start. Returns whether a proposal was made, which needs a `drain`.
+        Marks a new data directory as accepted by the cluster, and proposes this member's name and URLs.
+        Returns whether a proposal was made, which needs a `drain`.
         """
         if self._stopped or not self.is_caught_up:
             return False
@@ -214,7 +215,7 @@ class Member:
             self.raft.campaign_first(connected)
 
     def receive(self, messages: Sequence[Message]) -> None:
-        """Handles messages from peers."""
+        """Passes messages from peers to Raft. Stops the member if one reveals a conflicting log."""
         if self._stopped:
             return
         step = self.raft.step

@@ -32,7 +32,7 @@ def store_position(store: Store, index: int, term: int) -> None:
 
 
 def store_index(store: Store, index: int) -> None:
-    """Like `store_position`, for an entry whose term is already recorded."""
+    """Records the applied index in the store, for an entry whose term is already recorded."""
     store.put(Bucket.META, APPLIED_INDEX_KEY, NUMBER.pack(index))
 
 

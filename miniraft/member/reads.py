@@ -61,7 +61,10 @@ class ReadRequests(Generic[Waiter]):
         retry_ms: int,
         metrics: MemberMetrics | None = None,
     ) -> None:
-        """Starts without reads. A read fails after `timeout_ms`, and a round is retried after `retry_ms`."""
+        """Starts without reads. A read fails after `timeout_ms`, and a round is retried after `retry_ms`.
+
+        `next_context` returns a new, higher id for each read index request.
+        """
         self._next_context = next_context
         self._metrics = metrics
         self._slow_until_ms = 0
@@ -113,7 +116,7 @@ class ReadRequests(Generic[Waiter]):
             self._end_round()
 
     def take_applied(self, applied: int) -> list[Waiter]:
-        """Removes the confirmed reads whose read index is at or below the applied index."""
+        """Removes the confirmed reads whose read index is at most `applied`; returns their waiters."""
         confirmed, servable = self._confirmed, []
         while confirmed and confirmed[0].read_index <= applied:
             servable += [waiter for waiter, _ in confirmed.popleft().reads]
@@ -127,7 +130,7 @@ class ReadRequests(Generic[Waiter]):
                 self._metrics.read_rounds_failed += 1
 
     def take_expired(self, now_ms: int) -> list[Waiter]:
-        """Removes the reads that have timed out."""
+        """Removes the reads that have timed out, and returns their waiters."""
         expired: list[Waiter] = []
         self._waiting = _split_expired(self._waiting, now_ms, expired)
         self._round = _split_expired(self._round, now_ms, expired)
@@ -147,7 +150,7 @@ class ReadRequests(Generic[Waiter]):
         return expired
 
     def take_all(self) -> list[Waiter]:
-        """Removes all reads."""
+        """Removes all reads, and returns their waiters."""
         reads = [*self._waiting, *self._round]
         for _, confirmed in self._confirmed:
             reads.extend(confirmed)

@@ -84,6 +84,7 @@ class Requests:
 
         Errors: RequestTooLarge, TooManyRequests, TimedOut and its variants, DeadlineExceeded if no leader
         accepted it in time, and what its command raises.
+        `request` is serialized. `header` is the serialized ProposalHeader that names the user, or empty.
         """
         if not self._admit(future, now_ms):
             return
@@ -114,7 +115,10 @@ class Requests:
     def grant_lease(
         self, future: Future[LeaseGrantResult], lease_id: int, ttl_seconds: int, header: bytes, now_ms: int
     ) -> None:
-        """Replicates the grant of a lease; if `lease_id` is 0, an id is chosen. Errors: as for `propose`."""
+        """Replicates the grant of a lease; if `lease_id` is 0, an id is chosen. Errors: as for `propose`.
+
+        `header` is the serialized ProposalHeader that names the user, or empty.
+        """
         # The minimum is enforced here, because apply must not depend on a member's own settings.
         ttl_seconds = max(ttl_seconds, self._config.min_lease_ttl_seconds)
         while not lease_id:
@@ -130,7 +134,7 @@ class Requests:
         /,
         **what: Unpack[LeaseFlags],
     ) -> None:
-        """Renews leases or returns their remaining time.
+        """Renews leases (`renew`) or reads their remaining time; `future` gets an answer for each lease.
 
         Errors: NotPrimaryLessor (this member is not the leader), LeaderReplaced, TimedOut.
         """
@@ -164,7 +168,7 @@ class Requests:
         self.lessor.ask_raft(self._raft, self.now_ms)
 
     def confirmed(self, states: Sequence[ReadState]) -> None:
-        """Handles Raft's responses to read index rounds."""
+        """Passes Raft's read index responses to the reads, lease requests and catch-up that await them."""
         self._reads.answered(states, self.now_ms)
         self.catch_up.answered(states, self.now_ms)
         self.lessor.confirmed(states, self.now_ms)

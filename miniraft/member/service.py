@@ -127,8 +127,11 @@ class Service:
     def propose(
         self, kind: CommandKind[Request, Result], request: bytes, header: bytes = b""
     ) -> Future[Result]:
-        """Replicates a request; resolves once this member has applied it. Fails with the errors of
-        `Requests.propose`."""
+        """Replicates a serialized request; resolves to its result once this member has applied it.
+
+        `header` is the serialized ProposalHeader that names the user, if any. Fails with the errors of
+        `Requests.propose`.
+        """
         return self._ask(self.member.requests.propose, kind, request, header)
 
     def propose_config_change(self, change: bytes) -> Future[Sequence[MemberInfo]]:
@@ -178,6 +181,7 @@ class Service:
         """Grants a lease; a TTL below the minimum is raised to it. If `lease_id` is 0, an id is chosen.
 
         Fails as `propose` does.
+        `header` is the serialized ProposalHeader that names the user, if any.
         """
         return self._ask(self.member.requests.grant_lease, lease_id, ttl_seconds, header)
 
@@ -193,7 +197,10 @@ class Service:
             return result
 
     async def read_in_turns(self, begin: Callable[[Keyspace], Steps[Result]]) -> Result:
-        """Like `in_turns`, for a read. It begins again if a snapshot replaces the keyspace."""
+        """Runs the read that `begin` creates, step by step with other work in between; returns its result.
+
+        It begins again if a snapshot replaces the keyspace.
+        """
         try:
             while True:
                 keyspace = self.member.keyspace
@@ -222,7 +229,7 @@ class Service:
     async def renew_leases_at_once(
         self, lease_ids: Sequence[int], prepare: Callable[[LeaseAnswers], object] = lambda _answers: None
     ) -> LeaseAnswers:
-        """Like `renew_leases`, but returns AWAITS_ENTRY for a renewal that has to wait for a log entry.
+        """Renews leases through the leader; the answer is AWAITS_ENTRY for one that needs a log entry.
 
         Does not retry: raises EtcdError or PeerUnreachableError where `renew_leases` would try again.
         The leader does its work while it waits for a majority, and passes the likely answers to `prepare`.
@@ -281,7 +288,7 @@ class Service:
             await self.host.sleep(_LEADER_RETRY_MS)
 
     async def _ask_leader(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
-        """Sends a question to the leader once."""
+        """Asks the leader once to renew leases or for their TTLs; returns an answer for each lease."""
         leader = self.member.raft.leader
         if leader == self.member.member_id:
             return await self._ask_here(lease_ids, **what)

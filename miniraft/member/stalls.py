@@ -43,7 +43,10 @@ class Stalls:
         self._logged: set[str] = set()  # the current causes that were logged
 
     def note(self, cause: str, text: str) -> None:
-        """Records that something holds up or refuses requests now."""
+        """Records that something holds up or refuses requests now.
+
+        `cause` is a stable id for the log, and `text` the message for the operator.
+        """
         self._current[cause] = (text, self._ticks)
 
     @property
@@ -52,7 +55,7 @@ class Stalls:
         return [text for text, _ in self._current.values()]
 
     def tick(self) -> None:
-        """Forgets the causes that have ended, and sets `lines`."""
+        """Forgets the causes that have ended, and sets `lines` to the messages that should be logged now."""
         self._ticks += 1
         lines = self.lines = []
         for cause, (text, noted_at) in [*self._current.items()]:

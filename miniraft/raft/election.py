@@ -55,7 +55,10 @@ class Candidacy:
 
 # Following ---------------------------------------------------------------------------------
 def become_follower(raft: Raft, term: int, leader: int, reason: str) -> None:
-    """Makes this member a follower in `term`. `leader` is NO_MEMBER if it is unknown."""
+    """Makes this member a follower in `term`. `leader` is NO_MEMBER if it is unknown.
+
+    `reason` is for the log, if the member steps down.
+    """
     previous = raft.role
     if previous == Role.LEADER:
         read_index.fail_received(raft)
@@ -153,7 +156,11 @@ def campaign_first(raft: Raft, connected: Container[int]) -> None:
 
 
 def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None:
-    """Starts an election. A member that may not campaign only forgets its silent leader."""
+    """Starts an election. A member that may not campaign only forgets its silent leader.
+
+    `transfer`: the leader has asked for it, so the pre-vote is skipped. `first`: it is a new cluster's first
+    election, which is only reported.
+    """
     if not may_campaign(raft):
         set_leader(raft, NO_MEMBER)
         raft.timer.skip_to(raft.timer.timeout)  # retry on every tick

@@ -115,7 +115,10 @@ def _reject_mismatch(raft: Raft, message: AppendEntries) -> None:
 
 
 def reject(raft: Raft, message: AppendEntries, reason: int, hint: int = 0, hint_term: int = 0) -> None:
-    """Sends an AppendEntriesRejection."""
+    """Rejects an AppendEntries, for a `reason` from RejectReason.
+
+    After a mismatch, `hint` is the last index at which the logs may match, and `hint_term` its term here.
+    """
     raft.outbox.messages_after_persist.append(
         AppendEntriesRejection(
             sender=raft.member_id,

@@ -104,7 +104,10 @@ def handle_transfer_leadership(raft: Raft, message: TransferLeadership) -> None:
 
 
 def start_transfer(raft: Raft, target: int, stalled_ticks: int = 0) -> None:
-    """Starts a transfer to another voter. It replaces one to a different target."""
+    """Starts a transfer to another voter. It replaces one to a different target.
+
+    `stalled_ticks` is only reported: how long this leader's disk has stalled, if that is the reason.
+    """
     if raft.transfer is not None:
         if raft.transfer.target == target:
             return

@@ -197,7 +197,10 @@ def _recent_handovers(raft: Raft) -> int:
 
 
 def count_handover(raft: Raft, reported_count: int = 0) -> int:
-    """Records that a leader gives way; returns how many have done so lately."""
+    """Records that a leader gives way; returns how many have done so lately.
+
+    `reported_count` is that leader's own count; 0 if this member is the one that gives way.
+    """
     count = min(reported_count or _recent_handovers(raft) + 1, _MAX_HANDOVERS)
     raft.liveness.handover_count = count
     raft.liveness.forget_handovers_at = raft.ticks + _HANDOVER_MEMORY_TIMEOUTS * raft.settings.election_ticks

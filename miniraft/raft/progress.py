@@ -131,7 +131,10 @@ class Progress:
 
     # Sent ---------------------------------------------------------------------------------
     def sent_append(self, last_index: int, size_bytes: int, committed: int) -> None:
-        """Records an AppendEntries up to `last_index`; `size_bytes` is 0 if it contains no entries."""
+        """Records an AppendEntries up to `last_index`; `size_bytes` is 0 if it contains no entries.
+
+        `committed` is the commit index that the message carries.
+        """
         self.needs_reply = False
         if self.state is ProgressState.PROBE:
             self.paused = True

@@ -206,7 +206,7 @@ def _accept(raft: Raft, message: ForwardProposals) -> bool:
 
 # Follower ----------------------------------------------------------------------------------
 def handle_forward_refusal(raft: Raft, message: ForwardRefusal) -> None:
-    """Reports this and all later messages as refused, because the leader accepts none of them either."""
+    """Reports the refused proposals, and all forwarded since, in the next Ready, to be proposed again."""
     forwarding = raft.proposals.forwarding
     if raft.is_own(message.start_id) and message.number > forwarding.refused:
         raft.outbox.refused.append(Refused(max(message.accepted, forwarding.earlier), forwarding.newest))

@@ -28,7 +28,7 @@ def majority_index(values: list[int]) -> int:
 def is_quorum(
     agreeing: Collection[int], voters: Sequence[int], recovering: Container[int], *, is_settled: bool
 ) -> bool:
-    """Returns whether these voters decide: a majority without the recovering ones, or all (recovery.py).
+    """Returns whether `agreeing` is a quorum: a majority without the `recovering` voters, or all voters.
 
     `is_settled`: no membership change is pending, so `voters` are really all.
     """

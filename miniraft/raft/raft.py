@@ -209,7 +209,7 @@ class Raft:
     # State --------------------------------------------------------------------------------
     @property
     def committed(self) -> int:
-        """commitIndex."""
+        """The highest index known to be committed (commitIndex)."""
         return self.log.committed
 
     @property
@@ -396,10 +396,12 @@ class Raft:
         return proposals.propose(self, EntryKind.NORMAL, payloads)
 
     def propose_config_change(self, payload: bytes) -> int:
-        """Proposes a CONFIG_CHANGE entry; see `propose`.
+        """Proposes a membership change: a leader appends it and returns 0, a follower forwards it.
 
         At most one unapplied change may be in the log, and a leader accepts none before it has committed an
         entry of its own term (thesis 4.1). Raises ProposalDropped.
+
+        A follower returns the number of the forwarded message, as in `propose`.
         """
         self.idle = False
         return proposals.propose_config_change(self, payload)

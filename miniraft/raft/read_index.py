@@ -78,7 +78,10 @@ class Reads:
 
 
 def request(raft: Raft, context: int) -> None:
-    """Requests a read index for this member: a leader queues the request, a follower forwards it."""
+    """Requests a read index for this member: a leader queues the request, a follower forwards it.
+
+    `context` is the caller's id for the request, which the ReadState with the answer repeats.
+    """
     if raft.role == Role.LEADER:
         raft.reads.waiting.append((raft.member_id, context))
     elif raft.leader == NO_MEMBER or raft.must_not_confirm:
@@ -115,7 +118,10 @@ def start_round(raft: Raft) -> None:
 
 
 def choose_recipients(raft: Raft, avoided: int = NO_MEMBER) -> None:
-    """Chooses just enough voters for the next rounds to form a majority with this member."""
+    """Chooses which followers get the heartbeats that confirm reads: just enough for a majority.
+
+    `avoided` is chosen only if there are too few others.
+    """
     voters, followers = raft.config.voters, raft.replication.followers
     others = [followers[voter] for voter in voters if voter != raft.member_id]
     # Prefer voters that confirmed the newest round, then those with the longest logs.

@@ -171,7 +171,7 @@ def _take_messages(raft: Raft, ready: Ready) -> None:
 def _deliverable(raft: Raft, change: int) -> int:
     """Returns the last index that may be applied: committed, and durable on this member.
 
-    `change` is the result of `_waiting_change`.
+    `change` is the index of a membership change that must not be applied yet, or 0: see `_waiting_change`.
     """
     if raft.following.installing is not None:
         return raft.log.delivered

@@ -134,7 +134,7 @@ def handle_request(raft: Raft, message: RecoveryRequest) -> None:
 
 
 def count_recovered(raft: Raft) -> None:
-    """Counts the followers again whose barrier is committed and on their disk."""
+    """Counts recovering followers towards quorums again once their barrier is committed and stored."""
     raft.barriers = {
         member_id: barrier
         for member_id, barrier in raft.barriers.items()

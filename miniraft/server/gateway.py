@@ -63,7 +63,7 @@ class Gateway:
             writer.close()
 
     async def _connect(self, endpoint: Endpoint) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
-        """Connects to an endpoint and records whether it is available."""
+        """Connects to an endpoint and records whether it is available; returns None on a failure."""
         target = endpoint.target
         try:
             addresses = await names.look_up(target.host)

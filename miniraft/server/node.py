@@ -205,7 +205,10 @@ class Node(Host, PeerEvents):
         _reply(self.member.drain().replies)
 
     async def next_events(self, timeout_seconds: float) -> None:
-        """Waits until the member has handled more events, or has stopped. For one caller at a time."""
+        """Waits until the member has handled more events, or has stopped. For one caller at a time.
+
+        Also returns, without an error, after `timeout_seconds`.
+        """
         drained = self._drained = self._loop.create_future()
         either: list[asyncio.Future[Any]] = [drained, self.stopped]
         await asyncio.wait(either, timeout=timeout_seconds, return_when=asyncio.FIRST_COMPLETED)

@@ -103,7 +103,7 @@ class RunningServer:
     def __init__(
         self, flags: ServerConfig, damage: StoreDamaged | None = None, placement: Placement | None = None
     ) -> None:
-        """Chooses the placement for these flags, unless one is given. Nothing is started before `prepare`.
+        """Chooses how the member finds its cluster, unless `placement` is given. `prepare` starts it.
 
         `damage` is what an earlier run found in the keyspace, which is then replaced first.
         """
@@ -232,7 +232,10 @@ class RunningServer:
     async def _load_member(
         self, directory: DataDirectory, damage: StoreDamaged | None
     ) -> tuple[BootstrapResult, Member]:
-        """Loads or creates the data on disk, and restores the member; replaces a damaged keyspace."""
+        """Loads or creates the data on disk, and restores the member; replaces a damaged keyspace.
+
+        Returns the opened log and store, and the member. `damage` is what an earlier run found, if anything.
+        """
         config, tls, replacements = self._config, self._ports.peer_tls, 0
         while True:
             if damage is not None:
@@ -325,6 +328,7 @@ class RunningServer:
 
         Clients are asked to reconnect elsewhere. Their pending requests are still answered: this member
         continues as a follower until then, but no longer than a new election should take.
+        Without `hand_over`, it neither transfers leadership nor keeps running for those requests.
         """
         if hand_over and self._has_node and not self.node.stopped.done():
             await self._hand_over()
@@ -369,6 +373,7 @@ async def run_server(config: ServerConfig, placement: Placement | None = None) -
     """Runs a member until the process is asked to stop; returns the exit code.
 
     If the keyspace turns out to be damaged, starts the member again with a copy of another member's.
+    `placement` decides how it finds its cluster; by default, the flags choose one.
     """
     use_one_malloc_arena()
     raise_descriptor_limit()

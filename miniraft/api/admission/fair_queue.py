@@ -93,7 +93,10 @@ class FairQueue:
         self._now = 0.0  # the virtual clock
 
     def add(self, flow: Flow, now_ms: int = 0, line: object = None, *, is_first: bool = False) -> Ticket:
-        """Adds a ticket to a line of a flow, at its end unless it `is_first`."""
+        """Adds a ticket to a line of a flow, at its end unless it `is_first`.
+
+        `line` is any key that names the line. `now_ms` is kept for `older_than`.
+        """
         ticket = Ticket(self, flow, line, now_ms)
         tickets = flow.lines.get(line)
         if tickets is None:

@@ -112,7 +112,7 @@ class RequestMemory:
 
     @property
     def needs_checks(self) -> bool:
-        """Whether `check` has anything to do."""
+        """Whether the periodic `check` must run: uploads are tracked, or memory is over the limit."""
         return bool(self._senders) or self.used_bytes > self.limit_bytes
 
     # For calls --------------------------------------------------------------------------------

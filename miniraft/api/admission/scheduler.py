@@ -80,7 +80,10 @@ class Scheduler:
         self._is_check_scheduled = False
 
     def client(self, caller: Caller, *, is_urgent: bool = False) -> Client:
-        """Returns the client of a connection, which is known by the identity of its `caller`."""
+        """Returns the client of a connection, which is known by the identity of its `caller`.
+
+        `is_urgent` selects the connection's second client, for calls such as lease renewals.
+        """
         client = self._clients.get((id(caller), is_urgent))
         if client is None:
             client = self._clients[id(caller), is_urgent] = Client(caller)
@@ -94,7 +97,7 @@ class Scheduler:
 
     # CPU time ---------------------------------------------------------------------------------
     def may_run(self) -> bool:
-        """Whether work may run now although `open_until` has passed. If so, a new burst begins."""
+        """Whether work may run now, unqueued, although the last burst has ended. If so, a new one begins."""
         if self._has_had_burst or self._cpu.length or self.memory.is_full or not self.limits.burst_seconds:
             return False
         self._has_had_burst = True
@@ -114,7 +117,7 @@ class Scheduler:
             self.open_until = _CLOSED  # so that all calls pass `wait_to_start`
 
     def wait_for_cpu(self, client: Client, stage: Stage) -> Ticket:
-        """Queues work that may not run now."""
+        """Queues work that may not run now; returns a future that resolves when its turn has come."""
         self.open_until = _CLOSED
         self._schedule_run()
         return self._cpu.add(client.flows[self._cpu], self._work_arrived(client), stage)

@@ -30,7 +30,11 @@ class ScheduledTask(Task):
         done: Callable[[Any, BaseException | None], None],
         awaited: Future[Any] | None = None,
     ) -> None:
-        """Starts the coroutine like `Task.__init__`, inlined because nearly every request has a task."""
+        """Runs a call's coroutine, and calls `done(result, error)` when it ends.
+
+        `awaited` is the future that an already started coroutine waits for. This repeats `Task.__init__`,
+        inlined because nearly every request has a task.
+        """
         self._call = call
         self._coroutine = coroutine
         self._done = done

@@ -25,7 +25,10 @@ _SMALL_SHARE: Final = 8  # of the usual size: with so little in progress, a writ
 
 
 def write_cost(size_bytes: int, operations: int = 0) -> int:
-    """Returns the estimated cost of replicating and applying a request, in small puts."""
+    """Returns the estimated cost of replicating and applying a request, in small puts.
+
+    `operations` is the number of operations in a transaction.
+    """
     return 1 + size_bytes // PUT_BYTES + operations // _OPERATIONS_PER_PUT
 
 
@@ -55,7 +58,10 @@ class Window:
         self.timed = call
 
     def stop_timing(self, *, is_complete: bool) -> None:  # noqa: ARG002 (its size is fixed)
-        """Ends the measurement when the timed call leaves the window. A `WriteWindow` then resizes."""
+        """Ends the measurement when the timed call leaves the window. A `WriteWindow` then resizes.
+
+        `is_complete`: the call's work has finished, so the measured time is valid.
+        """
         self.timed = None
 
 

@@ -97,16 +97,19 @@ class Call(Holder):
         return context.headers.field(context.service.revision if revision is None else revision)
 
     def header(self, revision: int | None = None) -> ResponseHeader:
-        """Returns the same header as a message. Revision 0 omits the field, as in the Cluster service."""
+        """Returns the response header as a message, by default with the current revision.
+
+        Revision 0 omits the field, as in the Cluster service.
+        """
         return self.context.headers.message(self.context.service.revision if revision is None else revision)
 
     async def propose(
         self, kind: CommandKind[Request, Result], request: bytes, operations: int = 0
     ) -> Result:
-        """Replicates a request on behalf of the caller; returns the result of its command.
+        """Replicates a serialized request on behalf of the caller; returns the result of its command.
 
-        `operations`: of a transaction, for its cost.
-        Raises what `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
+        `operations` is the number of operations in a transaction, for admission control. Raises what
+        `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
         """
         route = self.route
         service, window = route.context.service, route.writes
@@ -152,7 +155,7 @@ class Call(Holder):
 
     # Admission control ------------------------------------------------------------------------
     async def wait_to_write(self, size_bytes: int = 0) -> None:
-        """Waits for a place in the write window. Raises TooManyRequests.
+        """Waits until admission control lets one more write of this size start. Raises TooManyRequests.
 
         `propose` does this itself; an operation that proposes in another way calls it just before.
         """
@@ -188,7 +191,10 @@ class Call(Holder):
             self.window, self.window_cost = window, 1
 
     def leave_window(self, *, is_complete: bool = False) -> None:
-        """Gives up the call's place in its window. `is_complete`: its work has finished. Idempotent."""
+        """Stops counting the call as a write or password hash in progress, so that another may start.
+
+        `is_complete`: its work has finished. Idempotent.
+        """
         window = self.window
         if window is not None:
             self.window = None

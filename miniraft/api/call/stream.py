@@ -62,7 +62,7 @@ class StreamCall(Call):
         raise NotImplementedError
 
     def requests_taken(self, count: int, size_bytes: int) -> None:
-        """Lets the client send as much again as the operation has just taken."""
+        """Lets the client send more, after the operation has taken `count` requests from the queue."""
         raise NotImplementedError
 
     @property

@@ -21,7 +21,7 @@ class UnaryCall(Call):
         raise NotImplementedError
 
     def respond_in_pieces(self, pieces: list[bytes]) -> None:
-        """Like `respond`, for a response that may be large: see `responses/pieces.py`."""
+        """Sends a possibly large response, the concatenation of `pieces`, and completes the call."""
         self.respond(b"".join(pieces))
 
     def begin(self, raw: bytes, request: Message | None = None) -> None:
@@ -61,7 +61,10 @@ class UnaryCall(Call):
                 self._wait(task)
 
     def _start_later(self, *, needs_cpu: bool) -> None:
-        """Queues the call without decoding its request."""
+        """Queues the call without decoding its request.
+
+        It waits for CPU time if `needs_cpu`, and a write also waits behind its client's queued writes.
+        """
         endpoint = self.route.endpoint
 
         async def serve() -> Any:

@@ -55,7 +55,10 @@ class Metrics:
         peers: Callable[[], Mapping[int, PeerStatistics]] = dict,
         process: Callable[[], Iterable[Metric]] = tuple,
     ) -> None:
-        """Starts all counters at zero. `extensive` (--metrics=extensive) adds a latency histogram per RPC."""
+        """Starts all counters at zero. `extensive` (--metrics=extensive) adds a latency histogram per RPC.
+
+        `peers` returns the statistics by member id, and `process` the CPU, memory and descriptor metrics.
+        """
         self.is_extensive = extensive
         self.storage = StorageMetrics()
         self.peers = peers  # by member id
@@ -77,6 +80,6 @@ class Metrics:
                 endpoint.handling_seconds, endpoint.is_observed = Histogram(_GRPC_SECONDS), True
 
     def count_health_check(self, kind: str, name: str, *, succeeded: bool) -> None:
-        """Counts the result of a check of /livez or /readyz."""
+        """Counts the result of the health check `name`. `kind` is "livez" or "readyz"."""
         self.health_check_results[kind, name] = succeeded
         self.health_checks[kind, name, "success" if succeeded else "error"] += 1

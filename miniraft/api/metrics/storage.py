@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def storage_families(member: Member, metrics: Metrics) -> Iterable[Metric]:
-    """Yields the metrics of this module."""
+    """Yields the metrics of the log, the keyspace, watches and leases."""
     yield from _sizes(member, metrics)
     yield from _disk(member, metrics)
     yield from _operations(member)

@@ -48,7 +48,7 @@ class _Counts:
 
 
 def prefix_of(key: bytes, depth: int) -> bytes:
-    """Returns the key's folder, at most `depth` levels deep; with 0, the key."""
+    """Returns the key's prefix up to a slash, at most `depth` levels deep; with 0, the key itself."""
     if key in (b"", FIRST_KEY):
         return FIRST_KEY
     key, end = key[:MAX_TEXT_BYTES], int(key.startswith(b"/"))
@@ -129,7 +129,7 @@ class Tally:
                     yield PAUSE
 
     def report(self, response: pb.SampleResponse) -> None:
-        """Adds the three tables to a response."""
+        """Adds the counts by client, by prefix, and of watches by client and prefix, to a response."""
         for who, counts in self._clients.items():
             row = response.clients.add(**_fields(who, None, counts))
             if who is not None and (ports := self._ports.get(who)):

@@ -108,7 +108,10 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
 
 
 def one_key_response(header: bytes, pair: bytes | None) -> bytes:
-    """Like `range_response`, for a get of one key without options."""
+    """Returns a serialized RangeResponse for a plain get of one key.
+
+    `header` is the encoded field 1, and `pair` the serialized KeyValue, or None if there is no such key.
+    """
     if pair is None:
         return header
     length = len(pair)
@@ -116,7 +119,7 @@ def one_key_response(header: bytes, pair: bytes | None) -> bytes:
 
 
 def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps[list[bytes]]:
-    """Like `range_response`, for any number of pairs."""
+    """Serializes a RangeResponse of any size, in steps; returns its pieces."""
     if is_short(result.kvs):
         if pace.ends_step(len(result.kvs)):
             yield PAUSE
@@ -126,7 +129,10 @@ def long_range_response(header: bytes, result: RangeResult, pace: Pace) -> Steps
 
 
 def range_response_while_reading(headers: HeaderWriter, read: Steps[RangeResult]) -> Steps[list[bytes]]:
-    """Like `long_range_response`, but encodes the pairs as they are read, so that they are not held twice."""
+    """Runs a read in steps, and returns the pieces of its serialized RangeResponse.
+
+    The pairs are encoded as they are read, so that they are not held twice.
+    """
     kvs = []
     try:
         while True:
@@ -158,7 +164,7 @@ def _deleted(header: bytes, result: DeleteRangeResult) -> bytes:
 
 
 def short_txn_response(header: bytes, result: TxnResult) -> bytes | None:
-    """Returns a TxnResponse, or None if it needs the steps of `txn_response`."""
+    """Returns a serialized TxnResponse, or None if it is large or nested and so needs `txn_response`."""
     responses = result.responses
     if result.size_bytes > SMALL_RESPONSE_BYTES or len(responses) > STEP_KEYS:
         return None
@@ -173,7 +179,7 @@ def short_txn_response(header: bytes, result: TxnResult) -> bytes | None:
 
 
 def txn_response(header: bytes, result: TxnResult, pace: Pace) -> Steps[list[bytes]]:
-    """Like `short_txn_response`, for any size."""
+    """Serializes a TxnResponse of any size, in steps; returns its pieces."""
     pieces = [header + _SUCCEEDED if result.succeeded else header]
     for response in result.responses:
         if isinstance(response, PutResult) or (isinstance(response, RangeResult) and len(response.kvs) <= 1):
@@ -207,7 +213,7 @@ def _openings(tag: bytes, size_bytes: int) -> bytes:
 
 
 def _long_operation(result: RangeResult | DeleteRangeResult | TxnResult, pace: Pace) -> Steps[list[bytes]]:
-    """Like `_operation`, in steps and in pieces, for a result that may be large."""
+    """Encodes a possibly large result as a ResponseOp of a transaction, in steps; returns its pieces."""
     header = _nested_header(result.revision)
     if isinstance(result, RangeResult):
         return enclosed(_RESPONSE_RANGE, (yield from long_range_response(header, result, pace)))
@@ -281,7 +287,11 @@ class WatchResponses:
         return ((self._headers.field(revision) + _watch_id(watch_id), *fields),)
 
     def in_steps(self, message: EventsMessage) -> Steps[list[list[bytes]]]:
-        """Like `of`, for any message. Fragments are below the size limit, unless a single event is larger."""
+        """Encodes a message of any size, in steps; returns its responses, each as a list of pieces.
+
+        There are several if it is fragmented. Fragments are below the size limit, unless a single event is
+        larger.
+        """
         start = self._headers.field(message.revision) + _watch_id(message.watch_id)
         limit_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
         responses, size_bytes, pace = [[start]], 0, Pace()

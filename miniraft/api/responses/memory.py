@@ -239,7 +239,10 @@ class ResponseMemory:
         return admitted
 
     def settle(self, call: Call, size_bytes: int = 0) -> None:
-        """Shrinks a call's reservation to its final `size_bytes`, ends its turn, and lets others proceed."""
+        """Shrinks a call's reservation to its final `size_bytes`, ends its turn, and lets others proceed.
+
+        The default of 0 ends the reservation. What the call has built but not sent is still counted.
+        """
         claim = self._claim(call)
         claim.reserved_bytes = size_bytes
         claim.resize(max(size_bytes, call.held_bytes))

@@ -51,7 +51,7 @@ def enclosed(tag: bytes, message: list[bytes]) -> list[bytes]:
 
 
 def repeated_in_steps(tag: bytes, values: Sequence[bytes], pace: Pace) -> Steps[list[bytes]]:
-    """Like `repeated`, for any number of values."""
+    """Encodes any number of values as a repeated field with this tag, in steps; returns its pieces."""
     pieces = []
     for batch in batches(values):
         pieces.append(repeated(tag, batch))

@@ -81,6 +81,7 @@ async def reserve_for_read(call: Call, returning: Sequence[Returning]) -> None:
     """Refuses a read that is too large, and reserves memory for its ranges that are sorted by value.
 
     Raises RESOURCE_EXHAUSTED, OutOfSpaceError.
+    `returning` are the request's operations that return key-value pairs.
     """
     ranges = [*map(_range_of, returning)]
     if _may_be_too_large(call.service.member, ranges):
@@ -108,6 +109,8 @@ async def reserve_for_write(
     """Reserves memory for the pairs that a write may return, in either branch.
 
     Raises RESOURCE_EXHAUSTED if they are too large, OutOfSpaceError.
+    `returning` are the request's operations that return pairs. Nothing is reserved for a caller whom
+    `authorize` refuses.
     """
     service = call.route.context.service
     if service.authorization.enabled:
@@ -147,7 +150,7 @@ async def _measure(call: Call, ranges: Sequence[RangeRequest]) -> tuple[int, int
 
 
 def too_large(call: Call, what: str, code: Code = Code.RESOURCE_EXHAUSTED) -> EtcdError:
-    """Returns the error for a response beyond --max-response-bytes."""
+    """Returns the error for a response beyond --max-response-bytes. `what` begins its message."""
     return EtcdError(
         code,
         f"etcdserver: {what}, and --max-response-bytes is {call.service.member.keyspace.max_response_bytes}: "

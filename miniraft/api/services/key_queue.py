@@ -74,7 +74,10 @@ class KeyQueue:
     # Writing ----------------------------------------------------------------------------------
     @asynccontextmanager
     async def entered(self, lease_id: int, value: bytes) -> AsyncGenerator[Place, None]:
-        """Takes a place in the queue, and gives it up if the body of the context fails. See `_enter`."""
+        """Puts the lease's key into the queue, unless it is there, and yields its place.
+
+        Deletes the key if the body of the context fails.
+        """
         place = await self._enter(lease_id, value)
         try:
             yield place
@@ -122,7 +125,7 @@ class KeyQueue:
         return await self._txn(_deletion(key, create_revision))
 
     def abandon(self, key: bytes, create_revision: int) -> None:
-        """Like `give_up`, but without waiting for the result, for a call that has ended.
+        """Proposes to delete the key of a place, without waiting for the result, for a call that has ended.
 
         If this fails, the key is deleted when its lease expires.
         """
@@ -149,12 +152,12 @@ class KeyQueue:
 
     # Reading ----------------------------------------------------------------------------------
     async def first(self) -> tuple[int, KeyValue | None]:
-        """Returns the current revision and the first key in the queue."""
+        """Returns the current revision and the queue's first key, or None for it. Linearizable."""
         await self._service.read_index()
         return await self._read(self._first_request())
 
     async def first_after_event(self) -> tuple[int, KeyValue | None]:
-        """Like `first`, but reads the local keyspace without a read index.
+        """Returns the local revision and the first key in the queue, or None, without a read index.
 
         For a caller that follows `events`: the result is at least as recent as the last event.
         """
@@ -219,6 +222,7 @@ class KeyQueue:
 
         A caller that does not exhaust the generator has to close it (`aclosing`).
         Raises what a read of the keys raises.
+        Each of `ranges` is a key and a range end.
         """
         for key, range_end in ranges:
             await self._call.require_read(key, range_end)

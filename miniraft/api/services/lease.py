@@ -153,7 +153,10 @@ def _time_to_live(lease_id: int, ttl_seconds: int, granted_seconds: int) -> byte
 
 
 async def _keys(call: Call, lease_id: int, *, is_current: bool) -> list[bytes] | None:
-    """Returns the keys of a lease in key order, or None if it does not exist."""
+    """Returns the keys of a lease in key order, or None if it does not exist.
+
+    Waits for a read index first, unless the member is known to be up to date (`is_current`).
+    """
     service = call.service
     if not is_current:
         await service.read_index()

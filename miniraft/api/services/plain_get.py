@@ -19,7 +19,7 @@ _SERIALIZABLE = b"\x38\x01"  # RangeRequest.serializable: field 7, true
 
 
 def serve_plain_get(call: Call, raw: bytes) -> bytes | None:
-    """Returns the response, or None if the request has to be decoded."""
+    """Answers a plain serializable get from its bytes. Returns None if it needs the normal path."""
     if not (4 < len(raw) < 132 and raw[0] == _KEY and raw[1] == len(raw) - 4 and raw.endswith(_SERIALIZABLE)):
         return None
     context = call.route.context

@@ -97,7 +97,7 @@ async def _read_part(call: StreamCall, request: rpc.RangeRequest, max_bytes: int
 
 
 async def _send_part(call: StreamCall, header: bytes, result: RangeResult) -> int:
-    """Sends one response; returns its size in bytes."""
+    """Sends one part of the range; returns its size in bytes. `header` is empty except in the last."""
     response = await call.service.in_turns(long_range_response(header, result, Pace()))
     call.send_now(enclosed(_RANGE_RESPONSE, response))
     return sum(map(len, response))

@@ -82,7 +82,11 @@ class SharedRenewals:
         service.at_each_tick.append(self._tick)
 
     async def serve(self, call: StreamCall) -> None:
-        """Answers a stream's requests until there is one that its coroutine has to handle."""
+        """Answers a keep-alive stream's renewals in batches that it shares with other streams.
+
+        Returns when the stream's own coroutine has to take over, such as at its end or with authentication
+        on.
+        """
         if not self._can_share:
             return
         left = self._served[call] = Future()

@@ -219,7 +219,7 @@ class _Sender:
         return self._granted_bytes + self.watches.queued_bytes + long_bytes + fragments_bytes
 
     async def run(self) -> None:
-        """Continues to send each time the client has read enough, and encodes long messages."""
+        """Sends more whenever the client has read, and encodes long messages, until it is cancelled."""
         call = self._call
         while True:
             await call.writable.wait()

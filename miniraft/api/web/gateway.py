@@ -107,7 +107,7 @@ class Gateway:
         )
 
     def open(self, exchange: Exchange, access_headers: Headers) -> None:
-        """Serves one request."""
+        """Starts the JSON call for a request, or answers with an error. `access_headers` are for CORS."""
         head = exchange.head
         known: _JsonRoute | None = head.route
         if known is None:
@@ -271,7 +271,7 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
             self.begin(raw, request)
 
     def capacity_available(self) -> None:
-        """See Receiver. Not needed for a single response."""
+        """Does nothing: a single response does not wait for the client to read."""
 
     def respond(self, message: bytes) -> None:
         body = self.known.codecs.response.encode(message)
@@ -372,14 +372,17 @@ class JsonStreamCall(_JsonCall, StreamCall):
 
     @property
     def waits_for_client(self) -> bool:
-        """See Call. Unsent bytes may all be in the socket's buffer, while more responses are pending."""
+        """Whether the held memory can shrink only if the client reads.
+
+        Unsent bytes may all be in the socket's buffer, while more responses are pending.
+        """
         return self.unsent_bytes > 0 or not self.exchange.has_capacity
 
     def capacity_available(self) -> None:
         self.writable.set()
 
     def write(self, pieces: Sequence[bytes], _size_bytes: int) -> None:
-        """See StreamCall. Each line is sent as a separate chunk, because some clients rely on it."""
+        """Sends one response as a line of JSON, in a chunk of its own, because some clients rely on that."""
         self._start()
         if len(pieces) == 1 or len(pieces := joined_if_small(list(pieces))) == 1:
             self.exchange.write(_line(self.known.codecs.response, pieces[0]))
@@ -439,7 +442,7 @@ HTTP_STATUS = {
 
 
 def respond_error(exchange: Exchange, access_headers: Headers, error: EtcdError) -> None:
-    """Responds to a request with an error."""
+    """Responds with the error as JSON, and its HTTP status. `access_headers` are for CORS."""
     body = orjson.dumps({"error": error.message, "code": int(error.code), "message": error.message})
     headers = (*access_headers, JSON)
     if error.code == Code.UNAUTHENTICATED:

@@ -81,7 +81,7 @@ class MessageCodec:
         return orjson.dumps(self._plan.to_json(self._class.FromString(serialized)))
 
     def encode_pieces(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        """Like `encode`, for a message in pieces (`responses/pieces.py`). Yields the text as it is made."""
+        """Converts a serialized message, given in pieces, to JSON; yields the text in parts."""
         last_name, end_of_last = None, b""
         yield b"{"
         for name, is_array, texts in self._fields(iter(pieces)):
@@ -127,7 +127,10 @@ class _Plan:
         self.writers: dict[FieldDescriptor, tuple[str, _ToJson]] = {}  # (JSON name, conversion)
 
     def from_json(self, value: Any, message: Any, depth: int) -> None:
-        """Sets the fields of `message` from the JSON object `value`. Raises JsonError."""
+        """Sets the fields of `message` from the JSON object `value`. Raises JsonError.
+
+        `depth` is the number of levels of nesting that are still allowed.
+        """
         if type(value) is not dict:
             raise JsonError(f"{self.name} must be a JSON object, not {_kind(value)}")
         if not depth:

@@ -95,7 +95,7 @@ class Monitoring:
         }
 
     async def answer(self, head: RequestHead) -> Response | None:
-        """Returns the response, or None if this class does not serve the path."""
+        """Serves /metrics, /health, /livez and /readyz. Returns None for any other path."""
         if head.path == "/metrics":
             return self._metrics_page(head)
         _, kind, *rest = head.path.split("/", 2)
@@ -129,7 +129,10 @@ class Monitoring:
         return Response(200, (PLAIN_TEXT,), body)
 
     async def _reason(self, *, excluded: frozenset[str], serializable: bool) -> str:
-        """Returns why the member is unhealthy, or an empty string."""
+        """Returns why the member is unhealthy, or an empty string.
+
+        Ignores the alarms named in `excluded`. With `serializable`, the member needs no leader.
+        """
         member = self._service.member
         for alarm in member.alarms.all():
             name = _ALARMS.get(alarm.type, "UNKNOWN")
@@ -145,7 +148,7 @@ class Monitoring:
             return f"RANGE ERROR:{error.message}"
 
     async def _read(self, *, linearizable: bool) -> str:
-        """Reads a key as a client would. Raises EtcdError if this fails."""
+        """Reads a key as a client would; returns "", the result of a passed check. Raises EtcdError."""
         if linearizable:
             await self._service.read_index()
         self._service.member.keyspace.range(_PROBE)
@@ -210,7 +213,7 @@ class Information:
         self._process_variables = process_variables
 
     async def answer(self, head: RequestHead, body: bytes) -> Response:
-        """Returns the response to a request."""
+        """Serves /version and /debug/vars, or changes the log level for a PUT. Other paths get 404."""
         if head.path == LOG_LEVEL_PATH and self._set_log_level is not None:
             return await self._change_log_level(head, body, self._set_log_level)
         page = {"/version": self._version, "/debug/vars": self._variables}.get(head.path)

@@ -30,7 +30,10 @@ _LOG_POSITION_KEYS = frozenset((APPLIED_INDEX_KEY, TERM_KEY))  # in the table `m
 
 
 def all_runs(transaction: Any, tables: Tables, name: str) -> Runs:
-    """Yields all pairs that a transaction sees, verified and unpacked. Raises StoreDamaged."""
+    """Yields all pairs that a transaction sees, verified and unpacked. Raises StoreDamaged.
+
+    They come in batches, as (bucket, (keys, values)). `name` is the store's, for messages.
+    """
     try:
         for bucket in Bucket:
             for keys, stored, _ in plain_runs(transaction, tables, bucket, name):

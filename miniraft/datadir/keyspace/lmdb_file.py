@@ -106,7 +106,7 @@ def create_file(path: Path) -> None:
 
 
 def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any, int]:
-    """Returns the environment and its map size: less than `map_bytes` where address space is limited.
+    """Opens an LMDB file; returns its environment and map size, which may be less than `map_bytes`.
 
     Raises OSError, including StoreDamaged.
     """

@@ -145,7 +145,7 @@ class LmdbStore(CheckedStore):
         return found
 
     def get_all(self, bucket: Bucket, keys: Sequence[bytes], max_bytes: int = sys.maxsize) -> list[bytes]:
-        """See `Store.get_all`. Committed plain values need only C functions, as long ranges are read here.
+        """Returns the values of keys that must exist. Uses only C functions for committed plain values.
 
         May stop early once the values exceed `max_bytes`.
         """
@@ -277,7 +277,10 @@ class LmdbStore(CheckedStore):
 
     # Commits ------------------------------------------------------------------------------
     def begin_commit(self) -> LmdbCommit | None:
-        """See `Store.begin_commit`. Raises OutOfSpaceError if the map cannot grow; nothing is lost then."""
+        """Returns a commit of the pending changes, or None if none is needed or can begin now.
+
+        Raises OutOfSpaceError if the map cannot grow; nothing is lost then.
+        """
         if self.failure is not None:
             raise self.refusal()
         if self._commit is not None or self.is_changing or self._defragmented:
@@ -321,7 +324,7 @@ class LmdbStore(CheckedStore):
         return transaction, make_changes(transaction, self._file.tables, layers)
 
     def finish_commit(self, commit: LmdbCommit) -> None:
-        """Implements `Commit.finish`."""
+        """Drops the changes of a written commit from memory, and reads them from the file from now on."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
         self._commit, self._was_out_of_space = None, False
@@ -347,7 +350,10 @@ class LmdbStore(CheckedStore):
         self._pending_layers = len(self._layers)
 
     def uncommitted(self) -> list[tuple[bytes, dict[bytes, bytes | None]]]:
-        """Returns a copy of the changes in memory, oldest first, each part with the name of its bucket."""
+        """Returns a copy of the changes in memory, oldest first, each part with the name of its bucket.
+
+        A part maps keys to their new values; None marks a deletion.
+        """
         return [
             (BUCKET_NAMES[bucket], layer[bucket].values.copy())
             for layer in reversed(self._layers)
@@ -384,7 +390,10 @@ class LmdbStore(CheckedStore):
         return self.failure
 
     def fail_commit(self, error: lmdb.Error) -> OSError:
-        """Like `fail`, except that the store survives a full disk: the last commit's pages are untouched."""
+        """Returns a commit's `error` as an OSError, and makes the store refuse further use.
+
+        The store survives a full disk, though: the last commit's pages are untouched.
+        """
         converted = as_os_error(error, self._path)
         if not isinstance(converted, OutOfSpaceError):
             self.failure = converted
@@ -443,11 +452,11 @@ class LmdbStore(CheckedStore):
 
     # The file -----------------------------------------------------------------------------
     def size_bytes(self) -> int:
-        """See `Store.size_bytes`. As of the last finished commit."""
+        """Returns the size of the file, including free pages, as of the last finished commit."""
         return self._size_bytes
 
     def size_in_use_bytes(self) -> int:
-        """See `Store.size_in_use_bytes`. As of the last finished commit."""
+        """Returns the size without free pages and known gaps, as of the last finished commit."""
         return self._size_in_use_bytes
 
     def count_gaps(self) -> None:
@@ -462,7 +471,7 @@ class LmdbStore(CheckedStore):
         self._size_in_use_bytes = self._used_bytes - self._reclaimer.gap_bytes(self._reader)
 
     def uncompressed_bytes(self) -> int:
-        """See `Store.uncompressed_bytes`. As of the last finished commit."""
+        """Returns the size of all revisions before compression, as of the last finished commit."""
         return self._uncompressed_bytes
 
     @property
@@ -533,7 +542,7 @@ class LmdbStore(CheckedStore):
         return old
 
     def close(self) -> None:
-        """See `Store.close`. Waits for threads that use the file."""
+        """Closes the file without committing. Waits for threads that use it."""
         if self._commit is not None:
             self._commit.abandon()
         if self.failure is None:

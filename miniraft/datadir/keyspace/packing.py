@@ -192,7 +192,10 @@ class Packer(PackedValues):
 
 
 def plain_runs(transaction: Any, tables: Tables, bucket: Bucket, name: str) -> Iterator[CheckedRun]:
-    """Like `checked_runs` for a whole table, with all values unpacked."""
+    """Yields a whole table's pairs in batches, verified and unpacked, in the form of `checked_runs`.
+
+    `name` is the store's, for messages.
+    """
     runs = checked_runs(transaction, tables.buckets[bucket], bucket, name)
     return PackedValues(transaction, tables).unpacked(runs) if bucket is Bucket.KEY else runs
 

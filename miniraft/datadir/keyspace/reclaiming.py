@@ -68,7 +68,7 @@ def parts_owed(operations: int, changed_bytes: int) -> int:
 
 
 def no_work(_transaction: Any) -> Iterator[None]:
-    """The `Work` of a commit that frees nothing."""
+    """Yields no steps: the reclaiming work of a commit that frees nothing."""
     return iter(())
 
 
@@ -123,7 +123,7 @@ class Reclaimer:
         self._look_for_work()
 
     def add(self, places: list[bytes], *, is_last: bool) -> None:
-        """See `Store.drop`."""
+        """Queues compacted revisions for deletion. `is_last`: the compaction has no more."""
         self._places += places
         self._awaits_places = not is_last
         self._awaits_count |= bool(places)
@@ -131,7 +131,7 @@ class Reclaimer:
 
     @property
     def pending_drops(self) -> int:
-        """See `Store.pending_drops`."""
+        """The number of revisions still to delete; then 1 until the count after them is done."""
         return len(self._places) or int(self._awaits_count)
 
     def _look_for_work(self) -> None:
@@ -155,6 +155,7 @@ class Reclaimer:
 
         `used_bytes`: the size of all pages that are not free. `first_new`: the first place that is not in
         the file yet; it can be dropped only by a later commit.
+        `allowance_bytes`: how much the commit may copy. `owed_parts`: its extra steps of counting.
         """
         refilled = [table for table in self._tables if table.refill_end]
         has_other_work = bool(self._places) or any(table.count for table in self._tables)

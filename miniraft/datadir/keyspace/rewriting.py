@@ -48,6 +48,7 @@ def load_some(file: OpenFile, runs: Runs, *, packs: bool = True) -> bool:
     """Appends about LOAD_BYTES of `runs` to the file in one transaction. Raises lmdb.Error.
 
     Returns whether `runs` is exhausted.
+    `runs` yields batches of pairs, as (bucket, (keys, values)). Without `packs`, nothing is compressed.
     """
     written_bytes = 0
     with file.environment.begin(write=True) as transaction:
@@ -79,7 +80,10 @@ def rewrite(state: CommittedState, path: Path, *, packs: bool = True) -> None:
 
 
 def rewrite_in_process(source: Path, path: Path) -> None:
-    """Like `rewrite`, for the last commit of a file. No commit may begin meanwhile."""
+    """Has a child process write the last commit of `source` to a new file at `path`, without a sync.
+
+    Blocks. No commit may begin meanwhile. Raises OSError, including StoreDamaged.
+    """
     with _new_file(path):
         command = module_command(__name__, str(source), str(path), str(os.getpid()))
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False)

@@ -156,7 +156,7 @@ class StoreCommitter:
     async def copy_to(self, path: Path, *, check: bool = False, is_plain: bool = False) -> SnapshotMetadata:
         """Copies the last committed state to a new file, to be sent; returns its log position.
 
-        `check`: see `CommittedState.copy_to`. `is_plain`: without packed values, for a member of a release
+        `check`: verify all checksums first. `is_plain`: without packed values, for a member of a release
         before 0.3.0. Commits continue meanwhile. Raises OSError.
         """
         size_bytes = self.store.unpacked_bytes() if is_plain else self.store.copied_bytes()

@@ -205,6 +205,7 @@ class Authorization:
         """Creates a token for a user whose password has been checked; `index` is that of the log entry.
 
         Raises AuthNotEnabled, or AuthRevisionOld if users or roles have changed since the check.
+        `letters` are the random part of the token.
         """
         if not self.enabled:
             raise AuthNotEnabled

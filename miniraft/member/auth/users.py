@@ -96,11 +96,11 @@ class AuthStore:
         return user
 
     def users(self) -> list[str]:
-        """Returns the names in byte order."""
+        """Returns the names of all users, in byte order."""
         return sorted(self._users, key=str.encode)
 
     def roles(self) -> list[str]:
-        """Returns the names in byte order."""
+        """Returns the names of all roles, in byte order."""
         return sorted(self._roles, key=str.encode)
 
     def role_permissions(self, name: str) -> Sequence[Permission]:
@@ -143,7 +143,10 @@ class AuthStore:
 
     # Users ------------------------------------------------------------------------------------
     def add_user(self, name: str, password_hash: bytes, *, no_password: bool) -> None:
-        """Adds a user without roles. Raises UserNameEmpty, UserExists."""
+        """Adds a user without roles. Raises UserNameEmpty, UserExists.
+
+        With `no_password`, the user can never log in by password.
+        """
         if not name:
             raise UserNameEmpty
         if name in self._users:

@@ -245,7 +245,7 @@ def place_for_empty(
 
 
 def place_for_bootstrap_member(desired: DesiredMembers, kept_claims: Sequence[str] | None) -> Place:
-    """Decides whether a pod that would bootstrap may do so: only if no other volume can have data.
+    """Decides whether a pod bootstraps a cluster or waits: it waits if another volume may have data.
 
     `kept_claims`: the volume claims of the pods that do not run; None if they are not known.
     """

@@ -56,13 +56,13 @@ class Surroundings(Protocol):
     """The clock, log and probes that a healer uses. Unlike `Host`, they exist before the member runs."""
 
     def now_ms(self) -> int:
-        """See `Host`."""
+        """Returns the time of a monotonic clock."""
 
     def sleep(self, delay_ms: int) -> Awaitable[None]:
-        """See `Host`."""
+        """Resolves after `delay_ms`."""
 
     def log(self, level: str, message: str, **fields: Any) -> None:
-        """See `Host`."""
+        """Writes a line to the member's log; `level` is debug, info, warn or error."""
 
     def read_desired(self) -> Awaitable[DesiredMembers | None]:
         """Returns the current desired members; None, after logging why, if that cannot be read."""
@@ -112,8 +112,8 @@ class Healer:
     async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
         """Probes the other members until it is clear how this one starts, and returns that decision.
 
-        There is no time limit. `held` is None for an empty directory. `has_former_data`: the member has set a
-        data directory aside before.
+        There is no time limit. `held` summarises the member's data directory; None if that is empty.
+        `has_former_data`: the member has set a data directory aside before.
         """
         if held is not None and held.applied_index and not (self._was_turned_away or held.is_unused_restore):
             return Place(Start.RESUME)
@@ -392,7 +392,10 @@ class Healer:
             await around.sleep(_IDLE_MS // 2)
 
     def _report(self, reason: str, fix: str = "") -> None:
-        """Logs what the member waits for: when that changes, and with the remedy if it lasts."""
+        """Logs what the member waits for: when that changes, and with the remedy if it lasts.
+
+        An empty `reason` means that it no longer waits.
+        """
         now_ms, (earlier, warn_at_ms) = self._around.now_ms(), self._waiting
         if reason != earlier:
             self._waiting = (reason, now_ms + _QUIET_MS)

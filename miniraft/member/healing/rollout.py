@@ -54,7 +54,7 @@ def awaited(
     *,
     has_waited: bool,
 ) -> list[str]:
-    """Returns the members that this one has to wait for; none if it may stop.
+    """Returns the members that the pod `name` must wait for before it stops; none if it may stop now.
 
     `following`: the members that have just answered, and have a leader. `pods` lacks those that are unknown.
     `has_waited`: for so long that a member which was stopping and still answers must be waiting too.

@@ -60,7 +60,7 @@ def bootstrap_member_id(peer_urls: Sequence[str], cluster_token: str) -> int:
 
 
 def added_member_id(peer_urls: Sequence[str], salt: int) -> int:
-    """Returns the id of a member added to a running cluster."""
+    """Returns the id of a member added to a running cluster. `salt` is a random number."""
     return bootstrap_member_id(peer_urls, str(salt))
 
 

@@ -178,7 +178,10 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
 
 
 def is_replaced(subject: Introduction, record: Record | None) -> bool:
-    """Returns whether `record` shows that the subject's member has run with another data directory."""
+    """Returns whether `record` shows that the subject's member has run with another data directory.
+
+    `record` is what a peer's member list says about the subject; None if it is not listed.
+    """
     if record is None:
         return False
     if record.directory_id:

@@ -109,6 +109,8 @@ class Recognition:
 
         `ids` are the cluster id and the member id. `state` returns the last log index and whether there is a
         leader. `raft` is None while the member only fetches a keyspace.
+        `revision` returns the keyspace's revision. `store_identity` saves a changed identity, and returns
+        whether it could.
         """
         self.directory = directory
         self.store_identity = store_identity
@@ -238,11 +240,14 @@ class Recognition:
         return len(voters) - len(have_leader) < majority(len(voters))
 
     def note_serving(self) -> None:
-        """Notes that this process begins to serve clients."""
+        """Records the revision at which serving begins, so that the rules can tell if it wrote since."""
         self._served_from = self._revision()
 
     def note_starting(self, member_id: int, *, is_starting: bool) -> None:
-        """Notes whether the last attempt to meet a peer failed because it is still starting."""
+        """Notes whether the last attempt to meet a peer failed because it is still starting.
+
+        A new data directory waits longer for the objections of such a peer.
+        """
         if is_starting:
             self._starting.add(member_id)
         else:

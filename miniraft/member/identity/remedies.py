@@ -39,7 +39,7 @@ def quote_urls(urls: Sequence[str]) -> str:
 
 
 def add_member(name: str, peer_urls: Sequence[str]) -> str:
-    """Returns how to add a member that is not in the member list."""
+    """Returns the instructions, for an error message, to add a member that is not in the member list."""
     return (
         f"'etcdctl member add {quote(name)} --peer-urls={quote_urls(peer_urls)}', then start it with an "
         "empty data directory, --initial-cluster-state=existing and the --initial-cluster that this prints "
@@ -48,7 +48,10 @@ def add_member(name: str, peer_urls: Sequence[str]) -> str:
 
 
 def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
-    """Returns how to replace a member whose data is lost. Without a leader, that may be impossible."""
+    """Returns the instructions, for an error message, to replace a member whose data is lost.
+
+    If the cluster has no leader, they also say how to recover from a lost majority.
+    """
     by_hand = (
         f"run on a member that is up: 'etcdctl member remove {format_id(member_id)}' and "
         f"{add_member(name, peer_urls)}"

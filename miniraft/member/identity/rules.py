@@ -149,7 +149,7 @@ RULES: Final[dict[str, Rule]] = {
 
 
 def rule_for(difference: Difference | None, facts: Fact) -> str | None:
-    """Returns the name of the first row that applies."""
+    """Returns the name of the first rule that applies, or None. `difference` is None if there is none."""
     for name, rule in RULES.items():
         if difference in rule.differences and facts & (rule.when | rule.unless) == rule.when:
             return name

@@ -93,7 +93,7 @@ class TimedLease:
         self.begin(now_ms)
 
     def begin(self, now_ms: int) -> None:
-        """Starts the full TTL now."""
+        """Moves the deadline to a full TTL from now, unless it is later already."""
         deadline_ms = now_ms + self.ttl_ms
         if deadline_ms > self.deadline_ms:
             self.deadline_ms = deadline_ms
@@ -137,7 +137,7 @@ class LeaseDeadlines:
         self._checkpoints = DueQueue(self._timed.values(), _checkpoint if checkpoints else lambda _: None)
 
     def granted(self, lease: Lease, now_ms: int) -> TimedLease:
-        """Adds a new lease."""
+        """Starts to track the deadline and checkpoints of a new lease; returns its record."""
         timed = TimedLease(lease, now_ms + lease.ttl_seconds * _SECOND_MS, now_ms)
         self._timed[lease.id] = timed
         self._ends.add(timed)
@@ -241,7 +241,7 @@ class DueQueue(Generic[Item]):
         return taken
 
     def clear_away(self, live_count: int) -> None:
-        """Drops the entries of removed items if there are too many."""
+        """Drops the entries of removed items if they far outnumber the `live_count` remaining items."""
         if len(self._heap) > 2 * live_count + _MIN_STALE:
             entries = ((self._due_ms(item), order, item) for _, order, item in self._heap)
             self._heap = [(due, order, item) for due, order, item in entries if due is not None]

@@ -154,14 +154,17 @@ class PrimaryLessor:
         return bool(self._revoking or self._logged_renewals)
 
     def deadlines(self) -> Iterator[tuple[int, int]] | None:
-        """See `LeaseDeadlines.each`. Returns None if this member is not tracking time."""
+        """Returns (deadline in ms, id) of each lease, unordered; None unless this is the active leader."""
         return self._deadlines.each() if self._term else None
 
     # Questions --------------------------------------------------------------------------------
     def ask(
         self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: Unpack[LeaseFlags]
     ) -> None:
-        """Queues a request to renew leases or to read their TTL; `what` are the flags of LeaseQuestion."""
+        """Queues a request to renew leases (`renew`) or to read their TTL; `future` gets the answers.
+
+        With `at_once`, a renewal that would wait for a log entry is answered with AWAITS_ENTRY.
+        """
         self._asked.append(LeaseQuestion(future, lease_ids, now_ms + self._timeout_ms, **what))
         if what["renew"]:
             self.extend(lease_ids, now_ms)
@@ -268,7 +271,10 @@ class PrimaryLessor:
 
     # Leading ----------------------------------------------------------------------------------
     def follow(self, leading_term: int, lessor: Lessor, now_ms: int) -> None:
-        """Starts or stops tracking time. `leading_term`: the term that this member leads, otherwise 0."""
+        """Starts or stops tracking the deadlines of the leases in `lessor`, as leadership changes.
+
+        `leading_term`: the term that this member leads, otherwise 0.
+        """
         if leading_term == self._term:
             return
         if self._term:
@@ -298,7 +304,7 @@ class PrimaryLessor:
 
     # Applied entries --------------------------------------------------------------------------
     def changed(self, leases: Iterable[Lease], lessor: Lessor, now_ms: int) -> None:
-        """Handles leases that have just been granted or revoked."""
+        """Starts or stops tracking leases that were just granted (they are in `lessor`) or revoked."""
         self._epoch += 1
         clock_ms = self._clock.read(now_ms)
         for lease in leases:
@@ -315,7 +321,10 @@ class PrimaryLessor:
                     self._entry_applied(question)
 
     def applied(self, request_id: int, error: EtcdError | None, now_ms: int) -> None:
-        """Handles the outcome of one of the member's own proposals."""
+        """Handles an applied revocation or checkpoint that this leader has proposed.
+
+        Retries a failed revocation later, and answers the renewals that waited for the entry.
+        """
         expired = self._revoking.pop(request_id, None)
         if expired is not None:
             if error is None:

@@ -33,7 +33,10 @@ class SharedQuestions:
         self._call_count = 0
 
     async def ask(self, lease_ids: Sequence[int]) -> LeaseAnswers:
-        """Returns the answers about these leases. Raises what the call raises."""
+        """Asks the leader about these leases, in a call that may be shared. Raises what that raises.
+
+        Returns the TTLs of each lease, or None for one that does not exist.
+        """
         future: Future[LeaseAnswers] = Future()
         self._queued[future] = lease_ids
         self._start_calls()

@@ -53,7 +53,7 @@ class Alarms:
         return any(raised.type == alarm for raised in self._raised)
 
     def apply(self, store: Store, request: AlarmRequest) -> Sequence[Alarm]:
-        """Raises or disarms an alarm; returns it for etcd's response.
+        """Raises or disarms an alarm; returns the affected alarms, for etcd's response.
 
         Raising NONE and disarming an alarm that is not active do nothing and return no alarms.
         """

@@ -62,7 +62,11 @@ class PeriodicCompaction(AutoCompaction):
         self._pending_since_ms = 0
 
     def due(self, now_ms: int, revision: int, compacted: int, leads: bool) -> int:
-        """See AutoCompaction. A compaction that was not applied is due again at the next sample."""
+        """Returns the revision that was current one period ago if a compaction is due now, else 0.
+
+        `compacted` is the revision of the last compaction. Only a member that `leads` compacts. A compaction
+        that was not applied is due again at the next sample.
+        """
         if self._next_sample_ms is None:
             self._compact_at_ms = now_ms + self._period_ms
         elif now_ms < self._next_sample_ms:

@@ -138,7 +138,7 @@ async def check_before_serving(service: Service) -> int:
 async def check_periodically(
     service: Service, period_ms: int, check: Callable[[], Awaitable[object]]
 ) -> None:
-    """Runs one of the checks below once per period while this member is the leader. Runs until cancelled."""
+    """Calls `check` once per period while this member leads, and logs its errors. Runs until cancelled."""
     while True:
         await service.host.sleep(period_ms)
         if service.leads:
@@ -154,7 +154,7 @@ async def check_periodically(
 
 
 async def check_once(service: Service) -> frozenset[int]:
-    """Compares the data of all members. Raises an alarm for each one that is wrong, and returns these.
+    """Compares the data of all members; raises a CORRUPT alarm for each wrong one, and returns their ids.
 
     Raises EtcdError if this member's data cannot be hashed or the alarm cannot be raised.
     """
@@ -168,7 +168,7 @@ async def check_once(service: Service) -> frozenset[int]:
 
 
 async def _collect(service: Service, revision: int) -> dict[int, RevisionHash]:
-    """Returns the hashes of this member and of all others that answer. Raises EtcdError."""
+    """Returns the hashes of this member and of all others that answer, by id. Raises EtcdError."""
     own, others = await gather(hash_keyspace(service, revision), _ask_others(service, revision, "warn"))
     for found in (own, others):
         if isinstance(found, BaseException):
@@ -177,7 +177,7 @@ async def _collect(service: Service, revision: int) -> dict[int, RevisionHash]:
 
 
 async def _ask_others(service: Service, revision: int, level: str) -> dict[int, RevisionHash]:
-    """Returns the hashes of all other members that answer. For the rest, logs a line at `level`."""
+    """Returns the other members' hashes by member id. For each that gives none, logs a line at `level`."""
     others = [
         member.id for member in service.member.cluster.members() if member.id != service.member.member_id
     ]

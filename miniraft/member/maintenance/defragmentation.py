@@ -55,6 +55,7 @@ def is_worth_it(
     """Whether defragmenting a file would free enough space to be worth it.
 
     A member that has defragmented lately (not `is_rested`) does so again only near the quota.
+    `request_bytes` is the size of the largest allowed request. A negative quota is none.
     """
     free_bytes = size_bytes - in_use_bytes
     if quota_bytes < 0:
@@ -101,7 +102,7 @@ class Defragmenter:
         self._was_due = False
 
     async def answer(self) -> bytes:
-        """Answers another member's SpaceQuestion."""
+        """Returns a serialized SpaceAnswer: this member's health, and whether it is due or defragmenting."""
         return self._own().SerializeToString()
 
     async def run(self) -> None:
@@ -169,7 +170,10 @@ class Defragmenter:
         return ""
 
     async def _ask_all(self) -> Answers:
-        """Returns every member's answer, this one's too. Raises _DegradedError."""
+        """Asks all members, this one too, about their health and space; returns the answers by id.
+
+        The answer is None for an earlier release. Raises _DegradedError if a member is down or unhealthy.
+        """
         service, member = self._service, self._service.member
         commit_index = member.raft.committed
         others = [known.id for known in member.cluster.members() if known.id != member.member_id]

@@ -62,7 +62,7 @@ class OwnProposals:
                 self._alarms_at_ms = 0
 
     def compact_if_due(self, raft: Raft, keyspace: Keyspace, now_ms: int) -> CompactionDue | None:
-        """Proposes an auto-compaction if one is due, and returns the note about it."""
+        """Proposes an auto-compaction if one is due; returns a note about it for the log, else None."""
         leads = raft.leader == raft.member_id
         target = self._auto_compaction.due(now_ms, keyspace.revision, keyspace.compact_revision, leads)
         if not target:

@@ -68,7 +68,10 @@ class MembershipChanges:
     async def add(
         self, peer_urls: tuple[str, ...], confirm: Confirm = _no_objection, *, is_learner: bool
     ) -> tuple[MemberInfo, Sequence[MemberInfo]]:
-        """Adds a member with these URLs, as returned by `parse_peer_urls`; also returns the new member."""
+        """Adds a member with URLs from `parse_peer_urls`; returns it and the new member list.
+
+        `confirm` is awaited after the quorum checks, and may refuse the change by raising.
+        """
         member_id = added_member_id(peer_urls, self._host.random.getrandbits(64))
         kind = ConfigChange.ADD_LEARNER if is_learner else ConfigChange.ADD_VOTER
         change = ConfigChange(kind=kind, member_id=member_id, peer_urls=peer_urls)
@@ -78,7 +81,10 @@ class MembershipChanges:
         return MemberInfo(member_id, "", peer_urls, (), is_learner), members
 
     async def remove(self, member_id: int, confirm: Confirm = _no_objection) -> Sequence[MemberInfo]:
-        """Removes a member. If that is this member and it is the leader, it transfers leadership first."""
+        """Removes a member, and returns the new member list. A leader that removes itself hands over first.
+
+        `confirm` is awaited after the quorum checks, and may refuse the change by raising.
+        """
         change = ConfigChange(kind=ConfigChange.REMOVE, member_id=member_id)
         self.check(change)
         await confirm()
@@ -88,12 +94,15 @@ class MembershipChanges:
         return await self._propose(change)
 
     async def update(self, member_id: int, peer_urls: Sequence[str]) -> Sequence[MemberInfo]:
-        """Changes a member's peer URLs. As in etcd, their syntax is not checked."""
+        """Changes a member's peer URLs; returns the member list. As in etcd, their syntax is unchecked."""
         change = ConfigChange(kind=ConfigChange.UPDATE, member_id=member_id, peer_urls=peer_urls)
         return await self._propose(change)
 
     async def promote(self, member_id: int, confirm: Confirm = _no_objection) -> Sequence[MemberInfo]:
-        """Promotes a learner to a voter, if it is in sync with the leader."""
+        """Promotes a learner to a voter, if it is in sync with the leader; returns the new member list.
+
+        `confirm` is awaited after the quorum checks, and may refuse the change by raising.
+        """
         try:
             await self._check_learner_with_leader(member_id)
             change = ConfigChange(kind=ConfigChange.PROMOTE, member_id=member_id)
@@ -246,7 +255,7 @@ class Links(NamedTuple):
 
 
 def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links) -> None:
-    """Raises NotEnoughStarted (voters only), UnhealthyCluster.
+    """Refuses an addition that would endanger the quorum: NotEnoughStarted (voters only), UnhealthyCluster.
 
     Requires healthy connections to a quorum, where etcd requires them to all members. This way, a failed
     member can be replaced before it is removed, and a learner can be added whenever there is a quorum.
@@ -261,12 +270,12 @@ def check_addition(members: Iterable[MemberInfo], is_learner: bool, links: Links
 
 
 def check_removal(members: Iterable[MemberInfo], member_id: int, links: Links) -> None:
-    """Raises NotEnoughStarted, UnhealthyCluster. Removing a learner or an unknown id is always allowed.
+    """Refuses a removal that would endanger the quorum. Raises NotEnoughStarted, UnhealthyCluster.
 
-    A member that is not connected can be removed, because the current quorum does not depend on it. Stricter
-    than etcd in one point: this member must be connected to a quorum of the remaining voters. Otherwise a
-    member that is partitioned from all others would accept the removal of any of them, and the change would
-    take effect once the partition ends.
+    Removing a learner or an unknown id is always allowed. A member that is not connected can be removed,
+    because the current quorum does not depend on it. Stricter than etcd in one point: this member must be
+    connected to a quorum of the remaining voters. Otherwise a member that is partitioned from all others
+    would accept the removal of any of them, and the change would take effect once the partition ends.
     """
     listed = list(members)
     if any(member.id == member_id and member.is_learner for member in listed):
@@ -285,12 +294,14 @@ def check_removal(members: Iterable[MemberInfo], member_id: int, links: Links) -
 
 
 def check_promotion(members: Iterable[MemberInfo], member_id: int, links: Links) -> None:
-    """Raises NotEnoughStarted, UnhealthyCluster. The learner counts as started, since it follows the log.
+    """Refuses a promotion that would endanger the quorum. Raises NotEnoughStarted, UnhealthyCluster.
 
     Stricter than etcd in one point: if the learner has failed since it was in sync, its promotion could cost
     the cluster its quorum. A quorum of the future voters must therefore be connected. It does not matter for
     how long, because learners are often promoted soon after they are started. A member that is already a
     voter is not checked: its promotion is rejected when it is applied.
+
+    The learner counts as started, since it follows the log.
     """
     voters = voters_of(members)
     needed = majority(len(voters) + 1)

@@ -142,7 +142,7 @@ class Cluster:
             raise ValueError(f"membership change of unknown kind {kind}")
 
     def publish(self, store: Store, published: PublishMember) -> bool:
-        """Records what a member has published; returns whether anything has changed.
+        """Records a member's name, client URLs, directory id and durable index; returns whether any changed.
 
         Does nothing if the member has been removed in the meantime, or is known with another directory.
         """

@@ -109,7 +109,10 @@ class CompactionMetrics:
         self._began: float | None = None
 
     def time(self, step: Callable[[int], bool], limit: int) -> bool:
-        """Runs and times one step of a compaction; returns whether more steps are needed, as `step` does."""
+        """Runs and times one step of a compaction; returns whether more steps are needed, as `step` does.
+
+        `step` is called with `limit`, the most revisions that it may drop.
+        """
         before = self._clock()
         if self._began is None:
             self._began = before

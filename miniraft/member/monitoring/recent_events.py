@@ -42,7 +42,7 @@ class History:
         self.heard_ms: dict[int, int] = {}
 
     def record(self, effects: Effects, term: int) -> None:
-        """Keeps the events among the effects of a drain."""
+        """Keeps Raft's events and the membership changes in `effects`, with the time and the current term."""
         now_ms = self._now_ms()
         shown = (seen for seen in effects.observations if not isinstance(seen, _ONLY_LOGGED))
         for what in (*shown, *(n for n in effects.notes if isinstance(n, MembersChanged))):

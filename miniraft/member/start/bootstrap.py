@@ -94,6 +94,7 @@ def was_added_again(first: FirstState, peers: Sequence[tuple[Introduction, Seque
 
     That is so after `member remove` and `member add`. The member then joins although its flags still say
     `new`, because those of a Compose file or of `miniraft cluster` are the same at every start.
+    `peers` are the introductions of the running peers, each with its member list.
     """
     (own_urls,) = (member.peer_urls for member in first.members if member.id == first.member_id)
     return any(
@@ -195,6 +196,7 @@ def plan_new_cluster(recovered: RecoveredLog, store: Store, max_learners: int) -
     clients even if this member did not know yet that they were committed. (etcd discards those entries.)
 
     Raises BootstrapError if this is not possible, RestoreError if log and store are inconsistent.
+    `max_learners` is the limit for membership changes in the log that carry none.
     """
     position = load_position(store)
     check_fit(recovered, position.index)

@@ -25,6 +25,7 @@ class CatchUp:
         """Starts as not caught up. An unanswered request for a read index is repeated after `retry_ms`.
 
         An index that is not applied within `timeout_ms` is outdated itself, and another is requested.
+        `next_context` returns a new id for each request.
         """
         self._next_context = next_context
         self._retry_ms = retry_ms

@@ -68,6 +68,8 @@ def restore_member(
 
     Raises RestoreError if they are inconsistent or belong to another member, ValueError if the store is
     malformed, InvariantViolation if the log is inconsistent in itself.
+    `store_identity` saves a changed directory identity. The process numbers its requests from
+    `first_request_id`, and its messages that forward proposals from `first_forward_number`.
     """
     position = load_position(store)
     _check_owner(config, recovered)

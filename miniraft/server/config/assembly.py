@@ -72,7 +72,7 @@ def member_config(
 
 
 def commit_policy(config: ServerConfig) -> CommitPolicy:
-    """Returns when the keyspace is committed."""
+    """Returns the interval and the number of operations after which the keyspace is committed to disk."""
     return CommitPolicy(
         interval_ms=max(1, int(config.backend_batch_interval_seconds * 1000)),
         operation_limit=config.backend_batch_limit,

@@ -62,7 +62,7 @@ class Warnings(list[LogEvent]):
     """Warnings about a configuration, collected until the log has been configured."""
 
     def add(self, message: str, *, cause: str = "doubtful-setting", **fields: Any) -> None:
-        """Adds a warning."""
+        """Adds a warning. `cause` is its stable id, and `fields` are further fields of its log line."""
         self.append(LogEvent("warn", message, {"cause": cause, **fields}))
 
 
@@ -85,6 +85,7 @@ def check(
     """Checks the configuration. `given` has the names of the flags that were set explicitly.
 
     Raises ConfigError for the first error found.
+    Doubtful settings are added to `warnings`. `is_from_file`: the settings come from --config-file.
     """
     _check_encoding(config)
     _check_writable(config)
@@ -460,7 +461,10 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
 
 
 def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], warnings: Warnings) -> None:
-    """Checks that other machines can use the advertised URLs."""
+    """Checks that other machines can use the advertised URLs.
+
+    `members` are the peer URLs of the initial members, by name. Raises ConfigError, or adds warnings.
+    """
     several = len(members) > 1 or config.initial_cluster_state == "existing"
     one_machine = all(reach_of(url).stays_on_machine for listed in members.values() for url in listed)
     for url in config.initial_advertise_peer_urls:

@@ -91,7 +91,10 @@ REMOVED = {
 
 
 def check_retired(values: Mapping[str, Any], warnings: Warnings, *, has_data: bool) -> None:
-    """Warns of retired flags. Raises ConfigError where ignoring one would start an unintended cluster."""
+    """Warns of retired flags. Raises ConfigError where ignoring one would start an unintended cluster.
+
+    `values` are the given flags that etcd has removed, by name. `has_data`: the member has run before.
+    """
     for name, value in values.items():
         if str(value).lower() in (RETIRED[name].default, ""):
             continue

@@ -214,6 +214,7 @@ def read_environment(environment: Mapping[str, str], given: FlagValues, warnings
 
     Raises ConfigError if a variable and the command line set the same flag, because it is unclear which one
     is intended, or if a value is invalid. Unknown ETCD_* variables cause a warning.
+    Returns only the settings from the variables.
     """
     settings = FlagValues()
     for variable in sorted(environment):

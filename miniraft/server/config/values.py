@@ -98,7 +98,7 @@ def _read(parse: Callable[[str], Value], text: str) -> Value:
 
 
 def boolean(text: str) -> bool:
-    """Parses a boolean."""
+    """Parses a boolean as Go does: 1, t, true, 0, f, false and their capitalised forms."""
     return _read(parse_bool, text)
 
 

@@ -71,7 +71,10 @@ class _Composer(yaml.composer.Composer, yaml.resolver.BaseResolver):
 
 
 def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warnings) -> list[Setting]:
-    """Returns the settings of a file, with those in the nested `groups`. Raises ConfigError."""
+    """Returns the settings of a YAML file. Raises ConfigError.
+
+    `groups` are the key paths whose values hold nested settings.
+    """
     content = read_file("config-file", path)
     try:
         composer = _Composer(content)

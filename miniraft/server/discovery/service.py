@@ -74,7 +74,11 @@ async def join_cluster(config: ServerConfig) -> str:
 
 
 async def register(client: ServiceClient, token: str, own_key: str, own_entry: str) -> str:
-    """Makes one attempt to register and wait. Idempotent. Raises DiscoveryError, EtcdError."""
+    """Registers this member and waits for the others; returns them in the format of --initial-cluster.
+
+    `own_entry` is its `name=url` list, stored under `own_key`. Makes one attempt, and is idempotent. Raises
+    DiscoveryError, EtcdError.
+    """
     await _read(client, token, own_key)
     await client.put(own_key, own_entry)
     log.event("info", "register member itself successfully", memberKey=own_key, memberInfo=own_entry)
@@ -111,12 +115,12 @@ def members_prefix(token: str) -> str:
 
 
 def member_key(token: str, member_id: int) -> str:
-    """Returns a member's key."""
+    """Returns the key under which a member registers at the discovery service."""
     return members_prefix(token) + format_id(member_id)
 
 
 def read_size(token: str, value: bytes | None) -> int:
-    """Parses the cluster size. Raises DiscoveryError with etcd's wording."""
+    """Parses the value of the size key; None if that is missing. Raises DiscoveryError in etcd's words."""
     put = f"set it with: etcdctl put {size_key(token)} 3"
     if value is None:
         raise DiscoveryError(f"discovery: size key not found: {put}")

@@ -24,6 +24,7 @@ async def find_members(
 
     The record that resolves to an advertised URL of this member gets this member's name. The names of the
     others are unknown, so numbers are used. Raises DiscoveryError; the message starts with etcd's wording.
+    `suffix` is --discovery-srv-name.
     """
     targets = await look_up("etcd-server", suffix, domain)
     urls = map(parse_url, advertised_urls)

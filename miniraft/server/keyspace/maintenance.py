@@ -53,15 +53,18 @@ class Maintenance:
         await self._background.close()
 
     def defragment(self) -> Future[None]:
-        """See Host. A call during a defragmentation starts another one afterwards."""
+        """Rewrites the keyspace file without its unused space, in the background; resolves when done.
+
+        A call during a defragmentation starts another one afterwards.
+        """
         return self._background.run(_with_client_errors(self._defragment()), finish_on_close=True)
 
     def hash_store(self) -> Future[int]:
-        """See Host."""
+        """Commits the store and hashes all of it, in the background; resolves to the hash."""
         return self._background.run(_with_client_errors(self._hash_store()), finish_on_close=True)
 
     def open_snapshot(self) -> ClientSnapshot:
-        """See Host."""
+        """Returns a snapshot in etcd's format for a client, which is created as it is read."""
         return ClientSnapshot(self._snapshot(), self._background)
 
     async def _defragment(self) -> None:
@@ -144,7 +147,7 @@ class ClientSnapshot(SnapshotFile):
                 await self._pieces.aclose()
 
     def close(self) -> None:
-        """See SnapshotFile. Removes incomplete files."""
+        """Ends the export, whether or not it was read to the end, and removes its temporary file."""
         self._is_closed = True
         if not self._is_reading:
             self._background.run(self._pieces.aclose())

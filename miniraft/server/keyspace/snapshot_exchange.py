@@ -134,7 +134,7 @@ class SnapshotExchange:
             self._remove(path)
 
     def install(self, metadata: SnapshotMetadata) -> None:
-        """Starts to replace log and store with the snapshot just offered."""
+        """Starts to replace log and store with the snapshot that `received` has just offered."""
         path = self._offered
         if path is None:
             self._fail(f"the data of the snapshot at entry {metadata.index} is missing")
@@ -144,7 +144,10 @@ class SnapshotExchange:
         self._start(self._install(path, metadata))
 
     def postpone(self, persist: Persist) -> bool:
-        """Keeps a log record until the current installation has ended; returns False if there is none."""
+        """Holds a log record back until the snapshot being installed is in place; returns whether it did.
+
+        Returns False if no installation is running: the caller then writes the record.
+        """
         if self._installing:
             self._postponed.append(persist)
         return self._installing
@@ -203,7 +206,7 @@ class SnapshotExchange:
             self._committer.freeze()  # whoever waits for the new store would wait for ever
 
     async def close(self) -> None:
-        """Like `cancel`, but waits until they have ended."""
+        """Cancels running transfers and installations, and waits until they have ended."""
         self.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 

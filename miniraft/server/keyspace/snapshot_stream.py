@@ -171,7 +171,10 @@ class _Export:
         self._following.add_done_callback(lambda _: on_end())
 
     async def begin(self, state: CommittedState, changes: list[Part]) -> None:
-        """Tells the process to start reading the store's file; releases the state when it has finished."""
+        """Tells the process to start reading the store's file; releases the state when it has finished.
+
+        `changes` are the uncommitted ones that it must include, by bucket.
+        """
         self._state = state
         stdin = self._process.stdin
         stdin.write(b"\n")
@@ -225,6 +228,7 @@ async def _read(descriptor: int, starts: range, digest: hashlib._Hash) -> list[b
 
     Waits for the thread even when cancelled: otherwise the descriptor could be closed, and reused for another
     file, while the thread reads from it.
+    `starts` are the offsets of the blobs, which it returns.
     """
 
     def work() -> list[bytes]:

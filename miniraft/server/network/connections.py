@@ -101,7 +101,7 @@ class SocketConnection(asyncio.Protocol):
         """Lets a subclass report that handling input has blocked the event loop. Does nothing by default."""
 
     def eof_received(self) -> bool:
-        """See asyncio.Protocol. Writes the last output before the connection is closed."""
+        """Processes the remaining input and writes the last output; returns False to close the socket."""
         self.is_closed_by_peer = True
         if self.gate is not None and (held := self.gate.take_all()):
             self.process(held)

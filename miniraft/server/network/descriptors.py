@@ -66,7 +66,7 @@ class Shares(NamedTuple):
 
     @classmethod
     def of(cls, limit: int) -> Shares:
-        """Returns the shares of `limit` descriptors."""
+        """Divides a limit on file descriptors between unidentified peers, spare and regular clients."""
         strangers, spare = min(_MAX_STRANGERS, max(1, limit // 16)), min(_MAX_SPARE, max(1, limit // 16))
         own = min(_OWN_DESCRIPTORS, limit // 2)
         return cls(strangers, spare, limit - own - spare - strangers * (1 + HANDSHAKE_DESCRIPTORS))
@@ -118,7 +118,7 @@ class ClientSlots:
         return False
 
     def take(self, descriptors: int) -> Slot:
-        """Returns the slot of a connection that was just accepted."""
+        """Allocates a slot of so many file descriptors to a new connection; warns if it is a spare one."""
         slot, limit = Slot(descriptors), self._limit()
         self._spare[slot] = None
         self._promote(shares := Shares.of(limit))

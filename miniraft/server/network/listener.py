@@ -229,7 +229,10 @@ class Listener:
                 return
 
     def _accept_one(self, address: Url, listener: socket.socket) -> bool:
-        """Accepts one connection and starts to set it up; returns False if none could be accepted."""
+        """Accepts one connection and starts to set it up; returns False if none could be accepted.
+
+        `address` is the URL that the `listener` socket serves.
+        """
         slots = self.options.slots
         if slots is not None and not slots.admit_connection():
             self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)

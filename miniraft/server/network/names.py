@@ -163,6 +163,7 @@ def match_urls(urls: Collection[str], candidates: Sequence[Collection[str]]) -> 
     """Finds the candidate that has the same URLs; a host name equals the addresses that it resolves to.
 
     Blocks for the lookups, which are made only if the text does not decide.
+    Returns the candidate's index, or None and the errors of the hosts that did not resolve.
     """
     for position, candidate in enumerate(candidates):
         if set(candidate) == set(urls):
@@ -184,14 +185,16 @@ def match_urls(urls: Collection[str], candidates: Sequence[Collection[str]]) -> 
 
 
 async def find_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """Runs `match_urls` in a thread, so that its lookups do not block the event loop."""
+    """Finds the candidate that has the same URLs, as `match_urls` does, with the lookups in a thread."""
     return await asyncio.to_thread(match_urls, urls, candidates)
 
 
 def wait_for_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """Like `match_urls`, but retries for up to LATE_NAME_SECONDS while names do not resolve. Blocks.
+    """Finds the candidate with the same URLs; retries for LATE_NAME_SECONDS while names do not resolve.
 
     A pod's DNS record appears only after its start.
+
+    Blocks.
     """
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := match_urls(urls, candidates)).unresolved and time.monotonic() < deadline:
@@ -201,7 +204,10 @@ def wait_for_match(urls: Collection[str], candidates: Sequence[Collection[str]])
 
 
 async def await_match(urls: Collection[str], candidates: Sequence[Collection[str]]) -> Match:
-    """Like `wait_for_match`, but does not block the event loop, and can be cancelled."""
+    """Finds the candidate with the same URLs; retries for LATE_NAME_SECONDS while names do not resolve.
+
+    Unlike `wait_for_match`, it does not block the event loop, and can be cancelled.
+    """
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := await find_match(urls, candidates)).unresolved and time.monotonic() < deadline:
         _log_wait(match, deadline)

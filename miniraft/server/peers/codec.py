@@ -135,7 +135,7 @@ class MessageEncoder:
         return len(added) + _HEAD.size + size
 
     def encode_entries(self, entries: Sequence[Entry]) -> bytes:
-        """Returns the encoded entries, concatenated."""
+        """Returns the entries encoded as in the log; reuses the last result for the same entries."""
         count = len(entries)
         first, last = entries[0], entries[-1]
         if first is not self._first or last is not self._last or count != self._count:

@@ -77,7 +77,10 @@ class Finder:
         return found
 
     def search(self, contact: Contact, address: str) -> None:
-        """Tries an address in the background. If the peer is there, `connect` returns that connection."""
+        """Looks for the peer at an IP address in the background; if it is there, `connect` returns that.
+
+        `contact` has the peer's URL and the key that it must prove to own.
+        """
         searches = self._searches = {known: task for known, task in self._searches.items() if not task.done()}
         if self._found is None and address not in searches and len(searches) < _MAX_SEARCHES:
             searches[address] = asyncio.get_running_loop().create_task(self._search(contact, address))

@@ -145,7 +145,11 @@ class LocalMember:
         return introductions.encode(own, receiver_id)
 
     def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:
-        """See `Recognition.meet`. Calls `on_turned_away` if this member must stop."""
+        """Checks a peer's introduction and acts on it; returns why the two must not talk, or None.
+
+        `is_listed`: the peer has answered at an address in the member list, that of `listed_id` if given.
+        Calls `on_turned_away` if this member must stop. See `Recognition.meet`.
+        """
         if self.recognition is None:
             return compare(Introduction(self.cluster_id, self.member_id, self.name), peer)
         verdict = self.recognition.meet(peer, is_listed=is_listed, listed_id=listed_id)
@@ -159,7 +163,10 @@ class LocalMember:
         return DirectoryIdentity() if self.recognition is None else self.recognition.directory
 
     def hello(self, receiver_id: int, call_key: bytes = b"") -> peer_pb2.Hello:
-        """Returns the Hello that opens a call to `receiver_id`, or answers a call from it."""
+        """Returns the Hello that opens a call to `receiver_id`, or answers a call from it.
+
+        `call_key` is the secret with which the receiver has this member confirm the call; empty in an answer.
+        """
         return peer_pb2.Hello(
             cluster_id=self.cluster_id,
             member_id=self.member_id,

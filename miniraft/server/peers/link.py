@@ -361,7 +361,10 @@ class PeerLink:
         return self._local.meet(peer, is_listed=url in self._listed_urls, listed_id=self.peer.id)
 
     async def _run_stream(self, stream: Call, route: Route, bulk_key: bytes | None) -> None:
-        """Uses the stream until it ends. `bulk_key` opens a bulk stream; None: the peer accepts none."""
+        """Sends messages on the control stream until it ends.
+
+        `bulk_key` is the secret with which to open a bulk stream too; None: the peer accepts none.
+        """
         self._finder.stop()
         stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
         self._stream, self.refusal = stream, None
@@ -437,7 +440,11 @@ class PeerLink:
                 await asyncio.sleep(_MIN_PAUSE_SECONDS)
 
     async def _run_bulk_stream(self, route: Route, call_key: bytes, *, is_reopened: bool) -> None:
-        """Returns when the stream has ended. Raises CallError, OSError or ValueError if it does not open."""
+        """Opens the bulk stream, and returns when it has ended.
+
+        `call_key` is the control stream's secret. `is_reopened`: an earlier one broke, which is logged.
+        Raises CallError, OSError or ValueError if it does not open.
+        """
         async with asyncio.timeout(self._connect_timeout_seconds):
             connection = await dial(route.url, self._tls, route.connection.remote.host)
         with contextlib.closing(connection):

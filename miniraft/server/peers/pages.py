@@ -26,7 +26,10 @@ _NO_PAGE = b"This port is for the other members of the cluster: clients use --ad
 
 
 def open_page(exchange: Exchange, describe: Callable[[], peer_pb2.DescribeReply], tls: TlsOptions) -> None:
-    """Answers a request that is not gRPC."""
+    """Serves /members or /version on the peer port; other paths get 404.
+
+    `describe` returns this member's description, from which both are made.
+    """
     if exchange.head.path not in ("/members", "/version"):
         exchange.respond(404, (_TEXT,), _NO_PAGE)
     elif exchange.head.method != b"GET":
@@ -42,10 +45,10 @@ class _Request:
         self._task = task
 
     def body_received(self, data: bytes, *, ended: bool) -> None:
-        """See Receiver."""
+        """Ignores the body, without letting the caller send more."""
 
     def capacity_available(self) -> None:
-        """See Receiver."""
+        """Does nothing: the response is written all at once."""
 
     def client_gone(self) -> None:
         self._task.cancel()

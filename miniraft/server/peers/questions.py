@@ -37,7 +37,10 @@ async def ask(
 async def describe_peer(
     url: str, tls: TlsOptions, timeout_ms: int, request: bytes = b""
 ) -> peer_pb2.DescribeReply:
-    """Calls Describe on the member at `url`. Raises PeerUnreachableError."""
+    """Asks the member at `url` for its ids, state and member list. Raises PeerUnreachableError.
+
+    `request` is a serialized DescribeRequest, with which the caller may name itself.
+    """
     connection: ClientConnection | None = None
     try:
         await prepare(url)

@@ -93,6 +93,7 @@ class PeerServer(Application):
         `partition_key`: the token that a call of Cut must have; empty: all are refused.
 
         `on_early_call` gets the name and peer URLs that a member claims when it calls before this one runs.
+        `describe` returns this member's answer to Describe.
         """
         self._on_early_call = on_early_call
         self.transport: PeerTransport | None = None
@@ -158,7 +159,10 @@ class PeerServer(Application):
 
     # Identification -------------------------------------------------------------------------
     async def _admit(self, call: ServedCall, kind: type[_Opening]) -> tuple[PeerTransport, _Opening]:
-        """Reads the first message of a call and checks the caller. Raises Refused, and EtcdError."""
+        """Checks the caller by a call's first message; returns the transport and that message.
+
+        Raises Refused, and EtcdError.
+        """
         opening = await _read_opening(call, kind)
         hello = cast("peer_pb2.Hello", getattr(opening, "hello", opening))
         if self.transport is None and self._on_early_call is not None:

@@ -63,10 +63,10 @@ class PeerEvents:
         """
 
     def on_removed(self, member_id: int, text: str) -> None:
-        """Called when a peer reports that this member was removed from the cluster."""
+        """Called when the peer `member_id` reports that this member was removed; `text` is the message."""
 
     def on_turned_away(self, text: str) -> None:
-        """Called when a peer's introduction shows that this member must stop because of its directory."""
+        """Called when this member must stop because of its data directory; `text` says why."""
 
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
         """Called when the data of a snapshot is complete and synced in the file `path`."""
@@ -75,11 +75,14 @@ class PeerEvents:
         """Called when a snapshot transfer has ended."""
 
     def answer_peer(self, question: str, encoded: bytes) -> Awaitable[bytes]:
-        """Returns the answer to a request of a peer; `question` is one of those in `member/host.py`."""
+        """Returns the serialized answer to a peer's unary call with the serialized request `encoded`.
+
+        `question` is the method's name, one of those in `member/host.py`.
+        """
         raise NotImplementedError
 
     def cut(self, _member_ids: Sequence[int]) -> None:
-        """Called for a request to cut links: see `Service.cut`. Raises EtcdError."""
+        """Called for a request to cut the links to these peers, and restore all others. Raises EtcdError."""
         raise EtcdError(Code.UNAVAILABLE, "this member is still loading its data; try again")
 
 
@@ -221,12 +224,15 @@ class PeerTransport:
             self.events.on_messages(messages)
 
     def receiving_from(self) -> set[int]:
-        """See `PeerServer.receiving_from`."""
+        """Returns the peers from which more of an incomplete batch has arrived since the last call."""
         return self._server.receiving_from()
 
     # Questions ------------------------------------------------------------------------------
     async def ask(self, member_id: int, question: str, encoded: bytes, timeout_ms: int) -> bytes:
-        """Sends a request of `member/host.py`; returns the member's answer. Raises PeerUnreachableError."""
+        """Makes the unary call named `question` to a member; returns its serialized answer.
+
+        `encoded` is the serialized request; `member/host.py` has the names. Raises PeerUnreachableError.
+        """
         if member_id in self._cut_off:
             raise PeerUnreachableError(f"{describe_member(member_id, '')}: {Refused.cut().message}")
         if member_id not in self.local.peers or member_id not in self._links:

@@ -49,7 +49,7 @@ def with_system_cause(message: str, error: BaseException | None) -> str:
 
 
 def tls_cause(error: Exception) -> str:
-    """Returns the `cause` with which to log this error."""
+    """Returns the `cause` id with which to log a failed TLS handshake, such as "unknown-ca"."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return _BY_VERIFY_CODE.get(getattr(error, "verify_code", 0), UNEXPLAINED_HANDSHAKE)
     reason = str(getattr(error, "reason", ""))

@@ -62,7 +62,10 @@ class LogEvent(NamedTuple):
 
 # Logging ------------------------------------------------------------------------------------
 def event(level: str, message: str, *, brief: str = "", **fields: Any) -> None:
-    """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must."""
+    """Logs one event. `level` is one of LEVELS; `fatal` does not end the process, the caller must.
+
+    `brief` is a sentence that the console shows instead of the message and its fields.
+    """
     if _logger.isEnabledFor(LEVELS[level]):
         _logger.log(
             LEVELS[level], _with_advice_in_fields(LogEvent(level, message, fields, brief)), stacklevel=2
@@ -120,6 +123,7 @@ def configure(
     default or stderr, stdout, systemd/journal (the same as stderr, which the journal captures), or the path
     of a file to append to. Raises ValueError for an unknown format or level, and OSError if a file cannot
     be opened; the configuration is unchanged then.
+    `member_name` is added, as `local-member`, to the JSON lines that have a cause.
     """
     if format not in ("auto", "console", "json"):
         raise ValueError(f"unknown log format {format!r}; write one of auto, console, json")
@@ -183,7 +187,7 @@ class JsonLines(logging.Formatter):
         self._member_name = member_name
 
     def format(self, record: logging.LogRecord) -> str:
-        """See logging.Formatter."""
+        """Returns the record as one line of JSON, with the fields of etcd's logger."""
         level, message, fields, _ = _event_of(record)
         directory, _, file = record.pathname.rpartition(os.sep)
         line: dict[str, Any] = {"level": level, "ts": f"{_time(record):%Y-%m-%dT%H:%M:%S.%fZ}"}
@@ -205,7 +209,7 @@ class ConsoleLines(logging.Formatter):
         self._coloured = coloured
 
     def format(self, record: logging.LogRecord) -> str:
-        """See logging.Formatter."""
+        """Returns the record as one line of text for people."""
         return console_line(_time(record), _event_of(record), coloured=self._coloured)
 
 

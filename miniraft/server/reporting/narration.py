@@ -48,7 +48,7 @@ class Reporter:
         self._uncompressed_watch = UncompressedWatch(service.member.limits.effective_uncompressed_quota_bytes)
 
     def observations(self, observations: Sequence[Observation]) -> None:
-        """Logs what Raft has done."""
+        """Logs Raft's events, such as votes and changes of leader; repetitive ones at level debug."""
         service = self._service
         now_ms, own_name = service.host.now_ms(), service.name_of(service.member.member_id)
         is_sole_voter = any(isinstance(seen, VoteReceived) and seen.quorum == 1 for seen in observations)
@@ -67,7 +67,7 @@ class Reporter:
             before = observation
 
     def note(self, note: Note) -> None:
-        """Logs and counts a change of the cluster."""
+        """Logs a membership change, alarm, compaction or new cluster version, and updates its metrics."""
         service = self._service
         if isinstance(note, CompactionFinished):
             self._metrics.compacted_at_unix_seconds = int(service.host.unix_seconds())
@@ -110,7 +110,10 @@ class Reporter:
 
 
 def _is_detail(seen: Observation, before: Observation | None, own_id: int) -> bool:
-    """Whether to log an observation only at level debug, because another line has the same information."""
+    """Whether to log an observation only at level debug, because another line has the same information.
+
+    `before` is the previous observation of the same batch, if any.
+    """
     if isinstance(seen, VoteReceived):
         return seen.voter == own_id
     if isinstance(seen, VoteCast):
@@ -142,7 +145,11 @@ def disk_failure(what: str, error: Exception) -> str:
 def describe_note(
     note: Note, name_of: Callable[[int], str], revision: int, *, is_uncompressed_full: bool = False
 ) -> LogEvent:
-    """Returns the log event for a note. `revision` is the current one, suggested for a compaction."""
+    """Returns the log event for a membership change, alarm, compaction or new cluster version.
+
+    `revision` is the current one, suggested for a compaction. `is_uncompressed_full`: blame a NOSPACE alarm
+    on the quota on the uncompressed size.
+    """
     if isinstance(note, MembersChanged):
         return _members_changed(note)
     if isinstance(note, AlarmChanged):
@@ -254,7 +261,7 @@ class _Steps:
         self._reached = 0
 
     def _new_percent(self, size_bytes: int) -> int:
-        """Returns the size's share of the quota if it has reached a new step, otherwise 0."""
+        """Returns the size in percent of the quota if it has reached a new threshold, otherwise 0."""
         if self._quota_bytes <= 0:
             return 0
         share = 100 * size_bytes // self._quota_bytes
@@ -271,7 +278,10 @@ class QuotaWatch(_Steps):
     """Warns when the keyspace's file approaches its quota."""
 
     def check(self, size_bytes: int, in_use_bytes: int, revision: int) -> LogEvent | None:
-        """Returns a warning if the size has reached a new step."""
+        """Returns a warning if the file has newly reached 80 % or 90 % of its quota, else None.
+
+        The warning suggests a compaction at `revision`.
+        """
         if not (share := self._new_percent(size_bytes)):
             return None
         return LogEvent(
@@ -296,7 +306,10 @@ class UncompressedWatch(_Steps):
     """Warns when the keyspace approaches the quota on its uncompressed size."""
 
     def check(self, size_bytes: int, revision: int) -> LogEvent | None:
-        """Returns a warning if the size has reached a new step."""
+        """Returns a warning if the size has newly reached 80 % or 90 % of its quota, else None.
+
+        The warning suggests a compaction at `revision`.
+        """
         if not (share := self._new_percent(size_bytes)):
             return None
         return LogEvent(

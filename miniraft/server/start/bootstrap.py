@@ -172,7 +172,7 @@ async def _join(directory: DataDirectory, store: LmdbStore, place: Join) -> Boot
 
 # The disk -----------------------------------------------------------------------------------
 def store_identity(directory: DataDirectory, identity: DirectoryIdentity) -> bool:
-    """See `Recognition.store_identity`."""
+    """Saves the data directory's identity; returns False, after a warning, if that fails."""
     try:
         directory.set_identity(identity)
     except OSError as error:

@@ -98,7 +98,11 @@ class ClientListeners:
     async def start(
         self, service: Service, metrics: Metrics, on_blocking_request: Callable[[float, str], None]
     ) -> None:
-        """Starts to serve viewers; other clients wait for `release`. `on_blocking_request`: see Listener."""
+        """Starts to serve viewers; other clients wait for `release`.
+
+        `on_blocking_request` gets the seconds for which a request blocked the event loop, and its
+        description.
+        """
         has_http = bool(self._http.urls)
         serves = {self._grpc: {"serve_http": not has_http}}
         if has_http:

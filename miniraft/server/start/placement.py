@@ -89,7 +89,10 @@ class Placement(ABC):
         """
 
     async def set_aside(self, *, has_data: bool) -> None:
-        """Empties the data directory after a DisownedError, once it is closed. Raises OSError."""
+        """Empties the data directory after a DisownedError, once it is closed. Raises OSError.
+
+        The old contents are kept under another name if `has_data`, and otherwise deleted.
+        """
         raise NotImplementedError
 
     def other_urls(self, members: Sequence[MemberInfo]) -> dict[int, tuple[str, ...]]:  # noqa: ARG002

@@ -47,7 +47,8 @@ async def open_ports(
 ) -> Ports:
     """Binds the client ports and starts the peer API. Raises ListenError, OSError.
 
-    `resources` closes them later. For `describe` and `on_early_call`, see `PeerServer`.
+    `resources` closes them later. `describe` returns this member's answer to Describe. `on_early_call` gets
+    the name and peer URLs of a peer that calls before this member runs.
     """
     config = _with_certificates(flags, data_directory)
     tls = assembly.peer_tls(config)

@@ -46,7 +46,7 @@ def is_ready(node: Node, config: ServerConfig) -> bool:
 
 
 async def wait_until_ready(node: Node, config: ServerConfig, *, has_known_address: bool = True) -> bool:
-    """Returns True once the member is ready, False if it stopped before that.
+    """Waits until the member may serve clients, and logs why it waits; returns False if it stops first.
 
     `has_known_address`: False if the peer port was chosen just now, so that no cluster can expect it there.
     """

@@ -135,7 +135,10 @@ class _CopyRequest(PeerEvents):
     async def run(
         self, transport: PeerTransport, others: Sequence[MemberInfo]
     ) -> tuple[SnapshotMetadata, Path]:
-        """Asks the other members in turn until one has sent a copy; returns it. Raises BootstrapError."""
+        """Asks the other members in turn until one has sent a copy; returns its log position and file.
+
+        Raises BootstrapError.
+        """
         question = peer_pb2.KeyspaceQuestion(member_id=transport.local.member_id).SerializeToString()
         log_at = time.monotonic() + _LOG_INTERVAL_SECONDS
         while True:

@@ -106,7 +106,11 @@ class SelfHeal(Placement, Surroundings):
         self._healer.note_caller(name, peer_urls)
 
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
-        """See `Placement`. If FORCE_FILE exists, deletes it and sets --force-new-cluster for this run."""
+        """Begins a run once the ports are open; returns its configuration.
+
+        For a StatefulSet, fills in --initial-cluster. If FORCE_FILE exists, deletes it and sets
+        --force-new-cluster for this run.
+        """
         self._config, self._tls = config, tls
         if self._guard is not None and self._guarding is None:
             self._guarding = asyncio.ensure_future(self._guard.watch())
@@ -167,7 +171,10 @@ class SelfHeal(Placement, Surroundings):
         await self._free_disk_space(_DISK_TO_START_BYTES)
 
     def other_urls(self, members: Sequence[MemberInfo]) -> dict[int, tuple[str, ...]]:
-        """See `Placement`. Pods get new URLs by an in-place migration, or with another headless Service."""
+        """Returns the current peer URLs, by member id, of the pods that the member list has elsewhere.
+
+        Pods get new URLs by an in-place migration, or with another headless Service.
+        """
         desired = self._pods(MAX_REPLICAS if self._config.statefulset else 0)
         return {
             member.id: desired.members[member.name]

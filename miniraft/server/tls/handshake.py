@@ -154,7 +154,7 @@ class ServerContext(EtcdContext):
         self.handshake_seconds = (3 * (self.handshake_seconds or seconds) + seconds) / 4
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any) -> Any:
-        """See ssl.SSLContext."""
+        """Creates a TLS connection that remembers `outgoing`, to read the alert of a failed handshake."""
         connection = super().wrap_bio(incoming, outgoing, *args, **named)
         connection.outgoing = outgoing
         return connection
