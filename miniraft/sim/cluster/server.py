@@ -246,7 +246,7 @@ class SimServer:
                 yield copy
 
     def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
-        """Checks this data directory against a peer's record of it, to detect a stale one.
+        """Marks this directory as stale if a peer knows of more than its log, which ends at `last_index`.
 
         This precedes replacing the keyspace, after which a stale log would no longer look short.
         `server/start/replacement.py` does the same.

@@ -235,7 +235,7 @@ class _Replay:
 
     @property
     def start_index(self) -> int:
-        """The index at which the log starts."""
+        """The index of the first recovered entry; without entries, that of the next one."""
         return self.next_index - len(self.entries)
 
     def apply(self, kind: int, payload: bytes) -> None:

@@ -81,7 +81,8 @@ def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> 
 def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
     """Returns a line of evidence for each limit that 1% of the timings, and at least `least`, exceed.
 
-    miniraft's database commits are left out, because its writes do not wait for them.
+    The timings are those since the member's start. miniraft's database commits are left out, because its
+    writes do not wait for them.
     """
     return tuple(
         limit.evidence(member, timings, "since its start")
