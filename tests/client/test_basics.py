@@ -298,7 +298,8 @@ def test_a_forked_child_does_not_close_its_parents_connections(server):
         received = []
         thread = Thread(target=lambda: received.append(run(stream.receive(2))))
         thread.start()
-        until(lambda: stream._link._is_waiting)
+        while not stream._link._is_waiting:
+            time.sleep(0.001)
         if os.fork() == 0:
             run(transport.close())
             os._exit(0)

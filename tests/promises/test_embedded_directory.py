@@ -41,7 +41,7 @@ with EmbeddedEtcd(sys.argv[2]) as etcd:
 UNDO_TRIAL = """
 import sys
 sys.path.insert(0, sys.argv[1])
-from miniraft.embed.directory import Folder
+from miniraft.embed.folder import Folder
 
 folder = Folder(sys.argv[2])
 good = folder.read_settings()
