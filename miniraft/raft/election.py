@@ -278,7 +278,6 @@ def _count_vote(raft: Raft, voter: int, result: int) -> None:
         VoteReceived(
             term=candidacy.term,
             voter=voter,
-            granted=is_granted(result),
             pre_vote=pre_vote,
             result=result,
             granted_count=candidacy.full_votes(),
@@ -365,7 +364,6 @@ def _reply(raft: Raft, request: RequestVote, result: VoteResult) -> None:
         VoteCast(
             term=request.term,
             candidate=request.sender,
-            granted=reply.granted,
             pre_vote=request.pre_vote,
             result=result,
         )

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from miniraft.raft.observation import Observation
 
 _REASONS: dict[int, str] = {
-    VoteResult.GRANTED: "no reason given",
     VoteResult.ALREADY_VOTED: "it voted for another member in this term",
     VoteResult.LOG_BEHIND: "the candidate's log lacks entries that the voter has",
     VoteResult.LEADER_ALIVE: "it has heard from a leader recently",
@@ -69,6 +68,7 @@ class Narrator:
         self._has_known_leader = False
         self._logged_silence_ms = 0  # the silence in the last message about pre-votes with level info
         self._pre_vote_level = "info"
+        self._awaits_majority = False  # no majority has answered the current round of pre-votes
         self._formatters: dict[type, Callable[[Any, int], Line]] = {
             ElectionStarted: self._election_started,
             VoteCast: self._vote_cast,
@@ -95,6 +95,8 @@ class Narrator:
 
     def _election_started(self, seen: ElectionStarted, now_ms: int) -> Line:
         silence_ms = seen.ticks_without_leader * self._tick_ms
+        # Only an unanswered round shows a loss of quorum: a healthy cluster also retries, after a split vote.
+        lacks_quorum, self._awaits_majority = self._awaits_majority, seen.pre_vote
         is_first = self._election_since_ms is None
         if is_first:
             self._election_since_ms = now_ms
@@ -111,7 +113,7 @@ class Narrator:
         # Without a majority, a member requests pre-votes every second or two, possibly for hours. The
         # interval between these messages at level info doubles each time.
         self._pre_vote_level = "info" if silence_ms >= 2 * self._logged_silence_ms else "debug"
-        if not is_first:
+        if lacks_quorum:
             fields["cause"] = "no-quorum"
         if self._pre_vote_level == "info":
             self._logged_silence_ms = silence_ms
@@ -135,6 +137,8 @@ class Narrator:
         return Line("info", f"refused its {kind} to {candidate} for term {seen.term}: {reason}", fields)
 
     def _vote_received(self, seen: VoteReceived, _now_ms: int) -> Line:
+        if seen.granted_count + seen.rejected_count >= seen.quorum:
+            self._awaits_majority = False
         voter = self._name_of(seen.voter)
         kind = "pre-vote" if seen.pre_vote else "vote"
         fields: dict[str, Any] = {
@@ -189,6 +193,7 @@ class Narrator:
         return Line("info", message, fields)
 
     def _stepped_down(self, seen: SteppedDown, _now_ms: int) -> Line:
+        self._awaits_majority = False
         message = f"steps down as {seen.role} in term {seen.term}: {seen.reason}"
         if seen.role == "leader":
             return Line("warn", message, seen._asdict() | {"cause": "stepped-down"})

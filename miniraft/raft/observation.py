@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from miniraft.raft.message import is_granted
+
 
 class ElectionStarted(NamedTuple):
     """This member started an election, `ticks_without_leader` ticks after it last heard from a leader."""
@@ -23,9 +25,13 @@ class VoteCast(NamedTuple):
 
     term: int
     candidate: int
-    granted: bool
     pre_vote: bool
     result: int  # VoteResult
+
+    @property
+    def granted(self) -> bool:
+        """Whether the vote was granted, even if by a member that is recovering."""
+        return is_granted(self.result)
 
 
 class VoteReceived(NamedTuple):
@@ -33,12 +39,16 @@ class VoteReceived(NamedTuple):
 
     term: int
     voter: int
-    granted: bool
     pre_vote: bool
     result: int  # VoteResult
     granted_count: int  # without the votes of recovering members
     rejected_count: int
     quorum: int
+
+    @property
+    def granted(self) -> bool:
+        """Whether the vote was granted, even if by a member that is recovering."""
+        return is_granted(self.result)
 
 
 class LeaderElected(NamedTuple):

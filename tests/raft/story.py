@@ -344,12 +344,12 @@ def describe_observation(seen):  # noqa: C901 (one line for each kind)
             return f"candidate in term {term}, {ticks} ticks without a leader"
         case observation.ElectionStarted(term, False, _, _):
             return f"candidate in term {term}, asked by the leader"
-        case observation.VoteCast(term, candidate, granted, pre_vote, reason):
+        case observation.VoteCast(term, candidate, pre_vote, reason, granted=granted):
             kind = "pre-vote" if pre_vote else "vote"
             outcome = "grants" if granted else "refuses"
             because = "" if granted else f": {VoteResult(reason).name}"
             return f"{outcome} n{candidate} its {kind} for term {term}{because}"
-        case observation.VoteReceived(_, voter, granted, pre_vote, reason, yes, no, quorum):
+        case observation.VoteReceived(_, voter, pre_vote, reason, yes, no, quorum, granted=granted):
             kind = "pre-vote" if pre_vote else "vote"
             outcome = "" if granted else f" refused ({VoteResult(reason).name})"
             return f"{kind} of n{voter}{outcome}, {yes} of {quorum} needed" + (

@@ -213,6 +213,7 @@ def _describe(what: raft_event.Observation | MembersChanged, tick_ms: int) -> tu
         case raft_event.ElectionStarted():
             fields["silence_ms"] = _uint32(fields.pop("ticks_without_leader") * tick_ms)
         case raft_event.VoteCast() | raft_event.VoteReceived():
+            fields["granted"] = what.granted
             fields["refusal"] = int(fields.pop("result"))
         case raft_event.SteppedDown():
             fields["role"] = _ROLES[what.role]

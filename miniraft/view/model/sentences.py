@@ -62,10 +62,10 @@ class Sentences:
         match seen:
             case raft.ElectionStarted(term, pre_vote, silence_ms, reason):
                 return Step("stands", term, pre_vote, reason=reason, silence_ms=silence_ms)
-            case raft.VoteCast(term, candidate, granted, pre_vote):
-                return Step("cast", term, pre_vote, name_of(candidate), granted, refusal)
-            case raft.VoteReceived(term, voter, granted, pre_vote):
-                return Step("received", term, pre_vote, name_of(voter), granted, refusal, seen.quorum)
+            case raft.VoteCast(term, candidate, pre_vote):
+                return Step("cast", term, pre_vote, name_of(candidate), seen.granted, refusal)
+            case raft.VoteReceived(term, voter, pre_vote):
+                return Step("received", term, pre_vote, name_of(voter), seen.granted, refusal, seen.quorum)
             case raft.LeaderElected(term):
                 return Step("elected", term)
             case raft.LeaderChanged(term, 0, previous):
@@ -85,16 +85,9 @@ def _observation(event: pb.Event) -> raft.Observation | None:
     term, it = event.term, getattr(event, what or "term")
     makers: dict[str | None, Callable[[], raft.Observation]] = {
         "election_started": lambda: raft.ElectionStarted(term, it.pre_vote, it.silence_ms, it.reason),
-        "vote_cast": lambda: raft.VoteCast(term, it.candidate, it.granted, it.pre_vote, it.refusal),
+        "vote_cast": lambda: raft.VoteCast(term, it.candidate, it.pre_vote, it.refusal),
         "vote_received": lambda: raft.VoteReceived(
-            term,
-            it.voter,
-            it.granted,
-            it.pre_vote,
-            it.refusal,
-            it.granted_count,
-            it.rejected_count,
-            it.quorum,
+            term, it.voter, it.pre_vote, it.refusal, it.granted_count, it.rejected_count, it.quorum
         ),
         "leader_elected": lambda: raft.LeaderElected(term),
         "leader_changed": lambda: raft.LeaderChanged(term, it.leader, it.previous_leader),

@@ -13,6 +13,7 @@ from miniraft.member.monitoring import report
 from miniraft.member.monitoring.recent_events import MAX_EVENTS, History
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb import rpc_pb2 as rpc
+from miniraft.raft.message import VoteResult
 from miniraft.raft.observation import Observation
 from miniraft.sim.cluster.network import Network
 from miniraft.sim.cluster.server import Servers
@@ -176,7 +177,7 @@ def test_a_membership_change_is_an_event_and_an_entry(cluster):
 
 
 def test_every_observation_has_a_message(cluster):
-    values = {"role": "leader", "reason": "why"}
+    values = {"role": "leader", "reason": "why", "result": VoteResult.GRANTED_WHILE_RECOVERING}
     service = cluster.leader.process.api.service
     history = History(lambda: 0)
     for kind in Observation.__args__:

@@ -45,17 +45,17 @@ def reporter():
 
 
 def pre_vote(ticks):
-    return [ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2)]
+    return [ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, 0, 1, 0, 2)]
 
 
 def test_an_election_takes_five_lines_without_fields(lines):
     started, own = pre_vote(12)
     reporter().observations(
         [
-            *(started, LeaderChanged(2, 0, 3), own, VoteCast(3, 2, True, True, 0)),
-            VoteReceived(3, 2, True, True, 0, 2, 0, 2),
-            *(ElectionStarted(3, False, 12, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)),
-            *(VoteReceived(3, 2, True, False, 0, 2, 0, 2), LeaderElected(3)),
+            *(started, LeaderChanged(2, 0, 3), own, VoteCast(3, 2, True, 0)),
+            VoteReceived(3, 2, True, 0, 2, 0, 2),
+            *(ElectionStarted(3, False, 12, "timeout"), VoteReceived(3, 1, False, 0, 1, 0, 2)),
+            *(VoteReceived(3, 2, False, 0, 2, 0, 2), LeaderElected(3)),
         ]
     )
     assert [line.partition(",")[0] for line in lines()] == [
@@ -71,7 +71,7 @@ def test_an_election_takes_five_lines_without_fields(lines):
 def test_an_hour_of_refused_pre_votes_takes_two_dozen_lines(lines):
     narrator = reporter()
     for ticks in range(15, 36_000, 15):
-        narrator.observations([*pre_vote(ticks), VoteReceived(3, 2, False, True, 3, 1, 1, 2)])
+        narrator.observations([*pre_vote(ticks), VoteReceived(3, 2, True, 3, 1, 1, 2)])
     assert len(lines()) == 24
 
 

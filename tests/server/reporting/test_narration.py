@@ -5,7 +5,7 @@ import errno
 import pytest
 
 from miniraft.raft import observation
-from miniraft.raft.message import VoteResult
+from miniraft.raft.message import VoteResult, is_granted
 from miniraft.raft.narration import Narrator
 from miniraft.raft.observation import (
     ElectionStarted,
@@ -37,11 +37,11 @@ def test_an_election_won():
     assert messages(
         LeaderChanged(2, 0, 3),
         ElectionStarted(3, True, 12, "timeout"),
-        VoteReceived(3, 1, True, True, 0, 1, 0, 2),
-        VoteReceived(3, 2, True, True, 0, 2, 0, 2),
+        VoteReceived(3, 1, True, 0, 1, 0, 2),
+        VoteReceived(3, 2, True, 0, 2, 0, 2),
         ElectionStarted(3, False, 12, "timeout"),
-        VoteReceived(3, 3, False, False, VoteResult.LEADER_ALIVE, 1, 1, 2),
-        VoteReceived(3, 2, True, False, 0, 2, 1, 2),
+        VoteReceived(3, 3, False, VoteResult.LEADER_ALIVE, 1, 1, 2),
+        VoteReceived(3, 2, False, 0, 2, 1, 2),
         LeaderElected(3),
     ) == [
         "lost its leader m3, and term 2 has no leader yet",
@@ -92,7 +92,7 @@ def test_failed_attempts_are_logged_with_exponential_backoff():
 
     attempts = range(15, 600, 15)
     seen = [
-        are_logged(ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, True, 0, 1, 0, 2))
+        are_logged(ElectionStarted(3, True, ticks, "timeout"), VoteReceived(3, 1, True, 0, 1, 0, 2))
         for ticks in attempts
     ]
     assert [ticks for ticks, both in zip(attempts, seen, strict=True) if all(both)] == [
@@ -104,9 +104,7 @@ def test_failed_attempts_are_logged_with_exponential_backoff():
         480,
     ]
     assert seen.count([False, False]) == len(seen) - 6
-    assert are_logged(
-        ElectionStarted(3, False, 600, "timeout"), VoteReceived(3, 1, True, False, 0, 1, 0, 2)
-    ) == [
+    assert are_logged(ElectionStarted(3, False, 600, "timeout"), VoteReceived(3, 1, False, 0, 1, 0, 2)) == [
         True,
         True,
     ]
@@ -115,9 +113,9 @@ def test_failed_attempts_are_logged_with_exponential_backoff():
 
 def test_a_voter_logs_its_votes_and_reasons_for_refusal():
     assert messages(
-        VoteCast(3, 2, True, False, 0),
-        VoteCast(3, 3, False, False, VoteResult.ALREADY_VOTED),
-        VoteCast(4, 3, False, True, VoteResult.LOG_BEHIND),
+        VoteCast(3, 2, False, 0),
+        VoteCast(3, 3, False, VoteResult.ALREADY_VOTED),
+        VoteCast(4, 3, True, VoteResult.LOG_BEHIND),
         LeaderChanged(3, 2, 0),
     ) == [
         "gave its vote to m2 for term 3",
@@ -148,7 +146,7 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
 
 
 def test_fields_contain_the_vote_counts():
-    event = new_narrator().describe(VoteReceived(3, 2, False, False, VoteResult.LOG_BEHIND, 1, 1, 2), 0)
+    event = new_narrator().describe(VoteReceived(3, 2, False, VoteResult.LOG_BEHIND, 1, 1, 2), 0)
     assert event.fields["voter"] == "m2"
     assert (event.fields["granted_count"], event.fields["rejected_count"], event.fields["quorum"]) == (
         1,
@@ -172,7 +170,7 @@ def test_every_observation_has_a_message(kind):
 
 
 def test_an_unknown_reason_is_logged_as_a_number():
-    assert messages(VoteCast(3, 2, False, False, 99)) == ["refused its vote to m2 for term 3: reason 99"]
+    assert messages(VoteCast(3, 2, False, 99)) == ["refused its vote to m2 for term 3: reason 99"]
 
 
 def test_a_full_disk_is_reported_as_full():
@@ -185,9 +183,59 @@ def test_a_full_disk_is_reported_as_full():
 def test_the_vote_of_a_recovering_member_is_logged_as_given():
     result = VoteResult.GRANTED_WHILE_RECOVERING
     caveat = "it is catching up, so its vote counts only if all voters agree"
-    assert messages(
-        VoteCast(3, 2, True, False, result), VoteReceived(4, 3, True, False, result, 1, 0, 2)
-    ) == [
+    assert messages(VoteCast(3, 2, False, result), VoteReceived(4, 3, False, result, 1, 0, 2)) == [
         f"gave its vote to m2 for term 3: {caveat}",
         f"received the vote of m3 (1 of 2 needed): {caveat}",
     ]
+
+
+def causes(*observations):
+    narrator = new_narrator()
+    lines = [narrator.describe(seen, 0) for seen in observations]
+    return [line.fields["cause"] for line in lines if "cause" in line.fields]
+
+
+def replies(*results, pre_vote=True):
+    """The replies to a member of five, starting with its own vote."""
+    granted = rejected = 0
+    for voter, result in enumerate(results, 1):
+        granted += result == VoteResult.GRANTED
+        rejected += not is_granted(result)
+        yield VoteReceived(3, voter, pre_vote, result, granted, rejected, 3)
+
+
+YES = VoteResult.GRANTED
+PRE_VOTE, VOTE = ElectionStarted(3, True, 12, "timeout"), ElectionStarted(3, False, 12, "timeout")
+WON_PRE_VOTE = [*replies(YES, YES, YES), VOTE]
+
+
+@pytest.mark.parametrize(
+    "first_round",
+    [
+        [*WON_PRE_VOTE, *replies(YES, VoteResult.ALREADY_VOTED, YES, pre_vote=False)],
+        [*WON_PRE_VOTE, *replies(YES, VoteResult.ALREADY_VOTED, pre_vote=False)],
+        [*replies(YES, YES, VoteResult.LOG_BEHIND)],
+        [*replies(YES, VoteResult.LEADER_ALIVE, VoteResult.LEADER_ALIVE)],
+        [*replies(YES), SteppedDown(3, "pre-candidate", "higher term")],
+        [*replies(YES), SteppedDown(2, "pre-candidate", "leader found"), LeaderChanged(2, 2, 0)],
+    ],
+    ids=[
+        "split vote",
+        "retry before all reply",
+        "log behind",
+        "leader alive",
+        "another campaigns",
+        "follows",
+    ],
+)
+def test_another_round_is_no_loss_of_quorum(first_round):
+    assert causes(PRE_VOTE, *first_round, PRE_VOTE) == []
+
+
+@pytest.mark.parametrize(
+    "results",
+    [[YES], [YES, YES], [YES, VoteResult.LOG_BEHIND], [YES, YES, VoteResult.GRANTED_WHILE_RECOVERING]],
+)
+def test_pre_votes_that_no_majority_answers_are_a_loss_of_quorum(results):
+    assert causes(PRE_VOTE, *replies(*results), PRE_VOTE) == ["no-quorum"]
+    assert causes(PRE_VOTE, *replies(*results), PRE_VOTE, *WON_PRE_VOTE, PRE_VOTE) == ["no-quorum"]
