@@ -338,10 +338,10 @@ class RunningServer:
 
     async def _hand_over(self) -> None:
         service = self.node.service
-        if not service.successor():
+        if not (successor := service.successor()):
             return
         log.event("info", "transferring leadership before stopping")
-        handed_over = run(service.hand_over())
+        handed_over = run(service.transfer_leadership(successor))
         # Raft abandons a transfer after the same time.
         done, _ = await asyncio.wait([handed_over], timeout=self._config.election_timeout_ms / 1000)
         error = handed_over.exception() if done else "no new leader in time"

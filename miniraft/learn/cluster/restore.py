@@ -52,7 +52,7 @@ def restore(
         raise ClusterError(
             "all members are restored, but not all of them answer yet; check the cluster's terminal"
         )
-    log("restored: this is a new cluster with the snapshot's keys, and its terms start at 1 again")
+    log("restored: this is a new cluster with the snapshot's keys, and its terms start over")
 
 
 def _create_data(

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from miniraft.tools.doctor.facts import Answering, Facts, Failure
 
 _START = (
-    "Start the member again, on its data directory: for instance with 'systemctl restart etcd' or 'docker"
-    " start'. It catches up by itself. If it exits, its log says why: 'miniraft doctor --from-log FILE'."
+    "Start the member again, on its data directory: for instance with 'systemctl restart etcd', 'docker"
+    " start' or 'miniraft cluster restart'. It catches up by itself. If it exits, its log says why:"
+    " 'miniraft doctor --from-log FILE'."
 )
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
