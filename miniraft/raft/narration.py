@@ -66,7 +66,7 @@ class Narrator:
         self._disconnected_at_ms = 0  # when the leader's connection closed
         self._how_lost = _LAST_MESSAGE
         self._has_known_leader = False
-        self._logged_silence_ms = 0  # the silence in the last message about pre-votes with level info
+        self._logged_silence_ms = 0  # the silence in the last message about pre-votes above level debug
         self._pre_vote_level = "info"
         self._awaits_majority = False  # no majority has answered the current round of pre-votes
         self._formatters: dict[type, Callable[[Any, int], Line]] = {
@@ -96,7 +96,9 @@ class Narrator:
     def _election_started(self, seen: ElectionStarted, now_ms: int) -> Line:
         silence_ms = seen.ticks_without_leader * self._tick_ms
         # Only an unanswered round shows a loss of quorum: a healthy cluster also retries, after a split vote.
-        lacks_quorum, self._awaits_majority = self._awaits_majority, seen.pre_vote
+        # A member that has not known a leader yet logs elsewhere what its start waits for.
+        has_lost_quorum = self._awaits_majority and self._has_known_leader
+        self._awaits_majority = seen.pre_vote
         is_first = self._election_since_ms is None
         if is_first:
             self._election_since_ms = now_ms
@@ -111,10 +113,8 @@ class Narrator:
         if not seen.pre_vote:
             return Line("info", f"standing for election in term {seen.term}", fields)
         # Without a majority, a member requests pre-votes every second or two, possibly for hours. The
-        # interval between these messages at level info doubles each time.
+        # interval between these messages above level debug doubles each time.
         self._pre_vote_level = "info" if silence_ms >= 2 * self._logged_silence_ms else "debug"
-        if lacks_quorum:
-            fields["cause"] = "no-quorum"
         if self._pre_vote_level == "info":
             self._logged_silence_ms = silence_ms
         if seen.reason == "disconnected" and is_first:
@@ -125,6 +125,8 @@ class Narrator:
             message = f"starting an election for term {seen.term}"
         else:
             message = f"no message from a leader for {silence_ms} ms: requesting pre-votes"
+        if has_lost_quorum and self._pre_vote_level == "info":
+            return Line("warn", message, fields | {"cause": "no-quorum"})
         return Line(self._pre_vote_level, message, fields)
 
     def _vote_cast(self, seen: VoteCast, _now_ms: int) -> Line:
@@ -150,13 +152,13 @@ class Narrator:
             "quorum": seen.quorum,
         }
         count = f"{seen.granted_count} of {seen.quorum} needed"
+        level = self._pre_vote_level if seen.pre_vote else "info"
         if seen.voter == self._own_id:
-            level = self._pre_vote_level if seen.pre_vote else "info"
             return Line(level, f"gave its {kind} to itself ({count})", fields)
         if seen.granted:
-            return Line("info", f"received the {kind} of {voter} ({count}){_caveat(seen)}", fields)
+            return Line(level, f"received the {kind} of {voter} ({count}){_caveat(seen)}", fields)
         fields["reason"] = _refused_because(seen.result)
-        return Line("info", f"{voter} refused its {kind} ({count}): {fields['reason']}", fields)
+        return Line(level, f"{voter} refused its {kind} ({count}): {fields['reason']}", fields)
 
     def _leader_elected(self, seen: LeaderElected, now_ms: int) -> Line:
         began_ms = now_ms if self._election_since_ms is None else self._election_since_ms

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.pb.log_pb2 import ConfigChange
     from miniraft.raft.message import Message
-    from miniraft.raft.narration import Line
     from miniraft.raft.raft import Raft
     from miniraft.raft.state import HardState, SnapshotMetadata
     from miniraft.sim.cluster.network import Network
@@ -92,9 +91,6 @@ class Observer:
 
     def drained(self, server: SimServer, member: Member, effects: Effects) -> None:
         """Called when the member has handled a batch of events, before its `effects` are executed."""
-
-    def narrated(self, server: SimServer, line: Line) -> None:
-        """Called when the server has logged a Raft event."""
 
     def persisted(self, server: SimServer, sequence: int) -> None:
         """Called when the server believes that Persists up to `sequence` are durable."""

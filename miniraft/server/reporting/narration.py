@@ -43,7 +43,6 @@ class Reporter:
         self._service = service
         self._metrics = metrics
         self._cut_off: frozenset[int] = frozenset()
-        self._election_level = "info"
         self._quota_watch = QuotaWatch(service.member.limits.effective_quota_bytes)
         self._uncompressed_watch = UncompressedWatch(service.member.limits.effective_uncompressed_quota_bytes)
 
@@ -55,13 +54,7 @@ class Reporter:
         before = None
         for observation in observations:
             level, message, fields = self.narrator.describe(observation, now_ms)
-            if isinstance(observation, ElectionStarted):
-                if observation.pre_vote and is_sole_voter:
-                    level = "debug"  # it asks nobody, and the line of the real election follows at once
-                self._election_level = level
-            elif isinstance(observation, VoteReceived) and observation.pre_vote:
-                level = self._election_level  # rounds that repeat are logged less and less often
-            if _is_detail(observation, before, service.member.member_id):
+            if _is_detail(observation, before, service.member.member_id, is_sole_voter=is_sole_voter):
                 level = "debug"
             log.event(level, message, brief=message, logger="raft", member=own_name, **fields)
             before = observation
@@ -109,11 +102,13 @@ class Reporter:
             log.event(warning.level, warning.message, **warning.fields)
 
 
-def _is_detail(seen: Observation, before: Observation | None, own_id: int) -> bool:
+def _is_detail(seen: Observation, before: Observation | None, own_id: int, *, is_sole_voter: bool) -> bool:
     """Whether to log an observation only at level debug, because another line has the same information.
 
     `before` is the previous observation of the same batch, if any.
     """
+    if isinstance(seen, ElectionStarted):
+        return seen.pre_vote and is_sole_voter  # it asks nobody, and the real election follows at once
     if isinstance(seen, VoteReceived):
         return seen.voter == own_id
     if isinstance(seen, VoteCast):

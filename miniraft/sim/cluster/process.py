@@ -241,10 +241,7 @@ class Process(Host):
         if effects.observations or effects.notes:
             self.api.service.history.record(effects, self.member.raft.term)
         for observation in effects.observations:
-            line = self._narrator.describe(observation, self.now_ms())
-            server.trace(line.message)
-            for observer in self._world.observers:
-                observer.narrated(server, line)
+            server.trace(self._narrator.describe(observation, self.now_ms()).message)
         for observer in self._world.observers:
             observer.drained(server, self.member, effects)
         if server.is_damaged and effects.stop_reason:

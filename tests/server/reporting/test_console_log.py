@@ -75,6 +75,19 @@ def test_an_hour_of_refused_pre_votes_takes_two_dozen_lines(lines):
     assert len(lines()) == 24
 
 
+def test_an_hour_without_quorum_is_logged_as_a_dozen_warnings(lines, caplog):
+    narrator = reporter()
+    narrator.observations([LeaderChanged(2, 3, 0)])
+    caplog.clear()
+    caplog.set_level(logging.WARNING, "miniraft")
+    for ticks in range(15, 36_000, 15):
+        narrator.observations(pre_vote(ticks))
+    assert lines() == [
+        f"no message from a leader for {1500 * 2**power} ms: requesting pre-votes cause=no-quorum"
+        for power in range(1, 12)
+    ]
+
+
 def test_a_single_member_logs_one_election_and_no_transfer(tmp_path, lines):
     async def scenario():
         async with TestCluster(tmp_path, 1) as cluster:

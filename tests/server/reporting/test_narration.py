@@ -190,9 +190,17 @@ def test_the_vote_of_a_recovering_member_is_logged_as_given():
 
 
 def causes(*observations):
+    """Returns the causes that a follower warns of. The silence doubles, so that every round is logged."""
     narrator = new_narrator()
-    lines = [narrator.describe(seen, 0) for seen in observations]
-    return [line.fields["cause"] for line in lines if "cause" in line.fields]
+    narrator.describe(LeaderChanged(2, 3, 0), 0)
+    lines = []
+    for number, seen in enumerate(observations):
+        is_round = isinstance(seen, ElectionStarted)
+        lines.append(
+            narrator.describe(seen._replace(ticks_without_leader=2**number) if is_round else seen, 0)
+        )
+    assert all((line.level == "warn") == ("cause" in line.fields) for line in lines)
+    return [line.fields["cause"] for line in lines if line.level == "warn"]
 
 
 def replies(*results, pre_vote=True):
@@ -239,3 +247,9 @@ def test_another_round_is_no_loss_of_quorum(first_round):
 def test_pre_votes_that_no_majority_answers_are_a_loss_of_quorum(results):
     assert causes(PRE_VOTE, *replies(*results), PRE_VOTE) == ["no-quorum"]
     assert causes(PRE_VOTE, *replies(*results), PRE_VOTE, *WON_PRE_VOTE, PRE_VOTE) == ["no-quorum"]
+
+
+def test_a_member_that_has_had_no_leader_yet_has_lost_no_quorum():
+    narrator = new_narrator()
+    lines = [narrator.describe(ElectionStarted(2, True, ticks, "timeout"), 0) for ticks in (12, 30)]
+    assert [(line.level, line.fields.get("cause")) for line in lines] == [("info", None)] * 2
