@@ -405,3 +405,14 @@ def test_memory_is_bounded_for_a_long_line():
         assert tracemalloc.get_traced_memory()[1] < 10_000_000
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize(("peers", "rest"), [("abc", []), ("abcde", ["and 2 more like these"])])
+def test_evidence_that_is_not_quoted_is_counted(peers, rest):
+    down = [
+        line("prober detected unhealthy status", at=at, remote_peer_id=peer * 16)
+        for at in range(0, 25, 5)
+        for peer in peers
+    ]
+    (finding,) = findings([READY, *down])
+    assert finding["evidence"][3:] == rest

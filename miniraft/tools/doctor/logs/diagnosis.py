@@ -114,6 +114,8 @@ def _finding(group: list[_Seen], consequences: list[_Seen]) -> Finding[str]:
     first = group[0]
     message = first.message
     evidence = [f"{_place(seen)}: {_quote(seen)}" for seen in group[:_QUOTED_MEMBERS]]
+    if len(group) > _QUOTED_MEMBERS:
+        evidence.append(f"and {len(group) - _QUOTED_MEMBERS} more like these")
     evidence += [f"likely consequence, at {_place(seen)}: {seen.message.cause}" for seen in consequences]
     versions = {seen.sighting.version for seen in group if not seen.member.is_miniraft}
     for bug in message.bugs:
@@ -141,7 +143,7 @@ def _sentence(seen: _Seen) -> str:
     if seen.verdict is Verdict.OVER:
         since = "It has restarted and served since." if seen.is_past else "It has not been logged since."
         return f"Earlier in the log: {_clause(cause)} {since}"
-    return cause + (" It serves again, but has crashed repeatedly." if seen.is_past else "")
+    return cause + (" It has restarted and served since, but has crashed repeatedly." if seen.is_past else "")
 
 
 def _clause(sentence: str) -> str:
