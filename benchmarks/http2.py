@@ -17,7 +17,7 @@ from h2.connection import H2Connection
 from h2.events import StreamEnded
 from hpack import Decoder
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.grpc import GrpcServerCall
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.field_blocks import FieldTable
@@ -41,7 +41,7 @@ def _ours(answer: bytes) -> Exchange:
         def message_received(self, _message: bytes) -> None:
             self.respond(answer)
 
-    connection = Http2Server(Call, lambda _: None, Caller("", 0, False), Http2Settings(), 1 << 20)
+    connection = Http2Server(Call, lambda _: None, RemoteAddress("", 0, False), Http2Settings(), 1 << 20)
 
     def exchange(received: bytes) -> object:
         connection.receive(received)

@@ -20,7 +20,7 @@ from benchmarks.http2_client import framed, header_block
 from miniraft.api.application import ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, SETTINGS, frame_head
 from miniraft.http.http2.server import Http2Server
@@ -121,7 +121,7 @@ class Trio:
         self._connect()
 
     def _connect(self) -> None:
-        api, client = self.leader.api, Caller("127.0.0.1", 1, False)
+        api, client = self.leader.api, RemoteAddress("127.0.0.1", 1, False)
         self._http = Http2Server(api.open_stream, lambda _: None, client, Http2Settings(), 1 << 21)
         self._http.receive(PREFACE + frame_head(6, SETTINGS, 0, 0) + b"\0\4" + (2**30).to_bytes(4) + PLENTY)
         self._http.take_output()

@@ -29,7 +29,7 @@ MOVED: dict[str, tuple[str, ...]] = {
     "api.lease": ("api.services.lease",),
     "api.lock": ("api.services.lock",),
     "api.maintenance": ("api.services.maintenance",),
-    "api.memory": ("api.responses.memory",),
+    "api.memory": ("api.responses.memory", "OutOfSpaceError=api.responses.memory:ResponseMemoryExhausted"),
     "api.metrics.figures": ("api.metrics.counters",),
     "api.observer": ("api.services.observer",),
     "api.pages": ("api.web.pages",),

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from miniraft.api.metrics.counters import Metrics
     from miniraft.api.operation import Operation
     from miniraft.api.responses.memory import ResponseMemory
-    from miniraft.http.exchange import Caller, Exchange, Headers, RequestHead
+    from miniraft.http.exchange import Exchange, Headers, RemoteAddress, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.member.service import Service
 
@@ -60,7 +60,7 @@ class ApiOptions:
     host_whitelist: frozenset[str] = frozenset((ANY,))
     set_log_level: Callable[[str], None] | None = None  # what PUT /config/local/log calls; None: 404
     process_variables: Callable[[], Mapping[str, Any]] = field(default=dict)  # shown at /debug/vars
-    may_stay: Callable[[Caller], bool] | None = None  # see Context
+    may_stay: Callable[[RemoteAddress], bool] | None = None  # see Context
 
 
 class ClientApi:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
     from miniraft.api.metrics.traffic import Tally
     from miniraft.api.operation import Operation
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.member.host import Host
     from miniraft.member.service import Service
     from miniraft.pb.kv_pb2 import KeyValue
@@ -200,7 +200,7 @@ class Context:
         self.is_ready = True  # until then, only operations that are served `before_ready`
         self.is_stopping = False
         # Whether a connection may begin a call that keeps it open for as long as the client likes
-        self.may_stay: Callable[[Caller], bool] | None = None
+        self.may_stay: Callable[[RemoteAddress], bool] | None = None
         self.backups: dict[StreamCall, int] = {}  # being sent, with the time (ms) of their latest response
         self.viewers: dict[StreamCall, None] = {}  # the calls of Observer.Observe, oldest first
         self.watch_streams: dict[StreamCall, WatchStream] = {}

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.context import Context
     from miniraft.errors import EtcdError
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
 
 _MAX_UNREAD_RESPONSES = 16  # with as many unread responses, the operation has to wait
 
@@ -29,7 +29,7 @@ class _DirectCall(Call):
         path: str,
         metadata: Mapping[bytes, bytes],
         timeout: bytes | None,
-        caller: Caller | None,
+        caller: RemoteAddress | None,
     ) -> None:
         self.route = Route(context, context.endpoints[path], metadata, caller)
         self.timeout = timeout
@@ -50,7 +50,7 @@ class DirectUnaryCall(_DirectCall, UnaryCall):
         answered: Callable[[bytes, EtcdError | None], None],
         metadata: Mapping[bytes, bytes] | None = None,
         timeout: bytes | None = None,
-        caller: Caller | None = None,
+        caller: RemoteAddress | None = None,
     ) -> None:
         """Calls the operation at `path`; `answered(response, error)` is called once, unless it is cancelled.
 

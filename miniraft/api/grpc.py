@@ -12,7 +12,7 @@ from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.http.exchange import Caller, RequestHead
+    from miniraft.http.exchange import RemoteAddress, RequestHead
     from miniraft.http.http2 import Http2Connection
 
 
@@ -23,7 +23,7 @@ class _GrpcCall(GrpcServerCall, Call):
         return self.connection.caller.certificate
 
     @property
-    def client(self) -> Caller:
+    def client(self) -> RemoteAddress:
         return self.connection.caller
 
     def cut_off(self, reason: EtcdError) -> None:

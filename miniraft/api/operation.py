@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.commands import CommandKind
     from miniraft.storage.steps import Steps
 
@@ -143,7 +143,7 @@ def replicated(
     json: str | tuple[str, ...] = (),
     check: Callable[[Request], None] | None = None,
     cost: Callable[[Request], int] | None = None,
-    authorize: Callable[[Authorization, Caller, Request], None] | None = root_only,
+    authorize: Callable[[Authorization, AuthenticatedUser, Request], None] | None = root_only,
     is_refused_when_corrupt: bool = False,
     answer: Callable[[bytes, Result], bytes] | None = None,
     serve: Serve[Request] | None = None,

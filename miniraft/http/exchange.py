@@ -20,7 +20,7 @@ def percent_decode(value: bytes) -> bytes:
     return unquote_to_bytes(value)
 
 
-class Caller(NamedTuple):
+class RemoteAddress(NamedTuple):
     """The remote end of a connection."""
 
     host: str  # an IP address; empty on a Unix socket
@@ -94,7 +94,7 @@ class Exchange(ABC):
 
     __slots__ = ("caller", "head", "receiver", "timeout")
 
-    caller: Caller
+    caller: RemoteAddress
     head: RequestHead
     timeout: bytes | None  # the value of grpc-timeout
     receiver: Receiver  # set by the application before it returns from the request callback

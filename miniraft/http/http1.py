@@ -17,7 +17,7 @@ from miniraft.http.http1_response import CLIENT_CLOSED_REQUEST, Http1Exchange, r
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.http.http1_request import Http1Head
 
 
@@ -82,7 +82,7 @@ class Http1Connection(ServerConnection):
 
     def __init__(
         self,
-        caller: Caller,
+        caller: RemoteAddress,
         open_exchange: Callable[[Exchange], None],
         on_output: Callable[[Http1Connection], None],
     ) -> None:

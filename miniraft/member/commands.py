@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.maintenance.alarms import Alarm
     from miniraft.pb import rpc_pb2 as rpc
     from miniraft.pb.log_pb2 import AssignToken, PublishMember, SetClusterVersion
@@ -64,7 +64,7 @@ class RequestKind:
     PUBLISH_MEMBER: CommandKind[PublishMember, None] = CommandKind(1301)
 
 
-def root_only(authorization: Authorization, caller: Caller, _request: Any) -> None:
+def root_only(authorization: Authorization, caller: AuthenticatedUser, _request: Any) -> None:
     """Allows only users with the role root. Raises what `Authorization.check_root` raises."""
     authorization.check_root(caller)
 
@@ -83,7 +83,7 @@ class Command:
     apply: Callable[[StateMachine, Any], Any]
     # Checked on every member when the entry is applied, because users and roles may have changed since it was
     # proposed. None: the check by the member that received the request is sufficient.
-    authorize: Callable[[Authorization, Caller, Any], None] | None
+    authorize: Callable[[Authorization, AuthenticatedUser, Any], None] | None
     cost: Callable[[Any], int] | None = None  # bytes counted against the quota; None: takes no space
     is_refused_when_corrupt: bool = False  # refused while a CORRUPT alarm is active
 

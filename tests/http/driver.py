@@ -4,7 +4,7 @@ import asyncio
 import threading
 from contextlib import contextmanager
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.server import Http2Server
@@ -91,7 +91,7 @@ def served(open_stream, settings=None, max_message_bytes=MAX_MESSAGE_BYTES):
             server = Http2Server(
                 open_stream,
                 on_output,
-                Caller("127.0.0.1", 0, False),
+                RemoteAddress("127.0.0.1", 0, False),
                 settings or Http2Settings(),
                 max_message_bytes,
             )
@@ -117,7 +117,7 @@ async def connect(port, settings=None, max_message_bytes=MAX_MESSAGE_BYTES):
     def make(on_output):
         return Http2Client(
             on_output,
-            Caller("127.0.0.1", port, False),
+            RemoteAddress("127.0.0.1", port, False),
             settings or Http2Settings(),
             max_message_bytes,
             f"127.0.0.1:{port}",

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniraft.errors import Code, EtcdError
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.grpc import (
     GrpcClientCall,
     GrpcServerCall,
@@ -341,7 +341,7 @@ class Ends:
     def __init__(self, stream=Echo, max_message_bytes=16 * LIMIT):
         self.server = Server(preface=b"", stream=stream, max_message_bytes=max_message_bytes)
         self.client = Http2Client(
-            lambda _: None, Caller("", 0, False), Http2Settings(), max_message_bytes, "there:2380"
+            lambda _: None, RemoteAddress("", 0, False), Http2Settings(), max_message_bytes, "there:2380"
         )
         self.exchange()
 
@@ -485,14 +485,14 @@ def test_a_server_that_drains():
     ],
 )
 def test_responses_that_are_not_grpc(fields, status):
-    client = Http2Client(lambda _: None, Caller("", 0, False), Http2Settings(), LIMIT, "there")
+    client = Http2Client(lambda _: None, RemoteAddress("", 0, False), Http2Settings(), LIMIT, "there")
     call = Call(client, "/t/unary")
     client.receive(frame(4) + headers(1, fields, END_HEADERS) + data(1, b"", END_STREAM))
     assert call.ended_with == status
 
 
 def test_8_1_an_early_response_cancels_the_request():
-    client = Http2Client(lambda _: None, Caller("", 0, False), Http2Settings(), LIMIT, "there")
+    client = Http2Client(lambda _: None, RemoteAddress("", 0, False), Http2Settings(), LIMIT, "there")
     call = Call(client, "/t/unary")
     client.receive(frame(4))
     client.take_output()

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import Http1Connection
 from tests.support.http_connections import CALLER, InMemoryClient
 
@@ -26,7 +26,7 @@ def ok(request):
 
 # Requests -----------------------------------------------------------------------------------------
 def test_the_parts_of_a_request():
-    client = connect(caller=Caller("10.1.2.3", 4, is_secure=True))
+    client = connect(caller=RemoteAddress("10.1.2.3", 4, is_secure=True))
     client.send(
         b"GET /v3%2Fa%c3%a9?b=%20c HTTP/1.1\r\nHost: etcd:2379\r\nAuthorization:  token \r\n"
         b"Grpc-Timeout: 5S\r\nx-empty:\r\n\r\n"

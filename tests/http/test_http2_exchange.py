@@ -3,7 +3,7 @@
 import hpack
 import pytest
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2 import Http2Exchange
 from miniraft.http.http2.frames import ErrorCode
 from tests.http.wire import (
@@ -65,7 +65,7 @@ def test_a_request_and_its_response(server):
     server.send(request(b"POST", flags=END_HEADERS), data(1, b"abc"), data(1, b"", END_STREAM))
     (exchange,) = server.opened
     assert (exchange.head.method, exchange.head.query, exchange.timeout) == (b"POST", "x=1", b"5S")
-    assert exchange.caller == Caller("", 0, False)
+    assert exchange.caller == RemoteAddress("", 0, False)
     assert exchange.receiver.events == [(b"abc", False), (b"", True)]
     exchange.respond(200, [(b"content-type", b"text/plain")], b"hello")
     response, body = server.take()

@@ -15,7 +15,7 @@ from wsproto.events import (
     TextMessage,
 )
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from tests.support.http_connections import CALLER, InMemoryClient
 
@@ -54,7 +54,7 @@ class Client:
 
 
 def test_a_websocket_is_served_like_a_post():
-    client = Client(caller=Caller("10.1.2.3", 4, is_secure=True))
+    client = Client(caller=RemoteAddress("10.1.2.3", 4, is_secure=True))
     (accepted,) = client.handshake_events
     assert isinstance(accepted, AcceptConnection)
     assert accepted.extensions == []

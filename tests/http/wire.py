@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 import hpack
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2 import Http2Settings, Http2Stream
 from miniraft.http.http2.server import Http2Server
 
@@ -107,7 +107,11 @@ class Server:
         self.calls = 0  # of on_output
         self.stream = stream
         self.connection = Http2Server(
-            self._open, self._has_output, Caller("", 0, False), settings or Http2Settings(), max_message_bytes
+            self._open,
+            self._has_output,
+            RemoteAddress("", 0, False),
+            settings or Http2Settings(),
+            max_message_bytes,
         )
         preface = PREFACE + frame(SETTINGS) if preface is None else preface
         self.preface = self.send(preface) if preface else []

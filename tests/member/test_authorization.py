@@ -9,7 +9,7 @@ from miniraft.api.operations import COMMANDS
 from miniraft.errors import EtcdError
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
-from miniraft.member.auth.users import ANONYMOUS, Caller
+from miniraft.member.auth.users import ANONYMOUS, AuthenticatedUser
 from miniraft.member.commands import RequestKind
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.proposals import encode_proposal
@@ -79,11 +79,11 @@ def apply(authorization, store):
 def callers(authorization):
     revision = authorization.users.revision
     return {
-        "ann": Caller("ann", revision),
-        "root": Caller("root", revision),
+        "ann": AuthenticatedUser("ann", revision),
+        "root": AuthenticatedUser("root", revision),
         "anonymous": ANONYMOUS,
-        "stale": Caller("ann", revision - 1),
-        "deleted": Caller("nobody", revision),
+        "stale": AuthenticatedUser("ann", revision - 1),
+        "deleted": AuthenticatedUser("nobody", revision),
     }
 
 
@@ -261,7 +261,7 @@ LETTERS = AssignToken(letters="letters")
 
 
 def token_of(apply, authorization, name="ann"):
-    caller = Caller(name, authorization.users.revision)
+    caller = AuthenticatedUser(name, authorization.users.revision)
     assert apply(RequestKind.AUTHENTICATE, header(caller), LETTERS) is None
     return apply.result
 

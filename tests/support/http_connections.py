@@ -3,9 +3,9 @@
 import asyncio
 import contextlib
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 
-CALLER = Caller("127.0.0.1", 50_000, is_secure=False)
+CALLER = RemoteAddress("127.0.0.1", 50_000, is_secure=False)
 
 
 class Request:
@@ -103,7 +103,9 @@ class Driver(asyncio.Protocol):
     def connection_made(self, transport):
         self.transport = transport
         peer = transport.get_extra_info("peername")
-        self.connection = self._make_connection(Caller(*peer[:2], is_secure=False), self._schedule_flush)
+        self.connection = self._make_connection(
+            RemoteAddress(*peer[:2], is_secure=False), self._schedule_flush
+        )
 
     def data_received(self, data):
         self.connection.receive(data)

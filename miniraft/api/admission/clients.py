@@ -10,7 +10,7 @@ from miniraft.api.admission.fair_queue import EARLY_TURNS, Flow
 
 if TYPE_CHECKING:
     from miniraft.api.admission.fair_queue import FairQueue
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
 
 _PAUSE_MS: Final = 100  # longer than a client needs to react to a response
 
@@ -20,7 +20,7 @@ class Client:
 
     __slots__ = ("__weakref__", "answered_ms", "caller", "flows", "upload_bytes", "waiting_bytes")
 
-    def __init__(self, caller: Caller) -> None:
+    def __init__(self, caller: RemoteAddress) -> None:
         self.caller = caller
         self.waiting_bytes = 0  # of its unanswered calls
         self.upload_bytes = 0  # received, but not yet part of a call

@@ -26,7 +26,7 @@ from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 if TYPE_CHECKING:
     from miniraft.api.admission.fair_queue import Ticket
     from miniraft.api.call import Call
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.member.service import Service
 
 _CLOSED: Final = -inf
@@ -79,7 +79,7 @@ class Scheduler:
         self._is_run_scheduled = False
         self._is_check_scheduled = False
 
-    def client(self, caller: Caller, *, is_urgent: bool = False) -> Client:
+    def client(self, caller: RemoteAddress, *, is_urgent: bool = False) -> Client:
         """Returns the client of a connection, which is known by the identity of its `caller`.
 
         `is_urgent` selects the connection's second client, for calls such as lease renewals.

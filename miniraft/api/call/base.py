@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.admission.windows import PUT_BYTES, write_cost
 from miniraft.api.callers import common_name, token_of
-from miniraft.api.responses.memory import Holder, OutOfSpaceError
+from miniraft.api.responses.memory import Holder, ResponseMemoryExhausted
 from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import (
     OUT_OF_SPACE,
@@ -26,7 +26,7 @@ from miniraft.errors import (
     ServerStopped,
 )
 from miniraft.http.grpc import parse_timeout_ms
-from miniraft.member.auth.users import ANONYMOUS, Caller
+from miniraft.member.auth.users import ANONYMOUS, AuthenticatedUser
 from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.member.maintenance.alarms import NOSPACE, alarm_request
 from miniraft.pb.log_pb2 import ProposalHeader
@@ -234,12 +234,12 @@ class Call(Holder):
 
     # Response memory --------------------------------------------------------------------------
     def reserve(self, size_bytes: int) -> None:
-        """Reserves memory for the response, as counted by `memory_for`. Raises OutOfSpaceError.
+        """Reserves memory for the response, as counted by `memory_for`. Raises ResponseMemoryExhausted.
 
         A unary call is then served again once there is memory, so it must not have changed anything yet.
         """
         if not self.route.context.memory.reserve(self, size_bytes):
-            raise OutOfSpaceError(size_bytes)
+            raise ResponseMemoryExhausted(size_bytes)
 
     def count_unread(self) -> None:
         self.route.endpoint.send_failures += 1
@@ -249,7 +249,7 @@ class Call(Holder):
         self.end(reason)
 
     # Authentication and authorization. While authentication is off, all checks pass. -----------
-    async def caller(self) -> Caller:
+    async def caller(self) -> AuthenticatedUser:
         """Returns the user identified by the token, else by the client certificate, else ANONYMOUS.
 
         May wait for a token that this member does not know yet. Raises InvalidAuthToken.
@@ -263,7 +263,7 @@ class Call(Holder):
         if service.credentials.accepts_certificates:
             certificate = self.client_certificate()
             if certificate is not None:
-                return Caller(common_name(certificate), service.authorization.users.revision)
+                return AuthenticatedUser(common_name(certificate), service.authorization.users.revision)
         return ANONYMOUS
 
     def client_certificate(self) -> bytes | None:

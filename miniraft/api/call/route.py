@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -32,7 +32,7 @@ class Route:
         context: Context,
         endpoint: Endpoint,
         metadata: Mapping[bytes, bytes],
-        caller: Caller | None = None,
+        caller: RemoteAddress | None = None,
     ) -> None:
         """Reads the metadata, whose names are in lower case, and looks up the connection's scheduler client.
 
@@ -44,7 +44,7 @@ class Route:
         self.needs_leader = metadata.get(b"hasleader") == b"true"
         # Counters of (unary, stream) calls by clients of this version; None: the version is not valid text
         self.version_counts = context.count_version(metadata.get(b"client-api-version"))
-        caller = caller or Caller("", 0, is_secure=False)
+        caller = caller or RemoteAddress("", 0, is_secure=False)
         self.scheduler = scheduler = context.scheduler
         self.connection = self.client = scheduler.client(caller)
         self.writes = scheduler.writes

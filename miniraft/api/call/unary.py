@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.api.admission.task import ScheduledTask
 from miniraft.api.call.base import OK, Call, parse
-from miniraft.api.responses.memory import OutOfSpaceError
+from miniraft.api.responses.memory import ResponseMemoryExhausted
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class UnaryCall(Call):
             awaited = coroutine.send(None)
         except StopIteration as stop:
             self._answer(stop.value)
-        except OutOfSpaceError as error:
+        except ResponseMemoryExhausted as error:
             self._repeat(error.size_bytes)
         except Exception as error:  # noqa: BLE001 (answered and, if unexpected, logged)
             self.failed(error)
@@ -82,7 +82,7 @@ class UnaryCall(Call):
     def _done(self, response: Any, error: BaseException | None) -> None:
         if error is None:
             self._answer(response)
-        elif isinstance(error, OutOfSpaceError):
+        elif isinstance(error, ResponseMemoryExhausted):
             self._repeat(error.size_bytes)
         else:
             self.failed(error)
@@ -122,7 +122,7 @@ class UnaryCall(Call):
                 self.respond(response)
             else:
                 self.respond_in_pieces(response)
-        except OutOfSpaceError as error:
+        except ResponseMemoryExhausted as error:
             self._repeat(error.size_bytes)
             return
         except Exception as error:  # noqa: BLE001 (must not propagate to the code that resolved the future)

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final
 
 from miniraft.common.tasks import Future
 from miniraft.errors import Code, KnownError
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ _POLL_MS: Final = 1000
 _BUSY_POLL_MS: Final = 20  # while calls wait
 
 
-class OutOfSpaceError(Exception):
+class ResponseMemoryExhausted(Exception):
     """Raised when a call cannot reserve response memory. The call drops what it has built, and waits."""
 
     def __init__(self, size_bytes: int) -> None:
@@ -75,9 +75,9 @@ class Holder:
         """Counts, for the metrics, a response that is cut off because its client does not read."""
 
     @property
-    def client(self) -> Caller:
+    def client(self) -> RemoteAddress:
         """The other end of the connection."""
-        return Caller("", 0, is_secure=False)
+        return RemoteAddress("", 0, is_secure=False)
 
     @property
     def unsent_bytes(self) -> int:
@@ -104,7 +104,7 @@ class _Part:
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
-        self.line: dict[Caller, dict[Claim, None]] = {}
+        self.line: dict[RemoteAddress, dict[Claim, None]] = {}
 
     @property
     def has_capacity(self) -> bool:
@@ -218,7 +218,7 @@ class ResponseMemory:
     def admit_response(self, call: Call, size_bytes: int) -> None:
         """Reserves memory for a finished unary response, if it is a read's and memory is short.
 
-        Call it before the response is written, and `written` afterwards. Raises OutOfSpaceError.
+        Call it before the response is written, and `written` afterwards. Raises ResponseMemoryExhausted.
         """
         main, size_bytes = self._main, call.memory_for(size_bytes)
         fits = not main.line and main.used_bytes + size_bytes <= main.limit_bytes

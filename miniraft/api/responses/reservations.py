@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.call import Call
     from miniraft.member.auth.authorization import Authorization
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.member import Member
     from miniraft.member.validation import Returning
     from miniraft.storage.keyspace.results import TxnResult
@@ -47,7 +47,7 @@ _UNSTORED_COPIES = 2  # changes that the store's size does not include: pending 
 
 
 def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> Steps[Result]:
-    """Runs a read, and reserves memory for the pairs that it yields. Raises OutOfSpaceError.
+    """Runs a read, and reserves memory for the pairs that it yields. Raises ResponseMemoryExhausted.
 
     `keeps_pairs`: they are encoded only when the read is complete, not step by step.
     """
@@ -70,7 +70,7 @@ def reserving(call: Call, read: Steps[Result], *, keeps_pairs: bool = False) -> 
 
 
 def reserve_for_encoding(call: Call, result: TxnResult) -> None:
-    """Reserves memory for the response to a read-only transaction. Raises OutOfSpaceError."""
+    """Reserves memory for the response to a read-only transaction. Raises ResponseMemoryExhausted."""
     if result.size_bytes > SMALL_RESPONSE_BYTES and not result.is_too_large:
         count = sum(len(response.kvs) for response in result.responses if isinstance(response, RangeResult))
         if count <= STEP_KEYS:  # more were read in steps, and have their memory
@@ -80,7 +80,7 @@ def reserve_for_encoding(call: Call, result: TxnResult) -> None:
 async def reserve_for_read(call: Call, returning: Sequence[Returning]) -> None:
     """Refuses a read that is too large, and reserves memory for its ranges that are sorted by value.
 
-    Raises RESOURCE_EXHAUSTED, OutOfSpaceError.
+    Raises RESOURCE_EXHAUSTED, ResponseMemoryExhausted.
     `returning` are the request's operations that return key-value pairs.
     """
     ranges = [*map(_range_of, returning)]
@@ -104,11 +104,11 @@ async def reserve_for_write(
     call: Call,
     request: Write,
     returning: Sequence[Returning],
-    authorize: Callable[[Authorization, Caller, Write], None],
+    authorize: Callable[[Authorization, AuthenticatedUser, Write], None],
 ) -> None:
     """Reserves memory for the pairs that a write may return, in either branch.
 
-    Raises RESOURCE_EXHAUSTED if they are too large, OutOfSpaceError.
+    Raises RESOURCE_EXHAUSTED if they are too large, ResponseMemoryExhausted.
     `returning` are the request's operations that return pairs. Nothing is reserved for a caller whom
     `authorize` refuses.
     """

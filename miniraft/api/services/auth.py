@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import replicated, unary
 from miniraft.errors import AuthFailed, AuthNotEnabled, AuthRevisionOld, NoPasswordUser
-from miniraft.member.auth.users import Caller
+from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.member.commands import Command, RequestKind
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.log_pb2 import AssignToken, ProposalHeader
@@ -50,7 +50,7 @@ async def authenticate(call: Call, request: rpc.AuthenticateRequest) -> rpc.Auth
     raise AuthRevisionOld
 
 
-async def _check_password(call: Call, name: str, password: str) -> Caller:
+async def _check_password(call: Call, name: str, password: str) -> AuthenticatedUser:
     """Checks a user's password; returns the user with the auth revision at the start of the check.
 
     Raises AuthNotEnabled, AuthFailed, NoPasswordUser.
@@ -58,7 +58,7 @@ async def _check_password(call: Call, name: str, password: str) -> Caller:
     authorization = call.service.authorization
     if not authorization.enabled:
         raise AuthNotEnabled
-    caller = Caller(name, authorization.users.revision)
+    caller = AuthenticatedUser(name, authorization.users.revision)
     user = authorization.users.user(name)
     if user is None:
         raise AuthFailed
@@ -70,7 +70,7 @@ async def _check_password(call: Call, name: str, password: str) -> Caller:
     return caller
 
 
-async def _new_token(call: Call, caller: Caller) -> str | None:
+async def _new_token(call: Call, caller: AuthenticatedUser) -> str | None:
     """Returns a token, or None if users or roles have changed since the password was checked."""
     service = call.service
     token = service.credentials.signed_token(caller)
@@ -241,7 +241,7 @@ async def role_list(call: Call, _request: rpc.AuthRoleListRequest) -> rpc.AuthRo
     return rpc.AuthRoleListResponse(header=call.header(), roles=authorization.users.roles())
 
 
-async def _caller_now(call: Call) -> Caller:
+async def _caller_now(call: Call) -> AuthenticatedUser:
     """Returns the caller, after a read index round that ensures that earlier changes are applied here."""
     await call.service.read_index()
     return await call.caller()

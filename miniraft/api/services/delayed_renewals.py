@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from miniraft.api.call import StreamCall
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.service import Service
 
 _MAX_REPORTED = 10_000  # leases in one message, which take the leader about 3 ms
@@ -113,8 +113,8 @@ class DelayedRenewals:
                 yield lease_id
 
 
-def _known_caller(call: StreamCall) -> Caller | None:
+def _known_caller(call: StreamCall) -> AuthenticatedUser | None:
     """Returns the user of a stream; None if its token is invalid, or this member does not know it yet."""
-    found: list[Caller | None] = []
+    found: list[AuthenticatedUser | None] = []
     Task(call.caller(), lambda caller, _error: found.append(caller)).cancel()
     return found[0]

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from miniraft.api.call import Call, StreamCall
     from miniraft.member.apply import StateMachine
     from miniraft.member.auth.authorization import Authorization
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.storage.steps import Steps
 
 _LEASE = "/etcdserverpb.Lease/"
@@ -64,7 +64,9 @@ def grant(state: StateMachine, request: rpc.LeaseGrantRequest) -> LeaseGrantResu
     return LeaseGrantResult(lease.id, lease.ttl_seconds)
 
 
-def _may_revoke(authorization: Authorization, caller: Caller, request: rpc.LeaseRevokeRequest) -> None:
+def _may_revoke(
+    authorization: Authorization, caller: AuthenticatedUser, request: rpc.LeaseRevokeRequest
+) -> None:
     authorization.check_lease_write(caller, request.ID)
 
 
@@ -177,7 +179,7 @@ async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
     return await call.service.in_turns(_list_leases(call, await call.caller()))
 
 
-def _list_leases(call: Call, caller: Caller) -> Steps[list[bytes]]:
+def _list_leases(call: Call, caller: AuthenticatedUser) -> Steps[list[bytes]]:
     authorization, pace = call.service.authorization, Pace()
     pieces, unordered = [call.header_field()], call.service.member.leases()
     sorting: Sorting[tuple[int, int]] = Sorting(tuple)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.operation import stream
 from miniraft.api.responses.encoding import long_range_response
-from miniraft.api.responses.memory import OutOfSpaceError
+from miniraft.api.responses.memory import ResponseMemoryExhausted
 from miniraft.api.responses.pieces import enclosed
 from miniraft.api.responses.reservations import reserving
 from miniraft.errors import Code, KnownError
@@ -91,7 +91,7 @@ async def _read_part(call: StreamCall, request: rpc.RangeRequest, max_bytes: int
                     reserving(call, keyspace.range_in_steps(request), keeps_pairs=True), max_bytes
                 )
             )
-        except OutOfSpaceError as error:
+        except ResponseMemoryExhausted as error:
             size_bytes = error.size_bytes  # waiting here would keep the pairs, through the traceback
         await call.context.memory.wait(call, size_bytes)
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from miniraft.api.context import Context, Endpoint
-    from miniraft.http.exchange import Caller, Exchange, Headers
+    from miniraft.http.exchange import Exchange, Headers, RemoteAddress
     from miniraft.storage.steps import Steps
 
 PREFIX = "/v3/"
@@ -190,7 +190,7 @@ class _JsonCall(Call, Receiver):
         return size_bytes * 4 // 3 + pairs * _PAIR_TEXT_BYTES  # base64
 
     @property
-    def client(self) -> Caller:
+    def client(self) -> RemoteAddress:
         return self.exchange.caller
 
     @property

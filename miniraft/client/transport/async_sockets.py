@@ -32,7 +32,7 @@ from miniraft.client.transport.interfaces import (
 )
 from miniraft.client.transport.socket_link import keep_from_children
 from miniraft.errors import Code
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import MAX_WINDOW_BYTES, ErrorCode
@@ -245,7 +245,7 @@ class _Link(asyncio.Protocol):
         self._host = "localhost" if is_socket else host_and_port(endpoint)[0]
         self.http = Http2Client(
             lambda _: self._schedule_write(),
-            Caller("", 0, is_secure=context is not None),
+            RemoteAddress("", 0, is_secure=context is not None),
             sockets.SETTINGS._replace(is_viewer=is_viewer),
             _WINDOW_BYTES,
             "localhost" if is_socket else endpoint.partition("://")[2],

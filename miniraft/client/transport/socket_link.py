@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary, ref
 from miniraft.client.runtime.threads import clock
 from miniraft.client.transport.certificates import secure
 from miniraft.common.system import wait_for_socket
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import DEFAULT_WINDOW_BYTES, MAX_WINDOW_BYTES
 
@@ -60,7 +60,7 @@ class SocketLink:
         self._users = 0
         self._error = "it does not speak gRPC"
         authority = endpoint.partition("://")[2] if endpoint.startswith("http") else "localhost"
-        server = Caller("", 0, is_secure=context is not None)
+        server = RemoteAddress("", 0, is_secure=context is not None)
         self.http = Http2Client(lambda _: None, server, settings, _MAX_MESSAGE_BYTES, authority)
         try:
             self._wait_for_server(deadline)

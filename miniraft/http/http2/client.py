@@ -12,7 +12,7 @@ from miniraft.http.http2.stream import ENDED, OPEN_WITH_LENGTH
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.http.http2.field_blocks import Field
     from miniraft.http.http2.stream import Http2Stream
 
@@ -25,7 +25,7 @@ class Http2Client(Http2Connection):
     def __init__(
         self,
         on_output: Callable[[Any], None],
-        server: Caller,
+        server: RemoteAddress,
         settings: Http2Settings,
         max_message_bytes: int,
         authority: str,

@@ -51,7 +51,7 @@ from miniraft.http.http2.stream import ENDED, IGNORED, OPEN, OPEN_WITH_LENGTH
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.http.http2.stream import Http2Stream
 
 _MAX_HEADER_FRAMES: Final = 32  # for one field block (CVE-2024-27316 and similar attacks)
@@ -89,7 +89,7 @@ class Http2Connection(BodyReceiver):
     def __init__(
         self,
         on_output: Callable[[Any], None],
-        caller: Caller,
+        caller: RemoteAddress,
         settings: Http2Settings,
         max_message_bytes: int,
         preface: bytes,

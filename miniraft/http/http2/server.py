@@ -22,7 +22,7 @@ from miniraft.http.http2.stream import ENDED, OPEN, OPEN_WITH_LENGTH
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.http.exchange import Caller, RequestHead
+    from miniraft.http.exchange import RemoteAddress, RequestHead
     from miniraft.http.http2.stream import Http2Stream
 
     OpenStream: TypeAlias = Callable[["Http2Server", int, RequestHead], Http2Stream]
@@ -51,7 +51,7 @@ class Http2Server(Http2Connection):
         self,
         open_stream: OpenStream,
         on_output: Callable[[Any], None],
-        caller: Caller,
+        caller: RemoteAddress,
         settings: Http2Settings,
         max_message_bytes: int,
     ) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from miniraft.errors import AuthNotEnabled, AuthRevisionOld, PermissionDenied, UserNameEmpty, UserNotFound
 from miniraft.member.auth.inverted_ranges import InvertedRange, is_inverted
 from miniraft.member.auth.simple_tokens import SimpleTokens
-from miniraft.member.auth.users import AuthStore, Caller
+from miniraft.member.auth.users import AuthenticatedUser, AuthStore
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -56,12 +56,12 @@ class Authorization:
         return self.users.revision, self.enabled
 
     # Checks of users --------------------------------------------------------------------------
-    def check_user(self, caller: Caller) -> None:
+    def check_user(self, caller: AuthenticatedUser) -> None:
         """Allows any authenticated user. Raises UserNameEmpty."""
         if self.enabled and not caller.auth_revision:
             raise UserNameEmpty
 
-    def check_root(self, caller: Caller) -> None:
+    def check_root(self, caller: AuthenticatedUser) -> None:
         """Allows only users with the role root. Raises UserNameEmpty, UserNotFound, PermissionDenied.
 
         As in etcd, the caller's auth revision may be outdated, because the current role is checked.
@@ -76,12 +76,12 @@ class Authorization:
         if not permissions.is_root:
             raise PermissionDenied
 
-    def check_user_shown(self, caller: Caller, user_name: str) -> None:
+    def check_user_shown(self, caller: AuthenticatedUser, user_name: str) -> None:
         """Allows users to view themselves, and root to view all. Raises what `check_root` does."""
         if caller.username != user_name:
             self.check_root(caller)
 
-    def check_role_shown(self, caller: Caller, role_name: str) -> None:
+    def check_role_shown(self, caller: AuthenticatedUser, role_name: str) -> None:
         """Allows users to view their own roles, and root to view all. Raises what `check_root` does."""
         user = self.users.user(caller.username)
         if user is None or role_name not in user.roles:
@@ -89,13 +89,13 @@ class Authorization:
 
     # Checks of keys ---------------------------------------------------------------------------
     # Each raises UserNameEmpty, AuthRevisionOld, PermissionDenied.
-    def check_read(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
+    def check_read(self, caller: AuthenticatedUser, key: bytes, range_end: bytes = b"") -> None:
         """Requires read permission for every key of the range. Not for apply: see `check_inverted`."""
         self._check_covered(caller, key, range_end)
         if self.enabled and is_inverted(key, range_end):
             self.check_inverted(caller, [InvertedRange(key, range_end, is_write=False)])
 
-    def check_inverted(self, caller: Caller, ranges: Iterable[InvertedRange]) -> None:
+    def check_inverted(self, caller: AuthenticatedUser, ranges: Iterable[InvertedRange]) -> None:
         """Raises PermissionDenied for an inverted range (one that ends below its key) that etcd may refuse.
 
         A write is checked for this before it is proposed, and not at apply: earlier releases allow these
@@ -105,16 +105,16 @@ class Authorization:
             if self.enabled and self._permissions(caller).refuses_inverted(key, range_end, is_write=is_write):
                 raise PermissionDenied
 
-    def _check_covered(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
+    def _check_covered(self, caller: AuthenticatedUser, key: bytes, range_end: bytes = b"") -> None:
         if self.enabled and not self._permissions(caller).may_read(key, range_end):
             raise PermissionDenied
 
-    def check_write(self, caller: Caller, key: bytes, range_end: bytes = b"") -> None:
+    def check_write(self, caller: AuthenticatedUser, key: bytes, range_end: bytes = b"") -> None:
         """Requires write permission for every key of the range."""
         if self.enabled and not self._permissions(caller).may_write(key, range_end):
             raise PermissionDenied
 
-    def check_put(self, caller: Caller, request: PutRequest) -> None:
+    def check_put(self, caller: AuthenticatedUser, request: PutRequest) -> None:
         """Requires write permission for the key and, if the put attaches it to a lease, for all keys of that
         lease, which are deleted when it is revoked."""
         self.check_write(caller, request.key)
@@ -123,13 +123,13 @@ class Authorization:
         if request.prev_kv:
             self._check_covered(caller, request.key)
 
-    def check_delete_range(self, caller: Caller, request: DeleteRangeRequest) -> None:
+    def check_delete_range(self, caller: AuthenticatedUser, request: DeleteRangeRequest) -> None:
         """Requires write permission for the range, and read permission if deleted pairs are returned."""
         self.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
             self._check_covered(caller, request.key, request.range_end)
 
-    def check_txn(self, caller: Caller, request: TxnRequest) -> None:
+    def check_txn(self, caller: AuthenticatedUser, request: TxnRequest) -> None:
         """Requires permissions for all comparisons and both branches, including nested transactions. A
         comparison needs read permission because the branch taken reveals its result."""
         if not self.enabled:
@@ -139,7 +139,7 @@ class Authorization:
         self._check_operations(caller, request.success[:])
         self._check_operations(caller, request.failure[:])
 
-    def check_lease_write(self, caller: Caller, lease_id: int) -> None:
+    def check_lease_write(self, caller: AuthenticatedUser, lease_id: int) -> None:
         """Requires write permission for all keys of the lease. As in etcd, root's revision is not checked."""
         permissions = self.users.permissions(caller.username) if self.enabled else None
         if permissions is not None and permissions.is_root:
@@ -147,12 +147,12 @@ class Authorization:
         if (keys := self._lease_keys(lease_id)) and not self._permissions(caller).may_write_all(keys):
             raise PermissionDenied
 
-    def check_lease_read(self, caller: Caller, lease_id: int) -> None:
+    def check_lease_read(self, caller: AuthenticatedUser, lease_id: int) -> None:
         """Requires read permission for every key of the lease."""
         if (keys := self._lease_keys(lease_id)) and not self._permissions(caller).may_read_all(keys):
             raise PermissionDenied
 
-    def _check_operations(self, caller: Caller, operations: Sequence[RequestOp]) -> None:
+    def _check_operations(self, caller: AuthenticatedUser, operations: Sequence[RequestOp]) -> None:
         for operation in operations:
             kind = operation.WhichOneof("request")
             if kind == "request_range":
@@ -168,7 +168,7 @@ class Authorization:
         lease = self.leases.find(lease_id) if self.enabled and self.leases is not None else None
         return None if lease is None else lease.keys
 
-    def _permissions(self, caller: Caller) -> UserPermissions:
+    def _permissions(self, caller: AuthenticatedUser) -> UserPermissions:
         if not caller.auth_revision:
             raise UserNameEmpty
         if caller.auth_revision < self.users.revision:
@@ -201,7 +201,7 @@ class Authorization:
         self.users.change_password(name, password_hash)
         self.tokens.drop_user(name)
 
-    def create_token(self, letters: str, index: int, caller: Caller) -> str:
+    def create_token(self, letters: str, index: int, caller: AuthenticatedUser) -> str:
         """Creates a token for a user whose password has been checked; `index` is that of the log entry.
 
         Raises AuthNotEnabled, or AuthRevisionOld if users or roles have changed since the check.

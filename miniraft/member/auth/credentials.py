@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.errors import AuthFailed, InvalidAuthToken, PasswordTooLong, TooManyRequests
 from miniraft.member.auth.simple_tokens import TOKEN_LETTERS, index_of
-from miniraft.member.auth.users import Caller
+from miniraft.member.auth.users import AuthenticatedUser
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -68,7 +68,7 @@ class Credentials:
         self._waiting = 0
 
     # Tokens -----------------------------------------------------------------------------------
-    async def identify(self, token: bytes) -> Caller:
+    async def identify(self, token: bytes) -> AuthenticatedUser:
         """Returns the user of a token; a simple token's expiry is extended. Raises InvalidAuthToken."""
         text = token.decode("ascii", "replace")
         if self._jwt is not None:
@@ -80,7 +80,7 @@ class Credentials:
             username = authorization.tokens.use(text)
             if username is None:
                 raise InvalidAuthToken
-        return Caller(username, authorization.users.revision)
+        return AuthenticatedUser(username, authorization.users.revision)
 
     def user_of(self, token: bytes) -> str:
         """Returns the user name of a token for the log, or "" if it is not valid. Changes nothing."""
@@ -101,7 +101,7 @@ class Credentials:
         while index > self._applied_index() and self._host.now_ms() < deadline_ms:
             await self._host.sleep(_INDEX_POLL_MS)
 
-    def signed_token(self, caller: Caller) -> str | None:
+    def signed_token(self, caller: AuthenticatedUser) -> str | None:
         """Returns a new signed token, or None if simple tokens are used, which are created at apply.
 
         Raises VerifyOnlyKey, and AuthFailed if tokens are disabled.

@@ -21,7 +21,7 @@ from cryptography.x509 import load_pem_x509_certificate
 from jwt.algorithms import HMACAlgorithm
 
 from miniraft.errors import InvalidAuthToken, VerifyOnlyKey
-from miniraft.member.auth.users import Caller
+from miniraft.member.auth.users import AuthenticatedUser
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,7 +63,7 @@ class JwtTokens:
         # Verifying a signature takes longer than the rest of a read request.
         self._decode_cached = lru_cache(maxsize=_MAX_CACHED)(self._decode)
 
-    def sign(self, caller: Caller, now_seconds: float) -> str:
+    def sign(self, caller: AuthenticatedUser, now_seconds: float) -> str:
         """Returns a new token. Raises VerifyOnlyKey if there is no private key."""
         if self._sign_key is None:
             raise VerifyOnlyKey
@@ -75,14 +75,14 @@ class JwtTokens:
         payload = json.dumps(claims, separators=(",", ":")).encode()
         return self._signatures.encode(payload, self._sign_key, algorithm=self._method)
 
-    def verify(self, token: str, now_seconds: float) -> Caller:
+    def verify(self, token: str, now_seconds: float) -> AuthenticatedUser:
         """Returns the user of a token. Raises InvalidAuthToken."""
         caller, not_before_seconds, expires_seconds = self._decode_cached(token)
         if not not_before_seconds <= now_seconds < expires_seconds:
             raise InvalidAuthToken
         return caller
 
-    def _decode(self, token: str) -> tuple[Caller, float, float]:
+    def _decode(self, token: str) -> tuple[AuthenticatedUser, float, float]:
         """Verifies a token; returns its user and the times between which it is valid.
 
         Raises InvalidAuthToken. As in etcd, claims other than username, revision, nbf and exp are ignored.
@@ -102,7 +102,11 @@ class JwtTokens:
         )
         if not all(map(_is_number, numbers)):
             raise InvalidAuthToken
-        return Caller(claims["username"], max(int(revision or 0), 0)), not_before, expires or math.inf
+        return (
+            AuthenticatedUser(claims["username"], max(int(revision or 0), 0)),
+            not_before,
+            expires or math.inf,
+        )
 
 
 class _AnySecret(HMACAlgorithm):

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 
-class Caller(NamedTuple):
+class AuthenticatedUser(NamedTuple):
     """The user who made a request, and the auth revision at which the user was authenticated.
 
     If users or roles have changed since that revision, the authentication is stale.
@@ -47,7 +47,7 @@ class Caller(NamedTuple):
     auth_revision: int
 
 
-ANONYMOUS = Caller("", 0)  # a request without token and certificate
+ANONYMOUS = AuthenticatedUser("", 0)  # a request without token and certificate
 
 
 _ENABLED_KEY = b"authEnabled"

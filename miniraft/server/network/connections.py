@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from time import monotonic
 from typing import TYPE_CHECKING, cast
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2 import Http2Connection
 from miniraft.server.network.garbage import ARRIVALS, CONNECTION_BYTES
 
@@ -30,7 +30,7 @@ class SocketConnection(asyncio.Protocol):
     """
 
     transport: asyncio.Transport
-    remote: Caller
+    remote: RemoteAddress
     http: ServerConnection | None = None  # None until enough bytes have arrived to know the version
     is_closed_by_peer = False
     gate: InputGate | None = None  # of a client's connection, once it has `http`
@@ -70,7 +70,9 @@ class SocketConnection(asyncio.Protocol):
         certificate = tls.getpeercert(binary_form=True) if tls is not None else None
         own = transport.get_extra_info("sockname")
         own_host = str(own[0]).removeprefix("::ffff:") if isinstance(own, tuple) else ""
-        self.remote = Caller(str(host).removeprefix("::ffff:"), port, tls is not None, certificate, own_host)
+        self.remote = RemoteAddress(
+            str(host).removeprefix("::ffff:"), port, tls is not None, certificate, own_host
+        )
         self.check_timeouts_in(_CHECK_INTERVAL_SECONDS)
         ARRIVALS.count(CONNECTION_BYTES)
 

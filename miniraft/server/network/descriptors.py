@@ -22,7 +22,7 @@ from miniraft.server.reporting import log
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
     from miniraft.server.network.listener import AcceptedConnection
 
 HANDSHAKE_DESCRIPTORS = 2  # of a connection until its TLS handshake is complete
@@ -144,7 +144,7 @@ class ClientSlots:
         elif not slot.descriptors:
             del self._spare[slot]
 
-    def may_stay(self, caller: Caller) -> bool:
+    def may_stay(self, caller: RemoteAddress) -> bool:
         """Returns whether a connection may begin a long-lived call. A spare one may not, and is closed."""
         if self._spare:
             self._promote(Shares.of(self._limit()))

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.admission.fair_queue import Ticket
     from miniraft.api.admission.scheduler import Scheduler
-    from miniraft.http.exchange import Caller
+    from miniraft.http.exchange import RemoteAddress
 
 _PIECE_BYTES = 32 * 1024  # about a thousand of the smallest requests, which take a few milliseconds
 _MAX_HELD_BYTES = 64 * 1024  # from here on, the socket is not read
@@ -25,7 +25,7 @@ class InputGate:
 
     __slots__ = ("_client", "_held", "_process", "_scheduler", "_ticket")
 
-    def __init__(self, scheduler: Scheduler, caller: Caller, process: Callable[[bytes], None]) -> None:
+    def __init__(self, scheduler: Scheduler, caller: RemoteAddress, process: Callable[[bytes], None]) -> None:
         self._scheduler = scheduler
         self._client = scheduler.client(caller)
         self._process = process

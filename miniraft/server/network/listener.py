@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from miniraft.api.admission.scheduler import Scheduler
     from miniraft.common.urls import Url
-    from miniraft.http.exchange import Caller, Exchange, RequestHead
+    from miniraft.http.exchange import Exchange, RemoteAddress, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
     from miniraft.server.network.descriptors import ClientSlots, Slot
     from miniraft.server.tls.context import TlsOptions
@@ -323,7 +323,7 @@ class Listener:
         text = "rejected connection on %s endpoint: %s (from %s)"
         _log.log(level, text, kind, reason, caller, extra={"cause": tls_cause(error)})
 
-    def admits(self, remote: Caller) -> bool:
+    def admits(self, remote: RemoteAddress) -> bool:
         """Whether a client may send requests; logs a refusal.
 
         With --client-cert-optional, a client without a certificate is refused while authentication is off:

@@ -29,7 +29,7 @@ from miniraft.server.peers.address_book import AddressBook
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from miniraft.http.exchange import Caller, Headers
+    from miniraft.http.exchange import Headers, RemoteAddress
     from miniraft.member.identity.introduction import Verdict
     from miniraft.member.identity.recognition import Recognition
     from miniraft.member.membership.member_list import MemberInfo
@@ -267,7 +267,7 @@ def describe_member(member_id: int, name: str) -> str:
 
 
 # Certificates ---------------------------------------------------------------------------------
-async def check_certificate(tls: TlsOptions, caller: Caller, hosts: Iterable[str] = ()) -> None:
+async def check_certificate(tls: TlsOptions, caller: RemoteAddress, hosts: Iterable[str] = ()) -> None:
     """Raises Refused if the caller's certificate lacks an allowed name, or does not cover its address.
 
     `hosts`: names that are known to belong to the caller's address, whatever DNS says now.

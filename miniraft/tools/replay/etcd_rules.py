@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from miniraft.etcd_files.versions import Release
     from miniraft.member.apply import Applied, StateMachine
     from miniraft.member.auth.authorization import Authorization
-    from miniraft.member.auth.users import Caller
+    from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.commands import Command
     from miniraft.raft.entry import Entry
     from miniraft.tools.replay.replay import Replay
@@ -175,7 +175,7 @@ def _txn_command(release: Release) -> Command:
     def has(check: dict[int, int]) -> bool:
         return release[0] in check and release[1] >= check[release[0]]
 
-    def authorize(authorization: Authorization, caller: Caller, request: TxnRequest) -> None:
+    def authorize(authorization: Authorization, caller: AuthenticatedUser, request: TxnRequest) -> None:
         checked = deepcopy(request) if has(_NESTED_PERMISSIONS) else _without_nested(request)
         if not has(_LEASE_PERMISSIONS):
             _make_puts_plain(checked)

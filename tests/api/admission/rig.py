@@ -11,7 +11,7 @@ from miniraft.api.application import ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.common.tasks import Future
 from miniraft.errors import Code
-from miniraft.http.exchange import Caller, RequestHead
+from miniraft.http.exchange import RemoteAddress, RequestHead
 from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http1 import Http1Connection
 from miniraft.http.http2 import Http2Settings, Http2Stream
@@ -164,7 +164,7 @@ class Connection:
     """HTTP/2, with our own client."""
 
     def __init__(self, member, host="10.0.0.1"):
-        caller = Caller(host, 1000 + len(member.connections), is_secure=False)
+        caller = RemoteAddress(host, 1000 + len(member.connections), is_secure=False)
         settings = Http2Settings(window_range=(WINDOW_BYTES, WINDOW_BYTES))
         self.server = Http2Server(member.api.open_stream, lambda _: None, caller, settings, 2 * MIB)
         self.client = Http2Client(lambda _: None, caller, Http2Settings(), 2 * MIB, "there")
@@ -208,7 +208,7 @@ class Http1Call:
     """One JSON request on a connection of its own."""
 
     def __init__(self, member, method, request):
-        caller = Caller("10.0.0.1", 1000 + len(member.connections), is_secure=False)
+        caller = RemoteAddress("10.0.0.1", 1000 + len(member.connections), is_secure=False)
         self.server = Http1Connection(caller, member.api.open_exchange, lambda _: None)
         body = MessageToJson(request)
         self.unsent = (

@@ -10,7 +10,7 @@ from miniraft.api.metrics.network import client_families
 from miniraft.api.services import kv
 from miniraft.api.web.pages import Monitoring
 from miniraft.errors import Code, TooManyRequests
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.server.network.input_gate import InputGate
 from tests.api.admission.rig import KIB, Call, Connection, JsonCall, Member, get, put
@@ -91,7 +91,7 @@ def test_parsing_input_is_scheduled_and_a_full_gate_stops_reading():
         parsed.append(data)
         member.host.spend(5)
 
-    gate = InputGate(member.scheduler, Caller("10.0.0.1", 1, is_secure=False), parse)
+    gate = InputGate(member.scheduler, RemoteAddress("10.0.0.1", 1, is_secure=False), parse)
     pieces = [bytes([number]) * 32 * KIB for number in range(20)]
     for piece in pieces:
         if not gate.holds(piece):

@@ -16,7 +16,7 @@ from miniraft.api.application import ClientApi
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.metrics.counters import Metrics
 from miniraft.common.tasks import Task
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
@@ -43,7 +43,9 @@ class Filled:
             self.keyspace.leases.grant(1 + number, 60)
             put(self.keyspace, b"k/%08d" % number, b"value", lease=1)
         self.api = ClientApi(self.service, Metrics())
-        self.connection = Http1Connection(Caller("127.0.0.1", 1, False), self.api.open_exchange, self._flush)
+        self.connection = Http1Connection(
+            RemoteAddress("127.0.0.1", 1, False), self.api.open_exchange, self._flush
+        )
         self.output = bytearray()
         self.most_calls = 0  # in one turn
         assert self.api.context.scheduler.may_run()  # begins a slice, which lasts while the time stands still

@@ -22,7 +22,7 @@ from miniraft.api.responses import reservations
 from miniraft.api.responses.memory import STALL_MS, ResponseMemory, ResponseNotRead
 from miniraft.api.services.maintenance import MAX_BACKUPS
 from miniraft.errors import Code
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import Http1Connection
 from miniraft.http.http2 import Http2Settings, server
 from miniraft.pb import rpc_pb2 as rpc
@@ -73,7 +73,7 @@ class Member:
 class Client:
     def __init__(self, member, *, reads=True):
         self.member, self.output = member, bytearray()
-        self.connection = self.connect(Caller("127.0.0.1", next(member.ports), False))
+        self.connection = self.connect(RemoteAddress("127.0.0.1", next(member.ports), False))
         self.flush()
         if not reads:
             self.connection.writing_paused()

@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from miniraft.errors import EtcdError
 from miniraft.member.auth.jwt_tokens import JwtOptions, JwtTokens
 from miniraft.member.auth.simple_tokens import SimpleTokens, index_of
-from miniraft.member.auth.users import Caller
+from miniraft.member.auth.users import AuthenticatedUser
 
-ANN = Caller("ann", 7)
+ANN = AuthenticatedUser("ann", 7)
 NOW = 1_700_000_000.0
 
 
@@ -141,7 +141,7 @@ def test_forged_and_malformed_tokens_are_refused():
     ]
     for token in forged:
         assert error_message(tokens.verify, token, NOW) == "etcdserver: invalid auth token"
-    assert tokens.verify(jwt.encode(good, RSA_KEY, algorithm="RS256"), NOW) == Caller("root", 1)
+    assert tokens.verify(jwt.encode(good, RSA_KEY, algorithm="RS256"), NOW) == AuthenticatedUser("root", 1)
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from miniraft.errors import EtcdError
 from miniraft.member.auth import credentials as module
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
-from miniraft.member.auth.users import Caller
+from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.server.config.tokens import read_token_options
 from tests.support.dict_store import DictStore
 from tests.support.memory_service import LoopHost
@@ -54,7 +54,7 @@ def error_message(coroutine):
 def test_a_known_token_identifies_its_user_at_the_current_auth_revision(member):
     token = member.authorization.tokens.create("a", 5, "ann")
     member.authorization.users.add_role("r")
-    assert run(member.credentials.identify(token.encode())) == Caller("ann", 2)
+    assert run(member.credentials.identify(token.encode())) == AuthenticatedUser("ann", 2)
 
 
 @pytest.mark.parametrize("token", [b"", b"x", b"x.3", b"\xff\xfe", b"x.y"])
@@ -75,7 +75,7 @@ def test_a_token_from_an_unapplied_entry_waits_for_that_entry(member):
         member.index = 12
         return await waiting
 
-    assert asyncio.run(scenario()) == Caller("ann", 1)
+    assert asyncio.run(scenario()) == AuthenticatedUser("ann", 1)
 
 
 def test_waiting_for_the_entry_of_a_token_times_out(member):
@@ -140,7 +140,7 @@ def test_tokens_have_sixteen_random_letters(member):
 def test_login_fails_if_tokens_are_disabled():
     member = FakeMember(NO_TOKENS)
     with pytest.raises(EtcdError, match="authentication failed"):
-        member.credentials.signed_token(Caller("ann", 1))
+        member.credentials.signed_token(AuthenticatedUser("ann", 1))
 
 
 def test_the_auth_token_flag_is_parsed(tmp_path):

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 import uvloop
 
-from miniraft.http.exchange import Caller
+from miniraft.http.exchange import RemoteAddress
 from miniraft.raft.observation import ElectionStarted, LeaderChanged, LeaderElected, VoteCast, VoteReceived
 from miniraft.server.network import names
 from miniraft.server.peers import link
@@ -227,7 +227,7 @@ def test_a_member_without_a_majority_is_told_to_force_a_cluster_only_late_and_ne
 def test_a_caller_whose_name_does_not_resolve_yet_needs_no_new_certificate(tmp_path, monkeypatch):
     resolver = Resolver(monkeypatch)
     pem = Path(CertificateAuthority(tmp_path).issue("m", hosts=("new.test",)).cert_file).read_text()
-    caller = Caller("10.0.0.7", 1, True, ssl.PEM_cert_to_DER_cert(pem))
+    caller = RemoteAddress("10.0.0.7", 1, True, ssl.PEM_cert_to_DER_cert(pem))
     with pytest.raises(Refused, match=r"as long as new\.test does not resolve: wait for DNS"):
         asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))
     resolver.hosts["new.test"] = ["10.0.0.8"]
