@@ -3,7 +3,8 @@
 Each row starts a new cluster. h2load first sends the flood's request at moderate concurrency, then as the
 flood. Meanwhile another client of the same member gets, puts, renews a lease of 5 s and asks /livez, each
 four times a second. "rate" is the flood's successful responses per second, and their ratio to those at
-moderate concurrency.
+moderate concurrency. In a row "+deadline", each call of the flood has a timeout, and the ratio is to the same
+flood without.
 """
 
 from __future__ import annotations
@@ -65,6 +66,7 @@ class Flood(NamedTuple):
     streams: int  # calls in flight on each connection
     transport: str = "gRPC"  # or TLS, or JSON
     at_follower: bool = False
+    timeout_ms: int = 0  # of each call; 0: none
 
 
 def _put(key: bytes, size_bytes: int) -> rpc.PutRequest:
@@ -95,6 +97,7 @@ FLOODS = {
     "watches": Flood("Watch/Watch", _WATCH_AND_CANCEL * 50_000, 20, 2),
     "follower": Flood("KV/Txn", [_BATCH], 50, 100, at_follower=True),
 }
+_WITH_DEADLINES = ("puts", "lists", "transactions", "large-puts", "long-lists", "follower")
 
 
 def start_h2load(cluster: Cluster, member: int, flood: Flood, seconds: float) -> subprocess.Popen[str]:
@@ -114,6 +117,8 @@ def start_h2load(cluster: Cluster, member: int, flood: Flood, seconds: float) ->
             "-Hte: trailers",
             f"{origin}/etcdserverpb.{flood.method}",
         ]
+    if flood.timeout_ms:
+        options.insert(0, f"-Hgrpc-timeout: {flood.timeout_ms}m")
     sizes = [f"-D{round(seconds * 1000)}ms", f"-c{flood.connections}", f"-m{flood.streams}"]
     return spawn(["h2load", *sizes, f"-d{body}", *options], stdout=subprocess.DEVNULL)
 
@@ -172,12 +177,14 @@ def fill(cluster: Cluster, member: int) -> None:
         cluster.post(member, "/v3/kv/txn", json.loads(MessageToJson(rpc.TxnRequest(success=puts))), 60.0)
 
 
-def measure(cluster: Cluster, name: str, seconds: float) -> bool:
-    """Starts a cluster, runs the flood `name` beside a well-behaved client, and prints the row of results.
+def measure(
+    cluster: Cluster, name: str, flood: Flood, seconds: float, base_rate: float | None = None
+) -> tuple[bool, float]:
+    """Starts a cluster, runs a flood beside a well-behaved client, and prints the row of results.
 
-    Returns whether that client had no failed request and kept its lease, and there was no election.
+    Returns whether that client had no failed request and kept its lease, without an election; and the flood's
+    rate. That is compared with `base_rate`, or else with the rate at moderate concurrency.
     """
-    flood = FLOODS[name]
     cluster.start()
     member = (cluster.leader() + flood.at_follower) % len(cluster.ports)
     fill(cluster, member)
@@ -203,11 +210,11 @@ def measure(cluster: Cluster, name: str, seconds: float) -> bool:
     failed = sum(not is_ok for result in results for _, is_ok in result)
     medians = "".join(f"{median(seconds for seconds, _ in result):7.2f}" for result in results)
     print(
-        f"{name:15}{cluster.name:9}{medians}{failed:7}{elections:10}{'kept' if has_lease else 'LOST':>6}"
-        f"{rate:9.0f}{rate / max(moderate_rate, 1):6.2f}{peak_bytes / 1e6:7.0f}",
+        f"{name:22}{cluster.name:9}{medians}{failed:7}{elections:10}{'kept' if has_lease else 'LOST':>6}"
+        f"{rate:9.0f}{rate / max(base_rate or moderate_rate, 1):6.2f}{peak_bytes / 1e6:7.0f}",
         flush=True,
     )
-    return has_lease and not elections and not failed
+    return has_lease and not elections and not failed, rate
 
 
 def main() -> int:
@@ -215,6 +222,9 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=FLOODS, default=list(FLOODS), help="floods to run")
     parser.add_argument("--seconds", type=float, default=12, help="of each flood (default 12)")
+    parser.add_argument(
+        "--deadline-ms", type=int, default=2000, help="0: no floods with deadlines (default 2000)"
+    )
     parser.add_argument("--no-etcd", action="store_true", help="measure only miniraft")
     options = parser.parse_args()
     interrupt_on_signals()
@@ -224,14 +234,19 @@ def main() -> int:
     _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))  # for h2load's connections
     print(about(etcd, f"{options.seconds:g} s for each flood; the other client's medians in seconds"))
-    print(f"{'':24}{''.join(f'{name:>7}' for name in _PROBES)} failed elections lease     rate ratio     MB")
+    print(f"{'':31}{''.join(f'{name:>7}' for name in _PROBES)} failed elections lease     rate ratio     MB")
     has_failed = False
     with tempfile.TemporaryDirectory(prefix="benchmark-certificate-") as directory:
         makers = systems(etcd, make_certificate(Path(directory)))
         for name in options.only:
             for system, make in makers.items():
                 with make() as cluster:
-                    has_failed |= not measure(cluster, name, options.seconds) and system != ETCD
+                    is_unharmed, rate = measure(cluster, name, FLOODS[name], options.seconds)
+                if options.deadline_ms > 0 and name in _WITH_DEADLINES:
+                    flood = FLOODS[name]._replace(timeout_ms=options.deadline_ms)
+                    with make() as cluster:
+                        is_unharmed &= measure(cluster, f"{name}+deadline", flood, options.seconds, rate)[0]
+                has_failed |= not is_unharmed and system != ETCD
     return int(has_failed)
 
 

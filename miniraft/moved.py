@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 MOVED: dict[str, tuple[str, ...]] = {
     "advice": ("common.advice",),
     "api.access": ("api.web.browser_access",),
+    "api.admission.task": ("api.call.task",),
     "api.auth": ("api.services.auth",),
     "api.cluster": ("api.services.cluster",),
     "api.election": ("api.services.election",),

@@ -16,7 +16,7 @@ from miniraft.server.network.descriptors import raise_descriptor_limit
 from tests.gate import durations
 from tests.support import requirements
 
-pytest.register_assert_rewrite("tests.support.introduction")
+pytest.register_assert_rewrite("tests.support.introduction", "tests.foreign.backpressure.workloads")
 
 # The README sets these in the user's terminal. Tests must not talk to that cluster.
 for _name in [name for name in os.environ if name.startswith("ETCD") or name == "MINIRAFT_CLUSTER"]:

@@ -232,9 +232,10 @@ class _PageCall(Receiver):
 
     async def _serve(self) -> Response:
         scheduler, head = self._scheduler, self._exchange.head
-        if scheduler is not None and scheduler.clock() >= scheduler.open_until and not scheduler.may_run():
+        if scheduler is not None and not scheduler.may_run():
             client = scheduler.client(self._exchange.caller, is_urgent=True)
             try:
+                scheduler.memory.require(client, CALL_BYTES)
                 await scheduler.wait_to_start(client, CALL_BYTES)
             except TooManyRequests as error:
                 return Response(429, (PLAIN_TEXT,), f"{error.message}\n".encode())

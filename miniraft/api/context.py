@@ -35,7 +35,7 @@ _TIMED_METHODS: Final = ("LeaseGrant", "LeaseRevoke", "Alarm")
 _SETTLED_CALLS: Final = 512  # after so many with the same outcome, their durations are sorted into buckets
 _OTHER_VERSIONS = b"other"
 _SLOW_CALL_QUIET_MS = 1000
-_GRPC_OVERHEAD_BYTES = 512 * 1024  # allowed in a gRPC message on top of the largest request, as in etcd
+GRPC_OVERHEAD_BYTES = 512 * 1024  # allowed in a gRPC message on top of the largest request, as in etcd
 _MAX_VERSIONS = 32  # counted separately; bounds the memory that clients can use by sending new versions
 
 
@@ -90,12 +90,8 @@ class Endpoint:
         self.receive_failures = self.send_failures = 0  # of streams
 
     def ended(self, code: Code, call: Call, response_bytes: int = 0) -> None:
-        """Counts a call that has ended, and releases what admission control has given it."""
+        """Counts a call that has ended."""
         count = self.handled[code] = self.handled[code] + 1
-        if call.window is not None:
-            call.leave_window()
-        if call.upload is not None:
-            call.route.scheduler.memory.release(call)
         if self.request_seconds:
             seconds = call.route.context.seconds() - call.began
             self.request_seconds[call.is_read][code is _OK].observe(seconds)
@@ -185,7 +181,7 @@ class Context:
         self.scheduler = scheduler or Scheduler(service)
         self.endpoints = {operation.path: Endpoint(operation) for operation in operations}
         self.headers = HeaderWriter(service.member)
-        self.max_message_bytes = service.member.limits.max_request_bytes + _GRPC_OVERHEAD_BYTES
+        self.max_message_bytes = service.member.limits.max_request_bytes + GRPC_OVERHEAD_BYTES
         self.watch_responses = WatchResponses(self.headers, self.max_message_bytes)
         self.renewals = SharedRenewals(service, self.headers)
         # The last result of `KeyQueue.first_after_event`: a prefix, a revision, and the first key then

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.call import Call, ClientGone, StreamCall, UnaryCall
 from miniraft.errors import Code, EtcdError
 from miniraft.http.grpc import PREFIX_BYTES, GrpcServerCall
-from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from miniraft.http.exchange import RemoteAddress, RequestHead
     from miniraft.http.http2 import Http2Connection
+
+_SPLIT_BYTES: Final = 4096  # of a stream's input at a time: a few hundred small requests
 
 
 class _GrpcCall(GrpcServerCall, Call):
@@ -36,37 +38,30 @@ class _GrpcCall(GrpcServerCall, Call):
     def client_gone(self) -> None:
         self.end(ClientGone())
 
-    def _count_upload(self, *, is_waiting: bool) -> None:
-        """Reports the call's unprocessed bytes to `RequestMemory`, and opens its window if that allows.
-
-        `is_waiting`: the call needs the rest of its incomplete message.
-        """
-        _, message_bytes = self.incomplete_message if is_waiting else (0, 0)
-        if (
-            self.route.scheduler.memory.receiving(self, self.unconsumed_bytes, message_bytes)
-            and message_bytes
-        ):
-            self.upload_granted()
-
-    def upload_granted(self) -> None:
-        received_bytes, message_bytes = self.incomplete_message
-        self.open_window(message_bytes - received_bytes)
-
-    def refuse_upload(self, error: EtcdError) -> None:
-        self._partial = None
-        self.message_rejected(error)
-
 
 class GrpcUnaryCall(_GrpcCall, UnaryCall):
     """One request, one response."""
 
     _has_begun = False
+    _refusal: EtcdError | None = None  # to send once the rest of the request has been discarded
+    _rest_bytes = 0
 
     def _assemble(self, data: bytes, *, ended: bool) -> None:
+        if self._refusal is not None:
+            self._rest_bytes -= len(data)
+            if ended or self._rest_bytes <= 0:
+                self.message_rejected(self._refusal)
+            return
         if not self._has_begun:  # anything after the request is ignored
             super()._assemble(data, ended=ended)
         if not self._has_begun:
-            self._count_upload(is_waiting=True)
+            self.count_upload(len(self._partial or b""))
+
+    def refuse_upload(self, error: EtcdError) -> None:
+        """Answers only after the request: an early response resets the stream, and HAProxy then drops it."""
+        received_bytes, message_bytes = self.incomplete_message
+        self._refusal, self._rest_bytes = error, message_bytes - received_bytes
+        self._partial = bytearray()  # not None, so that the rest goes to `_assemble`
 
     def message_received(self, message: bytes) -> None:
         """Serves the request at once, without waiting for the end of the client's stream."""
@@ -83,7 +78,7 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
     def message_rejected(self, error: EtcdError) -> None:
         if not self._has_begun:
             self._has_begun = True
-            self.route.scheduler.memory.release(self)
+            self.end_upload()
             self.refuse(error)
 
     def respond_in_pieces(self, pieces: list[bytes]) -> None:
@@ -92,7 +87,15 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
 
 
 class GrpcStreamCall(_GrpcCall, StreamCall):
-    """Any number of requests and responses."""
+    """Any number of requests and responses.
+
+    A window of input can hold 100,000 requests. It is split into messages only as the operation takes them,
+    except for renewals, which count from their arrival.
+    """
+
+    _input_bytes = 0  # received, but not yet taken by the operation
+    _unsplit: bytearray | None = None
+    _ends_after_unsplit = False
 
     def __init__(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> None:
         super().__init__(connection, stream_id, head)
@@ -102,20 +105,36 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
     message_received = StreamCall.add_request
 
     def data_received(self, data: bytes, ended: bool) -> None:
-        if self.fault is None:  # later requests are ignored
-            super().data_received(data, ended)
-        if self.unconsumed_bytes >= THROTTLED_WINDOW_BYTES // 2 or self.upload is not None:
-            self._count_requests()
-
-    def _count_requests(self) -> None:
-        """Updates `RequestMemory` with the stream's unprocessed requests.
-
-        While complete requests wait to be processed, the client's window is not enlarged.
-        """
-        if self.task is None or not (self.requests or self._partial):
-            self.route.scheduler.memory.release(self)
+        if self.fault is not None:  # later requests are ignored
+            return
+        self._input_bytes += len(data)
+        if self._unsplit is not None:
+            self._unsplit += data
+            self._ends_after_unsplit = ended
+        elif self.requests and not self.route.endpoint.operation.is_urgent:
+            self._unsplit, self._ends_after_unsplit = bytearray(data), ended
         else:
-            self._count_upload(is_waiting=not self.requests)
+            GrpcServerCall.data_received(self, data, ended)
+        if self._input_bytes >= CALL_BYTES:
+            self.count_input(self._input_bytes)
+
+    def _split_more(self) -> None:
+        """Splits buffered input until there is a request, or no more input."""
+        while self._unsplit is not None and not self.requests and self.fault is None:
+            piece = bytes(self._unsplit[:_SPLIT_BYTES])
+            del self._unsplit[:_SPLIT_BYTES]
+            if not self._unsplit:
+                self._unsplit = None
+            GrpcServerCall.data_received(self, piece, self._ends_after_unsplit and self._unsplit is None)
+
+    def consumed(self, size_bytes: int) -> None:
+        """Also called with a negative size, for what a message grows by when it is decompressed."""
+        self._input_bytes -= size_bytes
+        super().consumed(size_bytes)
+
+    def refuse_upload(self, error: EtcdError) -> None:
+        self._partial = self._unsplit = None
+        self.end(error)
 
     def message_rejected(self, error: EtcdError) -> None:
         self.refuse_request(error)
@@ -125,9 +144,13 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
         self.end_requests()
 
     def requests_taken(self, count: int, size_bytes: int) -> None:
-        self.connection.body_consumed(self, PREFIX_BYTES * count + size_bytes)
+        size_bytes += PREFIX_BYTES * count
+        self._input_bytes -= size_bytes
+        self.connection.body_consumed(self, size_bytes)
+        if self._unsplit is not None and not self.requests:
+            self._split_more()
         if self.upload is not None:
-            self._count_requests()
+            self.count_input(self._input_bytes)
 
     def write(self, pieces: Sequence[bytes], size_bytes: int) -> None:
         self.send_pieces(pieces, size_bytes)

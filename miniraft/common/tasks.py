@@ -35,19 +35,28 @@ class Future(Generic[Result]):
     ignored, so the producer need not know whether anything still waits.
     """
 
-    __slots__ = ("_callback", "_error", "_result", "is_done")
+    __slots__ = ("_callback", "_error", "_result", "is_done", "observer")
 
     def __init__(self) -> None:
         self.is_done = False
         self._result: Any = None
         self._error: BaseException | None = None
         self._callback: Callable[[], None] | None = None
+        # Called once it is done, before the callback, and also if nothing waits any more
+        self.observer: Callable[[Future[Any]], None] | None = None
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it is done with an error."""
+        return self._error is not None
 
     def resolve(self, result: Result) -> None:
         """Sets the result and runs the waiting task or callback."""
         if not self.is_done:
             self.is_done = True
             self._result = result
+            if self.observer is not None:
+                self.observer(self)
             callback = self._callback
             if callback is not None:
                 self._callback = None
@@ -58,6 +67,8 @@ class Future(Generic[Result]):
         if not self.is_done:
             self.is_done = True
             self._error = error
+            if self.observer is not None:
+                self.observer(self)
             self._run_callback()
 
     def result(self) -> Result:

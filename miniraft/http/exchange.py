@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
 Headers = tuple[tuple[bytes, bytes], ...]  # names in lower case
 
@@ -138,13 +138,6 @@ class Exchange(ABC):
     @abstractmethod
     def consumed(self, size_bytes: int) -> None:
         """Reports that this much of the body was processed, so that the client may send as much again."""
-
-    def open_window(self, size_bytes: int) -> None:  # noqa: B027 (only HTTP/2 has windows)
-        """Lets the client send at least this much more, also while the connection is throttled."""
-
-    def throttle_connection(self) -> Callable[[], None]:
-        """Lets the connection's other requests send only their first bytes. Returns a function to undo it."""
-        return lambda: None
 
     def expect_one_message(self) -> None:  # noqa: B027 (most have nothing to do)
         """Declares that the request is a single message, so that a timeout applies to its body.

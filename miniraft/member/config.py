@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from miniraft.storage.store import Store
 
 
-_MAX_COST_PER_REQUEST_BYTE = 64  # even an empty put takes space: see PUT_OVERHEAD_BYTES
+MAX_COST_PER_REQUEST_BYTE = 64  # even an empty put takes space: see PUT_OVERHEAD_BYTES
 _UNCOMPRESSED_PER_QUOTA = 8  # Kubernetes's objects shrink to about half
 _MIN_RESPONSE_BYTES = 256 * 1024 * 1024  # allowed by default, however small the quota is
 _MAX_MESSAGE_BYTES = 2**31 - 1  # of protobuf, and the most that etcd sends
@@ -60,7 +60,7 @@ class Limits:
     @cached_property
     def max_cost_bytes(self) -> int:
         """An upper bound on what a single request counts against the quota."""
-        return _MAX_COST_PER_REQUEST_BYTE * self.max_request_bytes
+        return MAX_COST_PER_REQUEST_BYTE * self.max_request_bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,6 @@ import pytest
 from miniraft.http.http2 import Http2Settings
 from miniraft.http.http2.frames import ErrorCode
 from tests.http.wire import (
-    ACK,
     CONTINUATION,
     END_HEADERS,
     END_STREAM,
@@ -16,7 +15,6 @@ from tests.http.wire import (
     PREFACE,
     REQUEST,
     RST_STREAM,
-    SETTINGS,
     WINDOW_UPDATE,
     Frame,
     Server,
@@ -215,42 +213,11 @@ def test_a_body_can_fill_the_window_after_one_that_was_too_short_to_reopen_it():
     assert updates == [Frame(WINDOW_UPDATE, 0, 1, number(15 * 16_384))]
 
 
-def test_a_throttled_connection_gets_no_more_window_until_it_acknowledges_that():
-    server = Server(Http2Settings(window_range=(128 * KIB, 128 * KIB)))
-    server.send(frame(SETTINGS, ACK), headers(1))
-    server.connection.throttle()
-    assert [sent.kind for sent in server.send(data(1, b"x" * 16_384) * 8)] == [SETTINGS]
-    assert server.send(frame(SETTINGS, ACK)) == [Frame(WINDOW_UPDATE, 0, 0, number(128 * KIB))]
-
-
-def test_a_client_that_ignores_the_throttling_loses_its_streams():
-    server = Server()
-    server.connection.throttle()
-    server.send(frame(SETTINGS, ACK) * 2)
-    for stream in range(1, 11, 2):
-        server.send(headers(stream), data(stream, b"x" * 16_384) * 64)
-    assert [opened.closed_with and opened.closed_with[0] for opened in server.opened] == [
-        *[None] * 4,
-        ErrorCode.FLOW_CONTROL_ERROR,
-    ]
-
-
-def test_the_connection_window_grows_while_it_is_used_and_shrinks_afterwards():
-    server, window_bytes = Server(Http2Settings(window_range=(128 * KIB, 512 * KIB))), 128 * KIB
-
-    def send(frames, now_ms=None):
-        nonlocal window_bytes
-        sent = server.send(data(1, b"x" * 16_384) * frames)
-        if now_ms is not None:
-            server.connection.advance(now_ms)
-        updates = [update for update in sent + server.take() if update.kind == WINDOW_UPDATE]
-        window_bytes += sum(int.from_bytes(update.payload) for update in updates) - frames * 16_384
-        return window_bytes // KIB
-
-    server.send(headers(1))
-    server.opened[0].reset(ErrorCode.CANCEL)
-    assert [send(4), send(8), send(16)] == [256, 512, 512]
-    assert [send(3, second * 1000) for second in range(1, 30)][-1] == 128
+def test_the_connection_window_reopens_by_what_has_arrived_although_nothing_is_consumed():
+    server = Server(Http2Settings(window_bytes=128 * KIB))
+    for stream in range(1, 41, 2):
+        sent = server.send(headers(stream), data(stream, b"x" * 16_384) * 5)
+        assert sent == [Frame(WINDOW_UPDATE, 0, 0, number(5 * 16_384))]
 
 
 # Timeouts ---------------------------------------------------------------------------------------

@@ -9,7 +9,8 @@
     scheduler.py    the queues, and the time that clients get in each turn of the event loop
     fair_queue.py   the order within one queue
     windows.py      how many writes or password hashes may be in progress
-    task.py         the task of a call, which passes the scheduler each time it resumes
+    stalls.py       the request timeout of writes that have waited
+    clients.py      what is kept for each connection
     memory.py       the bound on the memory of requests
     monitor.py      metrics and the log line
     limits.py       the numbers

@@ -13,12 +13,15 @@ Beside thousands of busy flows, a fair share is too small even for an occasional
 new, or whose client has paused, also gets a few early turns, as in fq_codel. These are free of charge, but
 take at most half of the resource while others wait, so they starve nobody.
 
+A thousand connections may be new at once. So among the early flows, those that have paused go first, then
+those that have had the fewest turns, then the newest. One that is passed over for long joins the others.
+
 A ticket is one piece of waiting work. A flow has the tickets of one client, in one or more FIFO lines.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from heapq import heappop, heappush
 from itertools import takewhile
 from math import inf
@@ -36,11 +39,13 @@ EARLY_TURNS: Final = 4  # enough for the stages of one request
 class Flow:
     """The tickets of one client in one queue. It may have several lines, which take turns."""
 
-    __slots__ = ("early_turns", "is_listed", "lines", "served_ms", "tag")
+    __slots__ = ("arrival", "early_turns", "has_paused", "is_listed", "lines", "served_ms", "tag")
 
     def __init__(self) -> None:
         self.tag = 0.0
         self.early_turns = EARLY_TURNS
+        self.has_paused = False  # it got its early turns for that, and not for being new
+        self.arrival = 0  # its number in the queue, when it asked for the first of them
         self.served_ms = -inf  # set by the owner of the queue
         self.lines: dict[object, OrderedDict[Ticket, None]] = {}  # the next one first; none is empty
         self.is_listed = False  # in its queue, or being served
@@ -49,7 +54,7 @@ class Flow:
 class Ticket(Future[None]):
     """A place in a queue. It is resolved when its turn has come; removing its callback gives it up."""
 
-    __slots__ = ("_line", "_queue", "flow", "since_ms")
+    __slots__ = ("_line", "_queue", "deadline_ms", "flow", "since_ms")
 
     def __init__(self, queue: FairQueue, flow: Flow, line: object, since_ms: int) -> None:
         Future.__init__(self)
@@ -57,6 +62,7 @@ class Ticket(Future[None]):
         self.flow = flow
         self._line = line
         self.since_ms = since_ms
+        self.deadline_ms = inf  # of its call; set by the owner of the queue
 
     def remove_callback(self) -> None:
         super().remove_callback()
@@ -86,10 +92,11 @@ class FairQueue:
         """
         self.length = 0
         self._quantum = quantum
-        self._early: deque[Flow] = deque()  # those with early turns
+        self._early: list[tuple[tuple[bool, int, int], int, Flow]] = []  # a heap of those with early turns
         self._early_cost = 0.0  # how much more they have got than the others, while those waited
         self._by_tag: list[tuple[float, int, Flow]] = []  # a heap; equal tags by arrival
         self._arrivals = 0
+        self._tidied_arrivals = 0  # at the last call of `tidy`
         self._now = 0.0  # the virtual clock
 
     def add(self, flow: Flow, now_ms: int = 0, line: object = None, *, is_first: bool = False) -> Ticket:
@@ -134,7 +141,7 @@ class FairQueue:
     def _take_next(self) -> tuple[Flow, bool]:
         while True:
             is_early = bool(self._early) and (self._early_cost < self._quantum or not self._by_tag)
-            flow = self._early.popleft() if is_early else heappop(self._by_tag)[2]
+            flow = heappop(self._early)[2] if is_early else heappop(self._by_tag)[2]
             if flow.lines:
                 return flow, is_early
             flow.is_listed = False  # its tickets were given up
@@ -152,15 +159,18 @@ class FairQueue:
 
     def _list(self, flow: Flow) -> None:
         flow.is_listed = True
+        self._arrivals += 1
         if flow.early_turns:
+            if flow.early_turns == EARLY_TURNS:
+                flow.arrival = self._arrivals
+            rank = (not flow.has_paused, -flow.early_turns, -flow.arrival)
             flow.early_turns -= 1
-            self._early.append(flow)
+            heappush(self._early, (rank, self._arrivals, flow))
         else:
-            self._arrivals += 1
             heappush(self._by_tag, (flow.tag, self._arrivals, flow))
 
     def _flows(self) -> list[Flow]:
-        return [*self._early, *(flow for _, _, flow in self._by_tag)]
+        return [flow for _, _, flow in (*self._early, *self._by_tag)]
 
     def older_than(self, since_ms: int) -> list[Ticket]:
         """Returns the tickets that were added at or before that time."""
@@ -171,9 +181,20 @@ class FairQueue:
             for ticket in takewhile(lambda ticket: ticket.since_ms <= since_ms, tickets)
         ]
 
-    def drop_empty_flows(self) -> None:
-        """Frees the flows whose tickets were given up, which otherwise happens only when they are next."""
+    def tidy(self) -> None:
+        """Frees the flows whose tickets were given up, and ends early turns that have not come in time.
+
+        Call it at intervals: a flow waits for an early turn for two of them at most.
+        """
         for flow in self._flows():
             flow.is_listed = bool(flow.lines)
-        self._early = deque(flow for flow in self._early if flow.is_listed)
+        early = []
+        for rank, arrival, flow in self._early:
+            if arrival <= self._tidied_arrivals:
+                flow.early_turns = 0
+                self._by_tag.append((flow.tag, arrival, flow))
+            elif flow.is_listed:
+                early.append((rank, arrival, flow))
+        self._early = sorted(early)
         self._by_tag = sorted(entry for entry in self._by_tag if entry[2].is_listed)
+        self._tidied_arrivals = self._arrivals

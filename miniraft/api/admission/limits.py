@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class AdmissionLimits:
-    """The time slices, windows and memory bounds of the scheduler. None changes the result of a request."""
+    """The time slices, windows and memory bounds of the scheduler. None changes what a request does."""
 
     # Queueing a request costs up to a quarter as much as serving it, so a burst is served without.
     burst_seconds: float = 0.05  # of work in one turn of the event loop, before further work is queued
@@ -16,6 +16,5 @@ class AdmissionLimits:
     write_window: int = 512  # in small puts: see `write_cost`
     max_write_window: int = 16_384
     password_hashes: int = 4  # in progress; twice the number of threads, so that none is idle
-    request_bytes: int = 32 << 20  # from here on, large requests are received in turn
-    max_waiting_bytes: int = 128 << 20  # more than that; with so much unanswered, heavy clients are refused
+    request_bytes: int = 512 << 20  # --max-request-memory-bytes
     max_wait_ms: int = 60_000  # in one queue

@@ -64,7 +64,7 @@ def heaviest(clients: Iterable[Client]) -> tuple[str, int]:
     by_connection: Counter[tuple[str, int]] = Counter()
     by_host: Counter[str] = Counter()
     for client in clients:
-        if held_bytes := client.waiting_bytes + client.upload_bytes:
+        if held_bytes := client.held_bytes:
             by_connection[client.caller.host, client.caller.port] += held_bytes
             by_host[client.caller.host] += held_bytes
     if not by_host:

@@ -4,6 +4,14 @@ Work runs as soon as it arrives, for one burst of time. If the event loop has no
 work is queued, and from then on all work is, until the queue is empty. Each turn serves the queues for one
 shorter slice, or empties them in one burst. A turn therefore takes three bursts at most, however much
 clients send, and Raft's timers and messages wait no longer than that.
+
+    ask first                       if not, await
+    admit, for a new call           wait_for_cpu
+    may_run, for other work         wait_for_cpu
+    Window.is_open                  wait_for_window; either way, `Window.hold` then counts the work
+                                    wait_for_step, between the steps of a long operation
+
+A ticket whose turn comes too close to its `deadline_ms` is never resolved: the deadline ends its call.
 """
 
 from __future__ import annotations
@@ -19,13 +27,12 @@ from miniraft.api.admission.fair_queue import FairQueue
 from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.memory import RequestMemory
 from miniraft.api.admission.monitor import Monitor
+from miniraft.api.admission.stalls import StalledWrites
 from miniraft.api.admission.windows import PUT_BYTES, Window, WriteWindow
 from miniraft.errors import TooManyRequests
-from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 
 if TYPE_CHECKING:
     from miniraft.api.admission.fair_queue import Ticket
-    from miniraft.api.call import Call
     from miniraft.http.exchange import RemoteAddress
     from miniraft.member.service import Service
 
@@ -35,7 +42,10 @@ _MIN_COST_SECONDS: Final = 0.000_002  # so that flows take turns without a clock
 # A client must not pay for a garbage collection, or for the time that another process had the CPU.
 _MAX_COST_SECONDS: Final = 4 * _QUANTUM_SECONDS
 _AVERAGED_TICKETS: Final = 64
+_FIRST_STEPS: Final = 8
 _STEPS_IN_A_ROW: Final = 32
+_WAIT_PER_MARGIN: Final = 3
+_MAX_MARGIN_MS: Final = 1000
 _CHECK_MS: Final = 1000
 
 
@@ -52,7 +62,7 @@ class Stage(Enum):
 class Scheduler:
     """Queues the work of clients in an overload, and serves it fairly. All listeners of a member share one.
 
-    Invariants: `open_until` is in the past while work waits for CPU time; `_run` is scheduled while a queue
+    Invariants: `_open_until` is in the past while work waits for CPU time; `_run` is scheduled while a queue
     can be served; `_check` is scheduled while anything waits.
     """
 
@@ -60,16 +70,15 @@ class Scheduler:
         self.limits = limits = limits or AdmissionLimits()
         self._host = host = service.host
         self.clock = service.member.metrics.clock
-        self.open_until = _CLOSED  # until then, work may run without asking `may_run`
-        sizes, applies = (
-            (limits.write_window, limits.max_write_window, limits.write_burst),
-            service.member.metrics.applies,
-        )
-        self.writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
-        self.urgent_writes: Window = WriteWindow(*sizes, host.now_ms, applies.total_seconds)
-        self.passwords = Window(limits.password_hashes)
+        self._open_until = _CLOSED  # the end of the current burst
+        sizes = (limits.write_window, limits.max_write_window, limits.write_burst)
+        clocks = (host.now_ms, service.member.metrics.applies.total_seconds)
+        self.writes: Window = WriteWindow(*sizes, self._schedule_run, *clocks)
+        self.urgent_writes: Window = WriteWindow(*sizes, self._schedule_run, *clocks)
+        self.passwords = Window(limits.password_hashes, 0, self._schedule_run)
         self.monitor = Monitor(service)
-        self.memory = RequestMemory(host, limits, self.monitor, self._schedule_check)
+        self.memory = RequestMemory(limits.request_bytes, host.now_ms, self._count_refusal)
+        self._stalled_writes = StalledWrites(service, (self.urgent_writes, self.writes))
         self._cpu = FairQueue(_QUANTUM_SECONDS)
         self._steps = FairQueue(_QUANTUM_SECONDS)
         self._windows = (self.urgent_writes, self.writes, self.passwords)
@@ -86,88 +95,96 @@ class Scheduler:
         """
         client = self._clients.get((id(caller), is_urgent))
         if client is None:
-            client = self._clients[id(caller), is_urgent] = Client(caller)
+            answered_ms = -inf if is_urgent else self._host.now_ms()  # urgent: as if it had paused
+            client = self._clients[id(caller), is_urgent] = Client(caller, answered_ms)
         return client
 
     @property
     def queued_count(self) -> int:
         """The number of calls that wait for their turn, and of connections whose input does."""
         windows = sum(window.queue.length for window in self._windows)
-        return self._cpu.length + windows + self.memory.queued_count
+        return self._cpu.length + windows
 
     # CPU time ---------------------------------------------------------------------------------
+    def admit(self, client: Client, size_bytes: int, now: float) -> bool:
+        """Returns whether a new call may start without queueing; `now` is the time by `clock`.
+
+        Raises TooManyRequests if the `size_bytes` that it would hold while it waits do not fit into memory.
+        """
+        memory = self.memory
+        if memory.used_bytes + size_bytes > memory.ample_bytes:
+            memory.require(client, size_bytes)
+        return now < self._open_until or self._begin_burst()
+
     def may_run(self) -> bool:
-        """Whether work may run now, unqueued, although the last burst has ended. If so, a new one begins."""
-        if self._has_had_burst or self._cpu.length or self.memory.is_full or not self.limits.burst_seconds:
+        """Whether work may run now, without queueing."""
+        return self.clock() < self._open_until or self._begin_burst()
+
+    def _begin_burst(self) -> bool:
+        if self._has_had_burst or self._cpu.length or not self.limits.burst_seconds:
             return False
         self._has_had_burst = True
-        self.open_until = self.clock() + self.limits.burst_seconds
+        self._open_until = self.clock() + self.limits.burst_seconds
         self._schedule_run()
         return True
 
-    def memory_is_short(self, call: Call) -> None:
-        """Slows clients down while requests take more than `memory.limit_bytes`; called as a call waits.
-
-        Throttles the call's connection if it is a heavy one, and queues all new calls once memory is full.
-        """
-        self._schedule_check()
-        if len(call.raw) > THROTTLED_WINDOW_BYTES:
-            self.memory.throttle_if_heavy(call)
-        if self.memory.is_full:
-            self.open_until = _CLOSED  # so that all calls pass `wait_to_start`
-
-    def wait_for_cpu(self, client: Client, stage: Stage) -> Ticket:
+    def wait_for_cpu(self, client: Client, stage: Stage, deadline_ms: float = inf) -> Ticket:
         """Queues work that may not run now; returns a future that resolves when its turn has come."""
-        self.open_until = _CLOSED
+        self._open_until = _CLOSED
         self._schedule_run()
-        return self._cpu.add(client.flows[self._cpu], self._work_arrived(client), stage)
+        ticket = self._cpu.add(client.flows[self._cpu], self._work_arrived(client), stage)
+        ticket.deadline_ms = deadline_ms
+        return ticket
 
-    async def wait_to_start(self, client: Client, size_bytes: int = 0) -> None:
-        """Waits for a new call's turn to start. Raises TooManyRequests if its client has too many waiting.
-
-        `size_bytes` counts as request memory during the wait. It is 0 for a call that is counted already.
-        """
-        memory = self.memory
-        if memory.is_full and client.waiting_bytes >= memory.share_bytes:
-            self.monitor.refused_count += 1
-            self._schedule_check()
-            raise TooManyRequests
-        client.waiting_bytes += size_bytes
-        memory.waiting_bytes += size_bytes
+    async def wait_to_start(self, client: Client, size_bytes: int, deadline_ms: float = inf) -> None:
+        """Waits for a new call's turn to start. `size_bytes` counts as request memory meanwhile."""
+        ticket = self.wait_for_cpu(client, Stage.START, deadline_ms)
+        self.memory.add(client, size_bytes)
         try:
-            await self.wait_for_cpu(client, Stage.START)
+            await ticket
         finally:
-            client.waiting_bytes -= size_bytes
-            memory.waiting_bytes -= size_bytes
+            self.memory.add(client, -size_bytes)
 
-    def wait_for_step(self, client: Client, steps_done: int) -> Ticket:
+    def wait_for_step(self, client: Client, steps_done: int, deadline_ms: float = inf) -> Ticket:
         """Queues the next step of a long operation. One step runs in each turn of the event loop.
 
         An operation gets many steps before its client's next one. If 1,000 lists took turns step by step,
-        all would hold their memory until the end, and all would be answered late.
+        all would hold their memory until the end, and all would be answered late. The first steps have a line
+        of their own, so that a short list does not wait for long ones.
         """
         self._schedule_run()
-        return self._steps.add(client.flows[self._steps], is_first=steps_done % _STEPS_IN_A_ROW > 0)
+        self._schedule_check()
+        is_long = steps_done >= _FIRST_STEPS
+        in_a_row = (steps_done - _FIRST_STEPS) % _STEPS_IN_A_ROW if is_long else steps_done
+        ticket = self._steps.add(
+            client.flows[self._steps], self._host.now_ms(), is_long, is_first=in_a_row > 0
+        )
+        ticket.deadline_ms = deadline_ms
+        return ticket
 
     def start_calls_at_once(self, client: Client) -> None:
         """Lets the calls in the input that is about to be parsed start without queueing, for one quantum.
 
-        Does nothing if earlier calls of this client still wait to start, or if memory is full.
+        Does nothing if earlier calls of this client still wait to start.
         """
-        if not (Stage.START in client.flows[self._cpu].lines or self.memory.is_full):
-            self.open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
+        if Stage.START not in client.flows[self._cpu].lines:
+            self._open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
 
     # Windows ----------------------------------------------------------------------------------
-    def wait_for_window(self, window: Window, client: Client, size_bytes: int) -> Ticket:
-        """Queues a call behind a full window. The ticket fails with TooManyRequests after a long wait."""
-        now_ms, flow = self._work_arrived(client), client.flows[window.queue]
+    def wait_for_window(
+        self, window: Window, client: Client, size_bytes: int, arrived_ms: int, deadline_ms: float
+    ) -> Ticket:
+        """Queues a call behind a full window.
+
+        The ticket fails with TooManyRequests after a long wait, or as `stalls.py` describes.
+        """
+        flow = client.flows[window.queue]
+        self._work_arrived(client)
         if size_bytes > PUT_BYTES:  # early turns are for cheap work, or light clients would wait for them
             flow.early_turns = 0
-        return window.queue.add(flow, now_ms)
-
-    def window_opened(self) -> None:
-        """Schedules a run of the queues, because work has ended in a window for which calls wait."""
-        self._schedule_run()
+        ticket = window.queue.add(flow, arrived_ms)
+        ticket.deadline_ms = deadline_ms
+        return ticket
 
     # Serving the queues -----------------------------------------------------------------------
     def _work_arrived(self, client: Client) -> int:
@@ -187,7 +204,7 @@ class Scheduler:
         self._has_had_burst = False
         try:
             if self._steps.length:
-                self._steps.serve_next(self._serve_timed, _never)
+                self._steps.serve_next(self._serve_step, _never)
             # Otherwise clients that send their next request at once would keep the queue from emptying.
             is_burst = self._cpu.length * self._ticket_seconds < self.limits.burst_seconds
             slice_end = self.clock() + (self.limits.burst_seconds if is_burst else self.limits.slice_seconds)
@@ -210,7 +227,12 @@ class Scheduler:
                 window.queue.serve_next(partial(self._serve_window, window), window.has_capacity)
         return has_served
 
-    def _serve_timed(self, ticket: Ticket) -> float:
+    def _serve_step(self, ticket: Ticket) -> float:
+        return self._serve_timed(ticket, self._host.now_ms())
+
+    def _serve_timed(self, ticket: Ticket, now_ms: int) -> float:
+        if _is_too_late(ticket, now_ms):
+            return _MIN_COST_SECONDS
         began = self.clock()
         ticket.resolve(None)
         seconds = self.clock() - began + _MIN_COST_SECONDS
@@ -218,20 +240,22 @@ class Scheduler:
         return min(seconds, _MAX_COST_SECONDS)
 
     def _serve_cpu(self, ticket: Ticket) -> float:
-        self._count_wait(ticket)
-        seconds = self._serve_timed(ticket)
-        self.open_until = _CLOSED  # see `start_calls_at_once`
+        seconds = self._serve_timed(ticket, self._count_wait(ticket))
+        self._open_until = _CLOSED  # see `start_calls_at_once`
         return seconds
 
     def _serve_window(self, window: Window, ticket: Ticket) -> float:
-        self._count_wait(ticket)
-        used = window.used
-        ticket.resolve(None)
-        return max(1, window.used - used)
+        return 0 if _is_too_late(ticket, self._count_wait(ticket)) else window.serve(ticket)
 
-    def _count_wait(self, ticket: Ticket) -> None:
+    def _count_wait(self, ticket: Ticket) -> int:
+        """Records that a ticket's wait is over; returns the current time in milliseconds."""
         now_ms = ticket.flow.served_ms = self._host.now_ms()
         self.monitor.waited(now_ms - ticket.since_ms)
+        return now_ms
+
+    def _count_refusal(self) -> None:
+        self.monitor.refused_count += 1
+        self._schedule_check()
 
     # Once a second ----------------------------------------------------------------------------
     def _schedule_check(self) -> None:
@@ -242,20 +266,32 @@ class Scheduler:
     def _check(self) -> None:
         """Refuses the calls that have waited too long, and reports an overload."""
         self._is_check_scheduled = False
-        now_ms, clients = self._host.now_ms(), list(self._clients.values())
+        now_ms = self._host.now_ms()
+        self._stalled_writes.check(now_ms, now_ms + _CHECK_MS)
         for window in self._windows:
             self._expire(window.queue, now_ms)
-        self.memory.check(clients, now_ms)
-        self.monitor.report(clients, self.queued_count, now_ms)
-        if self.queued_count or self.memory.needs_checks:
+        for queue in (self._cpu, self._steps, *(window.queue for window in self._windows)):
+            queue.tidy()
+        self.monitor.report(self._clients.values(), self.queued_count, now_ms)
+        if self._cpu.length or self._steps.length or any(window.has_delayed_work for window in self._windows):
             self._schedule_check()
 
     def _expire(self, queue: FairQueue, now_ms: int) -> None:
         for ticket in queue.older_than(now_ms - self.limits.max_wait_ms):
             ticket.leave()
-            self.monitor.refused_count += 1
+            self._count_refusal()
             ticket.fail(TooManyRequests())
-        queue.drop_empty_flows()
+
+
+def _is_too_late(ticket: Ticket, now_ms: int) -> bool:
+    """Whether queued work is unlikely to end before its deadline.
+
+    In a long queue, the oldest call is always about to time out, and serving it wastes the work. So a call
+    needs a third as long as it has waited: with a timeout of 2 s, it starts within 1.5 s or not at all. It is
+    not failed early, because its client would only send the next one sooner.
+    """
+    left_ms = ticket.deadline_ms - now_ms
+    return left_ms < _MAX_MARGIN_MS and left_ms * _WAIT_PER_MARGIN <= now_ms - ticket.since_ms
 
 
 def _always() -> bool:

@@ -9,12 +9,15 @@ A window is a limit on the total cost of such work in progress. Costs are in uni
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from miniraft.api.admission.fair_queue import FairQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from miniraft.api.admission.fair_queue import Ticket
+    from miniraft.common.tasks import Future
 
 _QUANTUM: Final = 16  # in small puts
 PUT_BYTES: Final = 4096  # replicating and storing this much costs about as much as a small put
@@ -36,33 +39,86 @@ class Window:
     """The cost of the work in progress, and the calls that wait to begin theirs.
 
     Work begins while `used` is below `size`, so that work which costs more than the whole window begins too.
+    It holds its place until it really ends, whether or not its call still waits for it.
+
+    Invariant: `used` is the sum of `_costs`.
     """
 
-    __slots__ = ("burst_size", "last_cost", "queue", "size", "timed", "used")
+    def __init__(self, size: int, burst: int, on_open: Callable[[], None]) -> None:
+        """Creates an empty window for work of total cost `size`, plus `burst` while no call waits.
 
-    def __init__(self, size: int, burst: int = 0) -> None:
-        """Creates an empty window for work of total cost `size`, plus `burst` while no call waits."""
-        self.burst_size = size + burst
+        `on_open` is called when work ends while calls wait.
+        """
         self.queue = FairQueue(min(_QUANTUM, max(1, size // _QUANTUM)))
         self.size = size
         self.used = 0
-        self.last_cost = 1  # stands for that of the calls in the queue, which is not known yet
-        self.timed: object = None  # one call at a time is timed
+        self._burst_size = size + burst
+        self._on_open = on_open
+        self._costs: dict[Future[Any], int] = {}
+        self._delayed: dict[Future[Any], int] = {}  # work that has waited, with the time (ms) of its arrival
+        self._last_cost = 1  # stands for that of the calls in the queue, which is not known yet
+        self._timed: Future[Any] | None = None  # one piece of work at a time is timed
+        self._turn: Ticket | None = None  # is being served, and has not begun its work yet
 
+    def is_open(self) -> bool:
+        """Whether the running call may begin work now. Otherwise it has to wait in `queue`."""
+        if self._turn is not None:
+            return True
+        return not self.queue.length and (self.used < self._burst_size or self.used < self.size)
+
+    def hold(self, work: Future[Any], cost: int) -> None:
+        """Counts work that has just begun, until it is done."""
+        if work.is_done:
+            return
+        if self._turn is not None:
+            self._delayed[work] = self._turn.since_ms
+            self._turn = None
+        if self._timed is None:
+            self._timed = work
+            self._start_timing()
+        self._costs[work] = self._last_cost = cost
+        self.used += cost
+        work.observer = self._release
+
+    def _release(self, work: Future[Any]) -> None:
+        if work is self._timed:
+            self._timed = None
+            if not work.has_failed:
+                self._stop_timing()
+        self.used -= self._costs.pop(work)
+        if self._delayed:
+            self._delayed.pop(work, None)
+        if self.queue.length:
+            self._on_open()
+
+    # For the scheduler
     def has_capacity(self) -> bool:
-        """Whether more work may begin: the window is not full, or the whole queue fits into one burst."""
-        return self.used < self.size or self.used + self.queue.length * self.last_cost < self.burst_size
+        """Whether queued work may begin: the window is not full, or the whole queue fits into one burst."""
+        return self.used < self.size or self.used + self.queue.length * self._last_cost < self._burst_size
 
-    def start_timing(self, call: object) -> None:
-        """Starts to measure how long this call's work stays in the window."""
-        self.timed = call
+    def serve(self, ticket: Ticket) -> int:
+        """Resumes a waiting call, and is open for it until it waits again. Returns the cost of its work."""
+        used, self._turn = self.used, ticket
+        try:
+            ticket.resolve(None)
+        finally:
+            self._turn = None
+        return max(1, self.used - used)
 
-    def stop_timing(self, *, is_complete: bool) -> None:  # noqa: ARG002 (its size is fixed)
-        """Ends the measurement when the timed call leaves the window. A `WriteWindow` then resizes.
+    @property
+    def has_delayed_work(self) -> bool:
+        """Whether calls wait, or the work of one that has waited is in progress."""
+        return bool(self.queue.length or self._delayed)
 
-        `is_complete`: the call's work has finished, so the measured time is valid.
-        """
-        self.timed = None
+    def delayed_work(self, arrived_by_ms: int) -> list[tuple[Future[Any], int]]:
+        """Returns the work in progress whose calls had waited since that time, with their arrival times."""
+        return [(work, since_ms) for work, since_ms in self._delayed.items() if since_ms <= arrived_by_ms]
+
+    def _start_timing(self) -> None:
+        """Called when the timed work begins. Does nothing, because this window's size is fixed."""
+
+    def _stop_timing(self) -> None:
+        """Called when the timed work has succeeded."""
 
 
 class WriteWindow(Window):
@@ -75,13 +131,12 @@ class WriteWindow(Window):
     A long latency alone may be that of a disk, on which a smaller window would only waste syncs.
     """
 
-    __slots__ = ("_apply_seconds", "_base_ms", "_clock_ms", "_max_size", "_started", "_usual_size")
-
     def __init__(
         self,
         size: int,
         max_size: int,
         burst: int,
+        on_open: Callable[[], None],
         clock_ms: Callable[[], int],
         apply_seconds: Callable[[], float],
     ) -> None:
@@ -89,7 +144,7 @@ class WriteWindow(Window):
 
         `apply_seconds` returns the total time for which the member has applied entries.
         """
-        super().__init__(size, burst)
+        super().__init__(size, burst, on_open)
         self._usual_size = size
         self._max_size = max(size, max_size)
         self._clock_ms = clock_ms
@@ -97,14 +152,10 @@ class WriteWindow(Window):
         self._started = (0, 0.0, 0)  # both clocks and `used`, when the timed write began
         self._base_ms = 0  # the latency of a write that waits for no other; 0: not known
 
-    def start_timing(self, call: object) -> None:
-        self.timed = call
+    def _start_timing(self) -> None:
         self._started = self._clock_ms(), self._apply_seconds(), self.used
 
-    def stop_timing(self, *, is_complete: bool) -> None:
-        self.timed = None
-        if not is_complete:
-            return
+    def _stop_timing(self) -> None:
         started_ms, apply_seconds, used = self._started
         latency_ms = max(1, self._clock_ms() - started_ms)
         was_alone = not self.queue.length and used <= self._usual_size // _SMALL_SHARE

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import logging
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.message import DecodeError
 
-from miniraft.api.admission.memory import CALL_BYTES
+from miniraft.api.admission.memory import CALL_BYTES, Upload
 from miniraft.api.admission.windows import PUT_BYTES, write_cost
 from miniraft.api.callers import common_name, token_of
 from miniraft.api.responses.memory import Holder, ResponseMemoryExhausted
-from miniraft.common.tasks import Cancelled, Task
+from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.errors import (
     OUT_OF_SPACE,
     Code,
-    DeadlineExceeded,
     EtcdError,
     InvalidClientApiVersion,
     KnownError,
@@ -32,15 +33,15 @@ from miniraft.member.maintenance.alarms import NOSPACE, alarm_request
 from miniraft.pb.log_pb2 import ProposalHeader
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
-    from miniraft.api.admission.memory import Upload
     from miniraft.api.admission.windows import Window
     from miniraft.api.call.route import Route
     from miniraft.api.context import Context, Endpoint
     from miniraft.member.commands import CommandKind
     from miniraft.member.service import Service
     from miniraft.pb.rpc_pb2 import ResponseHeader
+    from miniraft.storage.keyspace.results import LeaseGrantResult
 
 _log = logging.getLogger("miniraft.api")
 
@@ -72,8 +73,6 @@ class Call(Holder):
     task: Task | None = None
     end_reason: EtcdError | None = None  # set by `end`
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
-    window: Window | None = None  # in which it has work in progress, until the event that it waits for
-    window_cost = 0
     steps_done = 0  # of a long operation
     upload: Upload | None = None  # only used by calls with large requests: see `admission/memory.py`
     # Only used by calls with large responses: see `responses/memory.py`
@@ -103,24 +102,27 @@ class Call(Holder):
         """
         return self.context.headers.message(self.context.service.revision if revision is None else revision)
 
+    # Writes and password hashes. Operations start them only here, so that each has its place in a window.
     async def propose(
-        self, kind: CommandKind[Request, Result], request: bytes, operations: int = 0
+        self,
+        kind: CommandKind[Request, Result],
+        request: bytes,
+        operations: int = 0,
+        header: bytes | None = None,
     ) -> Result:
-        """Replicates a serialized request on behalf of the caller; returns the result of its command.
+        """Replicates a serialized request; returns the result of its command.
 
-        `operations` is the number of operations in a transaction, for admission control. Raises what
-        `Service.propose` fails with. As in etcd, NoSpace is raised once the alarm is active.
+        `operations` is the number of operations in a transaction. `header` replaces the proposal header that
+        names the caller. Raises TooManyRequests, and what `Service.propose` fails with. As in etcd, NoSpace
+        is raised once the alarm is active.
         """
         route = self.route
         service, window = route.context.service, route.writes
-        cost = write_cost(len(request), operations) if operations or len(request) >= PUT_BYTES else 1
-        if window.used >= window.burst_size or window.queue.length or window.timed is None or self.window:
-            await self._wait_for_window(window, cost)
-        else:  # the fast path of `_wait_for_window`
-            window.used += cost
-            self.window, self.window_cost = window, cost
-        header = await self.proposal_header() if service.authorization.enabled else b""
-        proposed = service.propose(kind, request, header)
+        if service.authorization.enabled or not window.is_open():
+            header = await self._wait_to_write(header)
+        proposed = service.propose(kind, request, header or b"")
+        is_small = not operations and len(request) < PUT_BYTES  # saves a call
+        window.hold(proposed, 1 if is_small else write_cost(len(request), operations))
         try:
             return await proposed
         except Cancelled:
@@ -131,15 +133,49 @@ class Call(Holder):
                 await self._raise_alarm()
             raise
 
+    async def start_proposal(
+        self, kind: CommandKind[Request, Result], request: bytes
+    ) -> tuple[Future[Result], bytes]:
+        """Starts a write that goes on if the call ends; returns its future and its proposal header."""
+        header = await self._wait_to_write()
+        return self._propose_now(kind, request, header), header
+
+    def undo_proposal(self, kind: CommandKind[Request, Result], request: bytes, header: bytes) -> None:
+        """Proposes the reverse of a `start_proposal`. The call has ended, so it cannot wait for a turn."""
+        self._propose_now(kind, request, header)
+
+    def _propose_now(
+        self, kind: CommandKind[Request, Result], request: bytes, header: bytes
+    ) -> Future[Result]:
+        proposed = self.service.propose(kind, request, header)
+        self.route.writes.hold(proposed, write_cost(len(request)))
+        return proposed
+
+    async def grant_lease(self, lease_id: int, ttl_seconds: int) -> LeaseGrantResult:
+        """Grants a lease on behalf of the caller: see `Service.grant_lease`."""
+        granted = self.service.grant_lease(lease_id, ttl_seconds, await self._wait_to_write())
+        self.route.writes.hold(granted, 1)
+        return await granted
+
+    async def run_password_hash(
+        self, hashing: Callable[..., Coroutine[Any, None, Result]], *arguments: str | bytes
+    ) -> Result:
+        """Waits for a turn to hash or check a password; returns the result of `hashing(*arguments)`."""
+        window = self.route.scheduler.passwords
+        if not window.is_open():
+            await self._wait_for_window(window)
+        hashed: Future[Result] = Future()
+        window.hold(hashed, 1)
+        Task(hashing(*arguments), partial(_settle, hashed))  # not cancelled with the call: nor is its thread
+        return await hashed
+
     async def require_space(self, cost: Callable[[Request], int], request: Request) -> None:
         """Checks that the request fits the quota; if not, sets the NOSPACE alarm and raises NoSpace.
 
         If only this member's disk is full, raises RESOURCE_EXHAUSTED without an alarm. `cost` returns the
-        request's size for the quota, and is called only near the quota.
+        request's size for the quota.
         """
         service = self.route.context.service
-        if service.has_space_for(service.member.limits.max_cost_bytes):
-            return
         cost_bytes = cost(request)
         if cost_bytes and not service.has_space_for(cost_bytes):
             if service.member.is_full:  # no alarm: the other members may have space
@@ -154,83 +190,58 @@ class Call(Holder):
             await service.propose(RequestKind.ALARM, alarm_request(service.member.member_id, NOSPACE))
 
     # Admission control ------------------------------------------------------------------------
-    async def wait_to_write(self, size_bytes: int = 0) -> None:
-        """Waits until admission control lets one more write of this size start. Raises TooManyRequests.
+    @property
+    def arrived_ms(self) -> int:
+        """When the call first had to wait; now if it has not."""
+        context = self.route.context
+        since_ms = context.waiting.get(self)
+        return context.service.host.now_ms() if since_ms is None else since_ms
 
-        `propose` does this itself; an operation that proposes in another way calls it just before.
-        """
-        await self._wait_for_window(self.route.writes, write_cost(size_bytes))
+    @property
+    def deadline_ms(self) -> float:
+        """When the call times out; infinite without a timeout."""
+        return inf if self.timeout is None else self.arrived_ms + parse_timeout_ms(self.timeout)
 
-    async def wait_to_hash_password(self) -> None:
-        """Waits for this call's turn to hash or check a password. Raises TooManyRequests."""
-        await self._wait_for_window(self.route.scheduler.passwords, 1)
+    async def _wait_to_write(self, header: bytes | None = None) -> bytes:
+        """Waits until the write window is open; returns `header`, or else that of the caller."""
+        while True:
+            # Before the wait, because this may wait too; and after it, because the users may have changed.
+            current = await self.proposal_header() if header is None else header
+            if self.route.writes.is_open():
+                return current
+            await self._wait_for_window(self.route.writes)
 
-    async def _wait_for_window(self, window: Window, cost: int) -> None:
-        has_turn = self.window is window  # see `_wait_behind_own_writes`
-        self.leave_window()
-        if not has_turn and (window.queue.length or not window.has_capacity()):
-            await self.route.scheduler.wait_for_window(window, self.route.client, len(self.raw))
-            self._check_deadline()
-        if window.timed is None:
-            window.start_timing(self)
-        window.last_cost = cost
-        window.used += cost
-        self.window, self.window_cost = window, cost
-
-    async def _wait_behind_own_writes(self) -> None:
-        """Waits for a place in the write window if this client already has writes queued for it.
-
-        The call then waits before its request is decoded and validated, instead of after.
-        """
+    def _wait_for_window(self, window: Window) -> Future[None]:
         route = self.route
-        window = route.writes
-        if route.client.flows[window.queue].lines:
-            await route.scheduler.wait_for_window(window, route.client, len(self.raw))
-            self._check_deadline()
-            window.used += 1
-            self.window, self.window_cost = window, 1
-
-    def leave_window(self, *, is_complete: bool = False) -> None:
-        """Stops counting the call as a write or password hash in progress, so that another may start.
-
-        `is_complete`: its work has finished. Idempotent.
-        """
-        window = self.window
-        if window is not None:
-            self.window = None
-            if window.timed is self:
-                window.stop_timing(is_complete=is_complete)
-            window.used -= self.window_cost
-            if window.queue.length:
-                self.route.scheduler.window_opened()
+        # A campaign may have waited for days before it writes.
+        since_ms = self.arrived_ms if route.endpoint.is_short else self.service.host.now_ms()
+        return route.scheduler.wait_for_window(
+            window, route.client, len(self.raw), since_ms, self.deadline_ms
+        )
 
     async def _wait_to_start(self) -> None:
-        """Waits in the scheduler's queue for its turn to start. Raises TooManyRequests, DeadlineExceeded."""
         route = self.route
         size_bytes = 0 if route.endpoint.is_short else len(self.raw) + CALL_BYTES  # see `_wait`
-        await route.scheduler.wait_to_start(route.client, size_bytes)
-        self._check_deadline()
+        await route.scheduler.wait_to_start(route.client, size_bytes, self.deadline_ms)
 
-    def _check_deadline(self) -> None:
-        """Raises DeadlineExceeded if the call's timeout has passed while it was queued.
+    # For transports
+    def count_upload(self, size_bytes: int) -> None:
+        """Reports how much unprocessed input the call holds. `refuse_upload` may follow, now or later."""
+        route = self.route
+        if self.upload is None:
+            self.upload = Upload(route.client, self.refuse_upload)
+        route.scheduler.memory.resize(self.upload, CALL_BYTES + size_bytes)
 
-        The timer of the deadline may be late, or not have had its turn.
-        """
-        if self.timeout is not None:
-            context = self.route.context
-            if context.service.host.now_ms() - context.waiting[self] >= parse_timeout_ms(self.timeout):
-                raise DeadlineExceeded
-
-    # Implemented by transports with flow control: see `RequestMemory`
-    def throttle_connection(self) -> Callable[[], None]:
-        """Lets the client send only the start of each message. Returns a function to undo that."""
-        return lambda: None
-
-    def upload_granted(self) -> None:
-        """Lets the client send the rest of its message."""
+    def end_upload(self) -> None:
+        """Reports that the call holds no more unprocessed input. Idempotent."""
+        upload = self.upload
+        if upload is not None:
+            self.upload = None
+            self.route.scheduler.memory.release(upload)
 
     def refuse_upload(self, error: EtcdError) -> None:
-        """Ends a call whose message is incomplete."""
+        """Drops the call's unprocessed input, and makes it fail with this error."""
+        raise NotImplementedError
 
     # Response memory --------------------------------------------------------------------------
     def reserve(self, size_bytes: int) -> None:
@@ -330,8 +341,8 @@ class Call(Holder):
         self.end_reason = reason
         if self.task is not None:
             self.task.cancel()
-        elif self.upload is not None:
-            self.route.scheduler.memory.release(self)
+        else:
+            self.end_upload()
 
     def _wait(self, task: Task) -> None:
         """Registers a call that has to wait, and starts its deadline."""
@@ -340,11 +351,7 @@ class Call(Holder):
         context = route.context
         context.waiting[self] = context.service.host.now_ms()
         if route.endpoint.is_short:  # a watch or lock may stay for as long as it likes
-            size_bytes, memory = len(self.raw) + CALL_BYTES, route.scheduler.memory
-            route.client.waiting_bytes += size_bytes
-            memory.waiting_bytes += size_bytes
-            if memory.waiting_bytes + memory.upload_bytes > memory.limit_bytes:
-                route.scheduler.memory_is_short(self)
+            route.scheduler.memory.add(route.client, len(self.raw) + CALL_BYTES)
         if self.timeout is not None:
             self.deadline = context.deadlines.add(self, parse_timeout_ms(self.timeout))
         if self.end_reason is not None:  # `end` was called before the call had to wait
@@ -357,9 +364,7 @@ class Call(Holder):
         now_ms = client.answered_ms = context.service.host.now_ms()
         waited_ms = now_ms - context.waiting.pop(self)
         if route.endpoint.is_short:
-            size_bytes = len(self.raw) + CALL_BYTES
-            client.waiting_bytes -= size_bytes
-            route.scheduler.memory.waiting_bytes -= size_bytes
+            route.scheduler.memory.add(client, -CALL_BYTES - len(self.raw))
             if waited_ms >= context.slow_call_ms:
                 context.log_slow_call(self, waited_ms, code, response_bytes)
         if self.deadline is not None:
@@ -378,6 +383,13 @@ class Call(Holder):
             self.refuse(reported)
         if self.claim is not None:
             self.context.memory.ended(self)
+
+
+def _settle(future: Future[Result], result: Result, error: BaseException | None) -> None:
+    if error is None:
+        future.resolve(result)
+    else:
+        future.fail(error)
 
 
 def parse(kind: type[Request], raw: bytes) -> Request:

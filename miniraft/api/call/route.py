@@ -17,7 +17,6 @@ class Route:
 
     __slots__ = (
         "client",
-        "connection",
         "context",
         "endpoint",
         "metadata",
@@ -46,7 +45,7 @@ class Route:
         self.version_counts = context.count_version(metadata.get(b"client-api-version"))
         caller = caller or RemoteAddress("", 0, is_secure=False)
         self.scheduler = scheduler = context.scheduler
-        self.connection = self.client = scheduler.client(caller)
+        self.client = scheduler.client(caller)
         self.writes = scheduler.writes
         if endpoint.operation.is_urgent:
             self.client = scheduler.client(caller, is_urgent=True)

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from miniraft.api.admission.task import ScheduledTask
+from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.call.base import OK, Call, client_error, parse
+from miniraft.api.call.task import ScheduledTask
 from miniraft.common.tasks import Cancelled, Future, Signal, Task
 from miniraft.errors import EtcdError
 
@@ -26,6 +27,7 @@ class StreamCall(Call):
     """
 
     requests: deque[bytes]  # received but not processed yet
+    taken_count = 0  # of the requests before those
     requests_have_ended: bool
     fault: EtcdError | None  # a malformed request after `requests`: no more are accepted
     incoming: Signal
@@ -102,6 +104,7 @@ class StreamCall(Call):
         else:
             taken = [requests.popleft() for _ in range(count)]
             size_bytes = sum(map(len, taken))
+        self.taken_count += count
         route = self.route
         route.endpoint.messages_received += count
         route.context.received_bytes += size_bytes
@@ -165,8 +168,7 @@ class StreamCall(Call):
             self._wait(task)
 
     async def _serve(self) -> None:
-        scheduler = self.route.scheduler
-        if self.began >= scheduler.open_until and not scheduler.may_run():
+        if not self.route.scheduler.admit(self.route.client, CALL_BYTES, self.began):
             await self._wait_to_start()
         await self.route.endpoint.operation.serve(self)
 
@@ -183,6 +185,13 @@ class StreamCall(Call):
             self.fault = fault
             self.on_incoming()
 
+    def count_input(self, size_bytes: int) -> None:
+        """Reports the size of the unprocessed requests. A few small ones are not worth counting."""
+        if size_bytes >= CALL_BYTES and self.task is not None and self.end_reason is None:
+            self.count_upload(size_bytes)
+        elif self.upload is not None:
+            self.end_upload()
+
     def end_requests(self) -> None:
         """Reports that the client has closed its sending side."""
         self.requests_have_ended = True
@@ -191,6 +200,7 @@ class StreamCall(Call):
     def _done(self, _result: None, error: BaseException | None) -> None:
         if self.task is not None:
             self._stopped_waiting()
+        self.end_upload()
         background, self.background = self.background, None
         if background is not None:
             background.cancel()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from miniraft.api.admission.task import ScheduledTask
+from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.call.base import OK, Call, parse
+from miniraft.api.call.task import ScheduledTask
 from miniraft.api.responses.memory import ResponseMemoryExhausted
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
 
@@ -30,14 +31,12 @@ class UnaryCall(Call):
         context, endpoint = route.context, route.endpoint
         self.raw = raw
         if self.upload is not None:
-            route.scheduler.memory.received(self.upload)
-            if not endpoint.is_short:
-                route.scheduler.memory.release(self)
+            self.end_upload()
         try:
             self.admit()
             endpoint.messages_received += 1
             context.received_bytes += len(raw)
-            if self.began >= route.scheduler.open_until and not route.scheduler.may_run():
+            if not route.scheduler.admit(route.client, len(raw) + CALL_BYTES, self.began):
                 self._start_later(needs_cpu=True)
                 return
             if endpoint.may_write and route.writes.queue.length:
@@ -65,13 +64,14 @@ class UnaryCall(Call):
 
         It waits for CPU time if `needs_cpu`, and a write also waits behind its client's queued writes.
         """
-        endpoint = self.route.endpoint
+        route = self.route
+        endpoint = route.endpoint
 
         async def serve() -> Any:
             if needs_cpu:
                 await self._wait_to_start()
-            if endpoint.may_write:
-                await self._wait_behind_own_writes()
+            if endpoint.may_write and route.client.flows[route.writes.queue].lines:
+                await self._wait_for_window(route.writes)
             served = None if endpoint.quick is None else endpoint.quick(self, self.raw)
             return served or await endpoint.serve(self, parse(endpoint.operation.request, self.raw))
 

@@ -64,8 +64,7 @@ async def _check_password(call: Call, name: str, password: str) -> Authenticated
         raise AuthFailed
     if user.options.no_password:
         raise NoPasswordUser
-    await call.wait_to_hash_password()
-    if not await call.service.credentials.is_password(password, user.password):
+    if not await call.run_password_hash(call.service.credentials.is_password, password, user.password):
         raise AuthFailed
     return caller
 
@@ -78,9 +77,8 @@ async def _new_token(call: Call, caller: AuthenticatedUser) -> str | None:
         return token if caller.auth_revision == service.authorization.users.revision else None
     request = AssignToken(letters=service.credentials.token_letters()).SerializeToString()
     header = ProposalHeader(username=caller.username, auth_revision=caller.auth_revision)
-    await call.wait_to_write()
     try:
-        return await service.propose(RequestKind.AUTHENTICATE, request, header.SerializeToString())
+        return await call.propose(RequestKind.AUTHENTICATE, request, header=header.SerializeToString())
     except AuthRevisionOld:
         return None
 
@@ -108,8 +106,8 @@ def disable(state: StateMachine, _request: rpc.AuthDisableRequest) -> None:
 
 # Users ----------------------------------------------------------------------------------------
 async def _hash(call: Call, password: str) -> str:
-    await call.wait_to_hash_password()
-    return base64.b64encode(await call.service.credentials.hash_password(password)).decode()
+    hashed = await call.run_password_hash(call.service.credentials.hash_password, password)
+    return base64.b64encode(hashed).decode()
 
 
 def _decode_hash(text: str) -> bytes:

@@ -37,6 +37,20 @@ class RenewalStream:
     call: StreamCall
     taken: Sequence[int] = ()  # these were authorized, and will be answered even if the rules change
     has_ended: bool = False
+    reported_count: int = 0  # the number of requests that it had received at its last report
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether it waits for its client to read, for example behind a download.
+
+        Each renewal then counts only once, so that a client that hangs does not keep its leases for ever.
+        """
+        return not (self.has_ended or self.call.has_capacity)
+
+    @property
+    def received_count(self) -> int:
+        """The number of requests since the stream was opened."""
+        return self.call.taken_count + len(self.call.requests)
 
 
 class DelayedRenewals:
@@ -64,11 +78,11 @@ class DelayedRenewals:
     def _tick(self) -> None:
         if self._is_reporting:
             return
-        # A client that does not read its responses must not keep its leases for ever.
         waiting = [
             stream
             for stream in self._streams
-            if (stream.taken or stream.call.requests) and (stream.has_ended or stream.call.has_capacity)
+            if (stream.taken or stream.call.requests)
+            and (not stream.is_blocked or stream.reported_count < stream.received_count)
         ]
         delayed = [stream for stream in waiting if stream.has_ended or stream in self._waiting]
         self._waiting = set(waiting)
@@ -100,12 +114,15 @@ class DelayedRenewals:
 
     def _permitted_ids(self, stream: RenewalStream) -> Iterator[int]:
         """Yields the lease ids of a stream's unanswered renewals, until one is malformed or forbidden."""
+        first = max(0, stream.reported_count - stream.call.taken_count) if stream.is_blocked else 0
+        requests = [*islice(stream.call.requests, first, None)]
+        stream.reported_count = stream.received_count
         yield from stream.taken
         authorization = self._service.authorization
         caller = _known_caller(stream.call)
         if caller is None:
             return
-        queued = (LeaseKeepAliveRequest.FromString(request).ID for request in [*stream.call.requests])
+        queued = (LeaseKeepAliveRequest.FromString(request).ID for request in requests)
         with suppress(DecodeError, EtcdError):
             authorization.check_user(caller)
             for lease_id in queued:

@@ -66,9 +66,7 @@ class KeyQueue:
         if lease_id:
             return lease_id
         await self._call.require_user()
-        await self._call.wait_to_write()
-        header = await self._call.proposal_header()
-        granted = await self._service.grant_lease(0, _SESSION_TTL_SECONDS, header)
+        granted = await self._call.grant_lease(0, _SESSION_TTL_SECONDS)
         return granted.lease_id
 
     # Writing ----------------------------------------------------------------------------------
@@ -130,7 +128,7 @@ class KeyQueue:
         If this fails, the key is deleted when its lease expires.
         """
         raw = _deletion(key, create_revision).SerializeToString()
-        self._service.propose(RequestKind.TXN, raw, self._proposal_header)
+        self._call.undo_proposal(RequestKind.TXN, raw, self._proposal_header)
 
     def _abandon_if_new(self, key: bytes, proposed: Future[TxnResult]) -> None:
         """Gives up a place that was taken after its call had been cancelled."""
@@ -146,9 +144,8 @@ class KeyQueue:
         await self._call.require_space(txn_cost, request)
         check_txn(request, self._service.member.limits.max_txn_operations)
         raw = request.SerializeToString()
-        await self._call.wait_to_write(len(raw))
-        header = self._proposal_header = await self._call.proposal_header()
-        return self._service.propose(RequestKind.TXN, raw, header)
+        proposed, self._proposal_header = await self._call.start_proposal(RequestKind.TXN, raw)
+        return proposed
 
     # Reading ----------------------------------------------------------------------------------
     async def first(self) -> tuple[int, KeyValue | None]:

@@ -42,9 +42,7 @@ def _cost(_request: rpc.LeaseGrantRequest) -> int:
 async def _serve_grant(call: Call, request: rpc.LeaseGrantRequest) -> rpc.LeaseGrantResponse:
     await call.require_space(_cost, request)
     await call.require_user()
-    await call.wait_to_write()
-    header = await call.proposal_header()
-    granted = await call.service.grant_lease(request.ID, request.TTL, header)
+    granted = await call.grant_lease(request.ID, request.TTL)
     return rpc.LeaseGrantResponse(header=call.header(), ID=granted.lease_id, TTL=granted.ttl_seconds)
 
 

@@ -95,8 +95,7 @@ async def _serve_alarm(call: Call, request: rpc.AlarmRequest) -> rpc.AlarmRespon
     elif request.action in (rpc.AlarmRequest.ACTIVATE, rpc.AlarmRequest.DEACTIVATE):
         await call.require_root()
         await confirm_root(call)
-        await call.wait_to_write()
-        found = await service.propose(RequestKind.ALARM, call.raw)
+        found = await call.propose(RequestKind.ALARM, call.raw, header=b"")
     alarms = [
         rpc.AlarmMember(memberID=member_id, alarm=alarm)  # type: ignore[arg-type]  # an AlarmType's number
         for member_id, alarm in found

@@ -20,7 +20,6 @@ from miniraft.api.web.json_codec import JsonError, JsonSplitter, MessageCodec
 from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
-from miniraft.http.http2.receiving import THROTTLED_WINDOW_BYTES
 from miniraft.storage.steps import PAUSE, Pace, drain
 
 if TYPE_CHECKING:
@@ -42,7 +41,6 @@ NO_SNIFF = (b"x-content-type-options", b"nosniff")
 _RESPONSE_HEADERS: Headers = (JSON, (b"grpc-metadata-content-type", b"application/grpc"))
 
 _METADATA_PREFIX = b"grpc-metadata-"
-_UPLOAD_WINDOW_BYTES = 1 << 20
 _PAIR_TEXT_BYTES = 80  # the field names and punctuation of a key-value pair
 
 # A gateway client is not authenticated by its certificate (CVE-2018-16886). The text is etcd's.
@@ -156,7 +154,6 @@ class _JsonCall(Call, Receiver):
 
     _conversion: Task | None = None  # of a large response, while it is running
     _converting_bytes = 0  # the estimated size of its text
-    _uncredited_bytes = 0  # of the body: received, but the client may not send as much again yet
 
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         self.exchange = exchange
@@ -167,24 +164,6 @@ class _JsonCall(Call, Receiver):
     def client_gone(self) -> None:
         self._cancel_conversion()
         self.end(ClientGone())
-
-    def _receive_more(self, size_bytes: int) -> None:
-        """Counts the `size_bytes` received of a request; lets the client send more if there is memory."""
-        max_bytes = self.known.codecs.max_text_bytes
-        declared = self.exchange.head.header(b"content-length") or b""
-        message_bytes = min(int(declared), max_bytes) if declared.isdigit() else max_bytes
-        if self.route.scheduler.memory.receiving(self, size_bytes, message_bytes):
-            self.upload_granted()
-
-    def upload_granted(self) -> None:
-        uncredited_bytes, self._uncredited_bytes = self._uncredited_bytes, 0
-        self.exchange.consumed(uncredited_bytes)
-        if self.upload is not None:
-            missing_bytes = self.upload.message_bytes - self.upload.size_bytes
-            self.exchange.open_window(min(missing_bytes, _UPLOAD_WINDOW_BYTES))
-
-    def throttle_connection(self) -> Callable[[], None]:
-        return self.exchange.throttle_connection()
 
     def memory_for(self, size_bytes: int, pairs: int = 0) -> int:
         return size_bytes * 4 // 3 + pairs * _PAIR_TEXT_BYTES  # base64
@@ -241,6 +220,8 @@ class _JsonCall(Call, Receiver):
 class JsonUnaryCall(_JsonCall, UnaryCall):
     """One request and one response as JSON."""
 
+    _refusal: EtcdError | None = None  # to send once the rest of the body has been discarded
+
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         super().__init__(exchange, known)
         self._parts: list[bytes] = []
@@ -253,9 +234,13 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
             self.refuse(too_large(self._size_bytes, codecs.max_text_bytes))
             return
         if not ended:
-            self._parts.append(data)
-            self._uncredited_bytes += len(data)
-            self._receive_more(self._size_bytes)
+            self.exchange.consumed(len(data))
+            if self._refusal is None:
+                self._parts.append(data)
+                self.count_upload(self._size_bytes)
+            return
+        if self._refusal is not None:
+            self.refuse(self._refusal)
             return
         text = b"".join((*self._parts, data)) if self._parts else data
         self._parts.clear()
@@ -290,16 +275,21 @@ class JsonUnaryCall(_JsonCall, UnaryCall):
         self.exchange.end()
 
     def refuse(self, error: EtcdError) -> None:
-        self.route.scheduler.memory.release(self)
+        self._parts.clear()
+        self.end_upload()
         respond_error(self.exchange, self.known.access_headers, error)
 
-    refuse_upload = refuse
+    def refuse_upload(self, error: EtcdError) -> None:
+        """Answers only after the body: a client that is still sending would see a broken connection."""
+        self._parts.clear()
+        self._refusal = error
 
 
 class JsonStreamCall(_JsonCall, StreamCall):
     """A stream of JSON objects in each direction."""
 
     shares_responses = False
+    _uncredited_bytes = 0  # of the body: received, but the client may not send as much again yet
 
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
         super().__init__(exchange, known)
@@ -351,19 +341,14 @@ class JsonStreamCall(_JsonCall, StreamCall):
         return False
 
     def requests_taken(self, count: int, size_bytes: int) -> None:  # noqa: ARG002 (their text was longer)
-        memory, buffered_bytes = self.route.scheduler.memory, self._splitter.buffered_bytes
-        if self.requests or self._is_decoding:
-            if self._uncredited_bytes >= THROTTLED_WINDOW_BYTES and self.task is not None:
-                memory.receiving(self, self._uncredited_bytes, 0)
-        elif buffered_bytes >= THROTTLED_WINDOW_BYTES and self.fault is None and self.task is not None:
-            self._receive_more(buffered_bytes)
-        else:
-            memory.release(self)
-            if self._uncredited_bytes:
-                self.upload_granted()
+        if self._uncredited_bytes and not (self.requests or self._is_decoding):
+            uncredited_bytes, self._uncredited_bytes = self._uncredited_bytes, 0
+            self.exchange.consumed(uncredited_bytes)
+        self.count_input(max(self._uncredited_bytes, self._splitter.buffered_bytes))
 
     def refuse_upload(self, error: EtcdError) -> None:
-        self.refuse_request(error)
+        self._splitter = JsonSplitter()
+        self.end(error)
 
     # Responses --------------------------------------------------------------------------------
     @property

@@ -77,8 +77,7 @@ class Http2Settings(NamedTuple):
     ping_interval_ms: int = 7_200_000  # without received data until this end pings; 0: never
     ping_timeout_ms: int = 20_000  # for any data after a ping
     is_viewer: bool = False  # of a client: see Setting.IS_VIEWER
-    # The least and the most that the other end may have on its way, over all streams
-    window_range: tuple[int, int] = (CONNECTION_WINDOW_BYTES, CONNECTION_WINDOW_BYTES)
+    window_bytes: int = CONNECTION_WINDOW_BYTES  # what the other end may have on its way, over all streams
 
 
 class Http2Connection(BodyReceiver):
@@ -95,7 +94,7 @@ class Http2Connection(BodyReceiver):
         preface: bytes,
     ) -> None:
         """Sets up a connection that expects `preface`, and then SETTINGS, from the other end."""
-        super().__init__(on_output, max_message_bytes, settings.window_range)
+        super().__init__(on_output, max_message_bytes, settings.window_bytes)
         self.caller = caller
         self.session: Any = None  # for the application, such as the identity of the client
         # Initial values for the constructor of the next stream
@@ -157,7 +156,7 @@ class Http2Connection(BodyReceiver):
             self.fail(fault.code, fault.text)
             return
         if self._received_bytes >= self._update_bytes:
-            self._update_connection_window(is_busy=True)
+            self._update_connection_window()
 
     def lost(self) -> None:
         """Closes all streams, because the socket was closed."""
@@ -443,9 +442,7 @@ class Http2Connection(BodyReceiver):
         """Handles a SETTINGS frame (6.5)."""
         if len(payload) % 6 or (flags & ACK and payload):
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS has an invalid length")
-        if flags & ACK:
-            self._settings_acknowledged()
-        else:
+        if not flags & ACK:
             # A changed window size affects every stream.
             self.count_abuse("SETTINGS came too often", 1 + len(self.streams) // 1000)
             self._apply_settings(read_settings(payload))

@@ -17,7 +17,7 @@ from miniraft.http.http2.field_blocks import write_fields
 from miniraft.http.http2.frames import ErrorCode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from miniraft.http.exchange import RequestHead
     from miniraft.http.http2.connection import Http2Connection
@@ -40,7 +40,7 @@ class Http2Stream:
     missing_bytes = 0  # until the content-length is reached
     has_response = False  # for clients: the response headers have arrived
     unconsumed_bytes = 0  # received, but not yet processed by the application
-    uncredited_bytes = 0  # processed, but not yet announced by WINDOW_UPDATE; negative: see `open_window`
+    uncredited_bytes = 0  # processed, but not yet announced by WINDOW_UPDATE
     # The send window, relative to the other end's initial window. The initial window can change for all
     # streams at once, and the sum can become negative (6.9.2).
     credit_bytes = 0
@@ -101,15 +101,6 @@ class Http2Stream:
     def consumed(self, size_bytes: int) -> None:
         """Reports that this much of the body was processed, so that the other end may send as much again."""
         self.connection.body_consumed(self, size_bytes)
-
-    def open_window(self, size_bytes: int) -> None:
-        """Lets the other end send at least this much more, also while the connection is throttled."""
-        self.connection.open_window(self, size_bytes)
-
-    def throttle_connection(self) -> Callable[[], None]:
-        """Lets all streams of the connection send only their first bytes. Returns a function to undo it."""
-        self.connection.throttle()
-        return self.connection.end_throttling
 
     def send_headers(self, block: bytes) -> None:
         """Sends a field block; a body follows."""

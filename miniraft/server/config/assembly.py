@@ -5,7 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.application import ApiOptions
+from miniraft.api.context import GRPC_OVERHEAD_BYTES
 from miniraft.api.operations import COMMANDS
 from miniraft.common.system import read_named_file
 from miniraft.datadir.keyspace.store_committer import CommitPolicy
@@ -28,9 +30,7 @@ if TYPE_CHECKING:
 _TOKEN_TTL_SECONDS = 300  # also what 0 means, as in etcd
 _MAX_APPEND_BYTES = 1024 * 1024
 _MIN_PROGRESS_INTERVAL_MS = 100  # as in etcd
-# The least and the most for a connection's flow-control window. Bytes in flight cannot be throttled, so the
-# window is large only while a client uses it.
-_CLIENT_WINDOW_BYTES = (256 * 1024, 4 * 1024 * 1024)
+_CLIENT_WINDOW_BYTES = 4 * 1024 * 1024  # for flow control; a renewal can be behind that much in the socket
 _MIN_PING_INTERVAL_SECONDS = 1.0  # as in etcd
 
 
@@ -103,6 +103,16 @@ def partition_key(config: ServerConfig) -> bytes:
     return key
 
 
+def admission_limits(config: ServerConfig) -> AdmissionLimits:
+    """Returns the scheduler's limits. The largest request always fits into memory, also as JSON."""
+    return AdmissionLimits(
+        burst_seconds=min(AdmissionLimits().burst_seconds, config.election_timeout_ms / 20 / 1000),
+        request_bytes=max(
+            config.max_request_memory_bytes, 4 * (config.max_request_bytes + GRPC_OVERHEAD_BYTES)
+        ),
+    )
+
+
 def api_options(config: ServerConfig, *, serve_grpc: bool = True, serve_http: bool = True) -> ApiOptions:
     """Returns the API settings of one client listener."""
     return ApiOptions(
@@ -133,7 +143,7 @@ def listener_options(config: ServerConfig, flag: str) -> ListenerOptions:
             has_tls_ping_gap=bool(config.listen_client_http_urls),
             ping_interval_ms=int(interval_seconds * 1000),
             ping_timeout_ms=int(config.grpc_keepalive_timeout_seconds * 1000),
-            window_range=_CLIENT_WINDOW_BYTES,
+            window_bytes=_CLIENT_WINDOW_BYTES,
         ),
         # With the work around them, the handshakes of one turn take about a tenth of the election timeout.
         handshake_turn_seconds=config.election_timeout_ms / 25 / 1000,

@@ -147,6 +147,13 @@ class ServerConfig:
         "Maximum size of the keys and values in one response; 0: --quota-backend-bytes, but at least 256 MiB "
         "and at most 2 GiB. Not in etcd.",
     )
+    max_request_memory_bytes: int = flag(
+        COUNT,
+        536870912,
+        "Memory for requests that are being received or served; beyond it, the heaviest clients are refused. "
+        "Not in etcd.",
+        zero_is_default=True,
+    )
     max_response_memory_bytes: int = flag(
         COUNT,
         268435456,

@@ -42,9 +42,8 @@ class InputGate:
 
         Returns False if the caller may process the data now.
         """
-        scheduler = self._scheduler
         if self._ticket is None:
-            if scheduler.clock() < scheduler.open_until or scheduler.may_run():
+            if self._scheduler.may_run():
                 return False
             self._wait()
         self._held += data

@@ -11,7 +11,6 @@ import os
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.application import ClientApi, MonitoringApi
 from miniraft.api.responses.memory import ResponseMemory
@@ -108,9 +107,7 @@ class ClientListeners:
         if has_http:
             serves[self._http] = {"serve_grpc": False}
         memory = ResponseMemory(service.host, self._config.max_response_memory_bytes)
-        limits = AdmissionLimits()
-        burst_seconds = min(limits.burst_seconds, self._config.election_timeout_ms / 20 / 1000)
-        scheduler = Scheduler(service, replace(limits, burst_seconds=burst_seconds))
+        scheduler = Scheduler(service, assembly.admission_limits(self._config))
         for listener in self._listeners:
             listener.scheduler = scheduler
             if isinstance(listener.application, MonitoringApi):

@@ -114,6 +114,11 @@ class Keyspace:
         return self.finished_compaction != self.compact_revision
 
     @property
+    def is_compaction_awaited(self) -> bool:
+        """Whether a physical compaction or a defragmentation waits for compacted revisions to be removed."""
+        return self._store.is_drop_awaited
+
+    @property
     def key_count(self) -> int:
         """The number of existing keys."""
         return len(self._pairs.index.existing)

@@ -8,8 +8,9 @@ instead of skipping events. It is also cancelled if its events of one revision a
 
 A synced watcher can fall behind through no fault of its client: it reads a very large write from the history,
 and any write can fill a stream that it shares. So every watcher that leaves the synced ones pins the history:
-a compaction neither cancels it nor removes anything until it has caught up. The pin ends earlier if the
-client stops reading, or is too slow ever to catch up.
+a compaction of revisions that it still needs neither cancels it nor removes anything until it has passed
+them. The pin ends earlier if the client stops reading, is too slow ever to catch up, or keeps somebody
+waiting for the compaction.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ _SYNCED: Final = WatcherState.SYNCED  # in Python 3.11, access to an enum member
 # So that a watcher that never catches up cannot prevent compaction
 _MAX_PINNED_REVISIONS = 100_000
 _MAX_PINNED_WAIT_MS = 60_000  # for space in its stream, in total
+MAX_BLOCKING_MS: Final = 2000  # of that, while a compaction is awaited; etcdctl gives up after 5 s
 MAX_UNREAD_MS: Final = 10_000  # in which its client reads nothing
 
 # Limits for one step, beside `Thresholds`. A large revision takes several steps, but only one message.
@@ -56,6 +58,7 @@ class _Pin:
     pin: int  # from `Keyspace.pin`
     until_revision: int
     waited_ms: int = 0
+    blocking_ms: int = 0
 
 
 class WatchHub:
@@ -144,7 +147,12 @@ class WatchHub:
             self._keyspace.unpin(held.pin)
 
     def pass_time(self, elapsed_ms: int) -> None:
-        """Advances time, and unpins the history for watchers that have waited too long for their clients."""
+        """Advances time, and unpins the history that watchers have passed or have held for too long."""
+        keyspace = self._keyspace
+        for watcher, held in self._pinning.items():
+            if held.pin < keyspace.compact_revision < watcher.next_revision:
+                keyspace.unpin(held.pin)
+                held.pin = keyspace.pin()
         waiting = {
             watcher: held for watcher, held in self._pinning.items() if watcher.state is WatcherState.SLOW
         }
@@ -152,8 +160,14 @@ class WatchHub:
             stream.unread_ms = 0 if stream.is_being_read() else stream.unread_ms + elapsed_ms
         for watcher, held in waiting.items():
             held.waited_ms += elapsed_ms
+            if keyspace.is_compaction_awaited and held.pin < keyspace.compact_revision:
+                held.blocking_ms += elapsed_ms
             is_too_slow = held.waited_ms >= _MAX_PINNED_WAIT_MS or held.until_revision < self.revision
-            if is_too_slow or watcher.stream.unread_ms >= MAX_UNREAD_MS:
+            if (
+                is_too_slow
+                or held.blocking_ms >= MAX_BLOCKING_MS
+                or watcher.stream.unread_ms >= MAX_UNREAD_MS
+            ):
                 self._unpin(watcher)
 
     # Watchers ---------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.application import ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.common.tasks import Future
-from miniraft.errors import Code
+from miniraft.errors import Code, TooManyRequests
 from miniraft.http.exchange import RemoteAddress, RequestHead
 from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http1 import Http1Connection
@@ -116,7 +116,6 @@ class Member:
         windows = (self.scheduler.writes, self.scheduler.urgent_writes, self.scheduler.passwords)
         assert (self.scheduler.queued_count, self.memory.used_bytes) == (0, 0)
         assert not any(window.used for window in windows)
-        assert not self.memory.needs_checks
 
 
 class Call(GrpcClientCall):
@@ -135,6 +134,10 @@ class Call(GrpcClientCall):
     @property
     def is_ok(self):
         return self.status is not None and self.status.code is Code.OK
+
+    @property
+    def is_refused(self):
+        return self.status is not None and self.status[:2] == (TooManyRequests.code, TooManyRequests.message)
 
 
 class JsonCall(Http2Stream):
@@ -159,13 +162,17 @@ class JsonCall(Http2Stream):
     def is_ok(self):
         return self.status == b"200"
 
+    @property
+    def is_refused(self):
+        return TooManyRequests.message.encode() in self.body
+
 
 class Connection:
     """HTTP/2, with our own client."""
 
     def __init__(self, member, host="10.0.0.1"):
         caller = RemoteAddress(host, 1000 + len(member.connections), is_secure=False)
-        settings = Http2Settings(window_range=(WINDOW_BYTES, WINDOW_BYTES))
+        settings = Http2Settings(window_bytes=WINDOW_BYTES)
         self.server = Http2Server(member.api.open_stream, lambda _: None, caller, settings, 2 * MIB)
         self.client = Http2Client(lambda _: None, caller, Http2Settings(), 2 * MIB, "there")
         self.gate = InputGate(member.scheduler, caller, self.server.receive)
@@ -227,3 +234,7 @@ class Http1Call:
     @property
     def is_ok(self):
         return "header" in self.status
+
+    @property
+    def is_refused(self):
+        return self.status.get("message") == TooManyRequests.message

@@ -70,6 +70,26 @@ def test_endless_new_flows_starve_nobody():
     assert served.spent == {"old": 5000, "new": 5000}
 
 
+def test_a_flow_that_has_paused_goes_before_a_crowd_of_new_ones():
+    served, paused = Served(), Flow()
+    paused.has_paused = True
+    for name in range(1000):
+        served.add(name, 10, paused if name == 500 else None)
+    served.serve(EARLY_TURNS)
+    assert served.order == [500] * EARLY_TURNS
+
+
+def test_a_new_flow_is_not_passed_over_for_ever_by_newer_ones():
+    served = Served()
+    served.add("first", 10, once=True)
+    for _ in range(3):
+        for _ in range(100):
+            served.add("newer", 10, once=True)
+            served.serve()
+        served.queue.tidy()
+    assert "first" in served.order
+
+
 def test_an_idle_flow_saves_up_only_one_quantum():
     served, idle = Served(), Flow()
     idle.early_turns = 0
@@ -92,13 +112,13 @@ def test_the_lines_of_a_flow_take_turns():
 
 def test_a_ticket_that_is_given_up_leaves_nothing_behind():
     served, flow = Served(), Flow()
-    ticket = served.add("gone", 1, flow)
     served.add("stays", 1, once=True)
+    ticket = served.add("gone", 1, flow)
     ticket.remove_callback()
     ticket.remove_callback()
     assert served.queue.length == 1
     served.serve()
     assert (served.order, served.queue.length, flow.is_listed) == (["stays"], 0, False)
     served.add("gone", 1, flow).leave()
-    served.queue.drop_empty_flows()
+    served.queue.tidy()
     assert not flow.is_listed

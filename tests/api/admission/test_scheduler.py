@@ -173,6 +173,30 @@ def test_steps_of_long_reads_are_shared_between_clients_not_between_reads():
     assert flood.completed >= 3, "its lists are finished one after the other"
 
 
+def test_a_short_list_does_not_wait_for_the_long_lists_of_its_connection():
+    member = Member()
+    for number in range(12_000):
+        helpers.put(member.keyspace, b"1%05d" % number, b"value")
+    short, long = (("KV/Range", rpc.RangeRequest(key=b"1", range_end=end)) for end in (b"101200", b"2"))
+    alone = member.finish(Connection(member).send(*short))
+    connection = Connection(member)
+    long_lists = [connection.send(*long) for _ in range(8)]
+    member.finish(*long_lists[:4])
+    assert member.finish(connection.send(*short)) <= 2 * alone
+    assert long_lists[-1].status is None
+
+
+def test_a_crowd_of_new_connections_delays_neither_a_light_client_nor_an_urgent_call():
+    member = Member()
+    light = Connection(member)
+    member.run(200)
+    for _ in range(500):
+        Connection(member).flood(get(2000), 1)
+    member.run(50)
+    calls = [light.send(*get(100)), Connection(member).send(*URGENT[0])]
+    assert member.finish(*calls) <= 4
+
+
 # Writes -----------------------------------------------------------------------------------------
 def test_writes_wait_outside_the_log_and_another_client_goes_first():
     member = Member(write_window=8, max_write_window=8)
@@ -245,7 +269,7 @@ def test_the_window_grows_on_a_slow_link_but_not_behind_a_backlog():
     propose = busy.service.propose
 
     def propose_behind_others(*arguments):
-        busy.service.delay_ms = 5 * busy.scheduler.writes.used
+        busy.service.delay_ms = 5 * (busy.scheduler.writes.used + 1)
         return propose(*arguments)
 
     busy.service.propose = propose_behind_others
@@ -295,7 +319,7 @@ def test_a_write_whose_deadline_has_passed_is_not_proposed_although_its_timer_is
 
 
 def test_beyond_the_bound_the_heavy_client_is_refused_and_nothing_of_that_is_applied():
-    member = Member(request_bytes=1, max_waiting_bytes=100 * CALL_BYTES, write_window=4, max_write_window=4)
+    member = Member(request_bytes=113 * CALL_BYTES, write_window=4, max_write_window=4)
     member.service.delay_ms = 20
     flood = Connection(member)
     calls = {b"%d" % number: flood.send(*put(b"%d" % number)) for number in range(300)}

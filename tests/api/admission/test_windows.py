@@ -4,20 +4,25 @@ import pytest
 
 from miniraft.api.admission.fair_queue import Flow
 from miniraft.api.admission.windows import WriteWindow
+from miniraft.common.tasks import Future
+from miniraft.errors import TimedOut
 
 
 class Writes:
     def __init__(self):
         self.now_ms = self.apply_ms = 0
-        self.window = WriteWindow(512, 16_384, 0, lambda: self.now_ms, lambda: self.apply_ms / 1000)
+        self.window = WriteWindow(
+            512, 16_384, 0, lambda: None, lambda: self.now_ms, lambda: self.apply_ms / 1000
+        )
 
     def batch(self, count, latency_ms, apply_ms=0.0, *, is_complete=True):
-        self.window.start_timing(self)
-        self.window.used = count
+        self.window.hold(work := Future(), count)
         self.now_ms += latency_ms + count * apply_ms
         self.apply_ms += count * apply_ms
-        self.window.stop_timing(is_complete=is_complete)
-        self.window.used = 0
+        if is_complete:
+            work.resolve(None)
+        else:
+            work.fail(TimedOut())
 
     def flood(self, latency_ms, apply_ms):
         ticket = self.window.queue.add(Flow())
@@ -52,8 +57,8 @@ def test_one_slow_write_before_a_flood_does_not_count_as_a_slow_link():
     assert writes.flood(2, 0.02) < 1000
 
 
-def test_a_write_that_was_given_up_says_nothing():
+def test_a_write_that_has_failed_says_nothing():
     writes = Writes()
     writes.window.queue.add(Flow())
     writes.batch(512, 1, is_complete=False)
-    assert (writes.window.size, writes.window.timed) == (512, None)
+    assert (writes.window.size, writes.window.used) == (512, 0)

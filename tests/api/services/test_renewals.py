@@ -130,11 +130,12 @@ def test_a_renewal_counts_even_if_its_client_gives_up_before_the_next_tick(lesso
     assert [lessor.extended_at_a_tick() for _ in range(2)] == [[2], [1]]
 
 
-def test_a_client_that_does_not_read_keeps_no_lease_alive(lessor, context):
+def test_while_responses_are_not_read_each_renewal_counts_once(lessor, context):
     client = Client(context, 1, max_unread=1)
     lessor.renew(1)
-    client.send(1)
-    assert [lessor.extended_at_a_tick() for _ in range(3)] == [[], [], []]
+    for lease_id in (1, 2, 1):
+        client.send(lease_id)
+        assert [lessor.extended_at_a_tick() for _ in range(4)] == [[], [lease_id], [], []]
 
 
 def test_the_renewals_of_many_streams_are_reported_in_one_message(lessor, context):

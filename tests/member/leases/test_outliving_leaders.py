@@ -66,9 +66,26 @@ def test_a_withdrawn_write_is_not_proposed_again(cluster):
     for future in ("lost with the leader", "without a leader"):
         follower.member.requests.writes.withdraw(future)
     replace_leader(cluster, leader, successor)
-    assert set(follower.answers.replies) == {"kept"}
+    failed = {future: follower.answers.error(future) is not None for future in follower.answers.replies}
+    assert failed == {"kept": False, "lost with the leader": True, "without a leader": True}
     assert [len(versions(successor, key)) for key in (b"lost with the leader", b"without a leader")] == [0, 0]
     assert follower.member.status().pending_proposals == 0
+
+
+def test_a_write_that_is_withdrawn_too_late_is_pending_until_it_is_applied(cluster):
+    """Admission control counts it for so long."""
+    leader = cluster.nodes[0]
+    lose, cluster.lose = cluster.lose, lambda message: type(message) is AppendEntries
+    leader.put("a", now_ms=cluster.now_ms)
+    cluster.pump()
+    leader.member.requests.writes.withdraw("a")
+    cluster.tick()
+    assert "a" not in leader.answers.replies
+    cluster.lose = lose
+    for _ in range(20):
+        cluster.tick()
+    assert "a" in leader.answers.replies
+    assert leader.answers.error("a") is None
 
 
 def test_a_write_that_only_the_old_leader_appended_is_proposed_again(cluster):

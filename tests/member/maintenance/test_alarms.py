@@ -172,6 +172,17 @@ def test_status_names_the_alarms():
     assert propose.node.member.status().errors == (f"memberID:{own_id} alarm:NOSPACE",)
 
 
+def test_a_large_request_limit_does_not_turn_off_the_fast_path_of_an_empty_database():
+    propose, batches = Proposer(limits=Limits(max_request_bytes=32 << 20)), []
+    keyspace = propose.node.member.keyspace
+    put_each = keyspace.put_each
+    keyspace.put_each = lambda puts: batches.append(len(puts)) or put_each(puts)
+    for number in range(5):
+        propose.node.put(number, key=b"%d" % number, now_ms=propose.cluster.now_ms)
+    propose.cluster.pump()
+    assert batches == [5]
+
+
 def test_a_write_that_exceeds_the_quota_at_apply_takes_effect_and_raises_the_alarm():
     """The API checks the quota before proposing, but entries may be in flight when the store fills up."""
     propose = Proposer(limits=Limits(quota_backend_bytes=2000))

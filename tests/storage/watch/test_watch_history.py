@@ -3,10 +3,11 @@
 import pytest
 
 from miniraft.pb import rpc_pb2 as rpc
+from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import stream as stream_module
-from miniraft.storage.watch.hub import MAX_UNREAD_MS
+from miniraft.storage.watch.hub import MAX_BLOCKING_MS, MAX_UNREAD_MS
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
@@ -459,6 +460,27 @@ def test_a_compaction_waits_for_a_client_only_so_long(
     assert finishes_compaction(keyspace)
     catch_up(hub, client)
     assert client.ended == {1, 2}
+
+
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_slow_watch_holds_up_a_physical_compaction_only_briefly_and_for_what_it_needs(
+    small_streams, is_needed
+):
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    client.stream.is_being_read = lambda: True
+    client.watch(b"a")
+    for _ in range(20):
+        put(keyspace, b"a")
+    position = client.stream.watchers[0].next_revision
+    keyspace.compact(CompactionRequest(revision=position + (1 if is_needed else -1), physical=True))
+    hub.pass_time(MAX_BLOCKING_MS - 1)
+    assert finishes_compaction(keyspace) is not is_needed
+    hub.pass_time(1)
+    assert finishes_compaction(keyspace)
+    catch_up(hub, client)
+    assert client.revisions() == [*range(2, position if is_needed else 22)]
+    assert bool(client.ended) is is_needed
 
 
 def test_a_compaction_does_not_wait_for_closed_watches(compacted_after_a_large_delete):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from miniraft.api.admission.fair_queue import Ticket
@@ -11,7 +12,7 @@ from miniraft.common.tasks import Future, Task, Turn
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-    from miniraft.api.call import Call
+    from miniraft.api.call.base import Call
 
 
 class ScheduledTask(Task):
@@ -53,22 +54,21 @@ class ScheduledTask(Task):
             awaited.resolve(None)
             call = self._call
             route = call.route
-            awaited, kind = route.scheduler.wait_for_step(route.client, call.steps_done), Ticket
+            awaited = route.scheduler.wait_for_step(route.client, call.steps_done, self._deadline_ms())
+            kind = Ticket
             call.steps_done += 1
         self._awaited = awaited
         awaited.when_done(self._resume if kind is Ticket else self._event_arrived)
 
     def _event_arrived(self) -> None:
-        call = self._call
-        window, scheduler = call.window, call.route.scheduler
-        if window is None:
-            pass
-        elif window.timed is call or window.queue.length:
-            call.leave_window(is_complete=True)
-        else:  # all that `leave_window` would do
-            call.window = None
-            window.used -= call.window_cost
-        if scheduler.clock() < scheduler.open_until or scheduler.may_run():
+        route = self._call.route
+        if route.scheduler.may_run():
             self._resume()
         else:
-            self._await(scheduler.wait_for_cpu(call.route.client, Stage.RESUME))
+            self._await(route.scheduler.wait_for_cpu(route.client, Stage.RESUME, self._deadline_ms()))
+
+    def _deadline_ms(self) -> float:
+        """Returns the deadline for the scheduler. A stream or a write that has begun is never skipped."""
+        call = self._call
+        endpoint = call.route.endpoint
+        return call.deadline_ms if endpoint.is_short and (call.is_read or not endpoint.may_write) else inf

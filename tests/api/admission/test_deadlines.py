@@ -1,0 +1,103 @@
+"""Deadlines and timeouts of calls that wait: they neither defeat admission control nor are defeated by it."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from miniraft.api import services
+from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
+from miniraft.pb import rpc_pb2 as rpc
+from tests.api.admission.rig import Connection, Member, put
+
+
+def test_services_start_writes_and_password_hashes_only_through_their_call():
+    bypass = re.compile(r"service\.(propose|grant_lease)\(|credentials\.(hash|is)_password\(")
+    sources = sorted(Path(services.__file__).parent.glob("*.py"))
+    assert len(sources) > 10
+    assert [source.name for source in sources if bypass.search(source.read_text())] == []
+
+
+@pytest.mark.parametrize("write", [put(), ("Lease/LeaseGrant", rpc.LeaseGrantRequest(TTL=5))])
+def test_a_write_holds_its_place_after_its_call_has_timed_out(write):
+    member = Member(write_window=4)
+    member.service.hold_writes = True
+    connection = Connection(member)
+    for _ in range(5):
+        member.finish(*(connection.send(*write, timeout_ms=20) for _ in range(10)))
+    assert len(member.service.held) == 4
+    for proposed in member.service.held:
+        proposed.resolve(None)
+    member.assert_idle()
+
+
+def test_a_password_hash_holds_its_place_after_its_call_has_timed_out():
+    member, hashing = Member(), []
+    member.host.in_thread = lambda *_: hashing.append(member.host.sleep(1000)) or hashing[-1]
+    connection, request = Connection(member), rpc.AuthUserAddRequest(name="a", password="b")
+    for _ in range(5):
+        member.finish(*(connection.send("Auth/UserAdd", request, timeout_ms=20) for _ in range(10)))
+    assert len(hashing) == 4
+    member.assert_idle()
+
+
+def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply():
+    member, calls = Member(write_window=4, max_write_window=4), []
+    member.service.delay_ms = 40
+    connection = Connection(member)
+    for _ in range(1000):  # five times too many
+        calls.append(connection.send(*put(), timeout_ms=400))
+        member.run(2)
+    member.finish(*calls)
+    assert sum(call.is_ok for call in calls) == member.keyspace.revision - 1 >= 200
+    assert {call.status.code for call in calls} == {Code.OK, Code.DEADLINE_EXCEEDED}
+    member.assert_idle()
+
+
+def test_a_long_deadline_can_be_used_up_to_its_last_second():
+    member = Member(write_window=1, max_write_window=1)
+    member.service.hold_writes = True
+    connection = Connection(member)
+    _, queued = connection.send(*put()), connection.send(*put(), timeout_ms=30_000)
+    member.skip(29)
+    member.service.hold_writes = False
+    member.service.held.pop().fail(NoLeader())
+    member.finish(queued)
+    assert queued.is_ok
+
+
+@pytest.fixture
+def stuck():
+    """A member whose writes are not answered, and three writes, of which the first fills the window."""
+    member = Member(write_window=1)
+    member.service.hold_writes, member.service.member.pending = True, 1
+    requests = member.service.member.requests
+    requests.timeout_ms, requests.writes.timeout_error = 7000, lambda *_: TimedOutConnectionLost()
+    connection = Connection(member)
+    calls = [connection.send(*put()) for _ in range(3)]
+    member.run(3)
+    return member, calls
+
+
+@pytest.mark.parametrize(("leader", "cause"), [(5, TimedOutConnectionLost), (0, NoLeader)])
+def test_while_nothing_is_applied_the_request_timeout_counts_from_the_arrival(stuck, leader, cause):
+    member, (_, proposed_late, queued) = stuck
+    member.service.member.raft.leader = leader
+    member.skip(4)
+    member.service.held.pop().fail(NoLeader())
+    member.skip(1)
+    assert (proposed_late.status, queued.status) == (None, None)
+    member.skip(2)
+    assert proposed_late.status.message == TimedOutConnectionLost.message, "it may have been applied"
+    assert queued.status.message == cause.message
+    assert len(member.service.held) == 1
+    assert member.service.member.withdrawn == member.service.held
+    member.assert_idle()
+
+
+def test_while_entries_are_applied_a_write_may_wait_longer(stuck):
+    member, calls = stuck
+    for _ in range(20):
+        member.service.member.applied_index += 1
+        member.skip(1)
+    assert not any(call.status for call in calls)
