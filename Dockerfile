@@ -6,14 +6,20 @@ ENV PYTHONUNBUFFERED=1 PYTHONPATH=/source PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTIO
 COPY pyproject.toml /source/
 RUN groupadd --gid 10001 miniraft \
     && useradd --uid 10001 --gid miniraft --no-create-home --home-dir /var/lib/miniraft miniraft \
-    && install -d -o miniraft -g miniraft -m 0700 /var/lib/miniraft \
+    && install -d -o miniraft -g miniraft -m 0700 /ca-keys \
     && install -d -o miniraft -g miniraft -m 0755 /certs /cluster \
     && touch /source/README.md /source/LICENSE \
     && pip install '/source[s3]'
 # etcd's names, so that manifests and `kubectl exec` lines written for etcd's image work with this one.
 RUN cd /usr/local/bin && ln -s miniraft etcd && ln -s etcdctl-py etcdctl && ln -s etcdutl-py etcdutl
+# The health checks, and the steps of docker-compose.yml
+RUN cd /usr/local/bin \
+    && printf '#!/bin/sh\nexec python -IS /source/miniraft/compose/health.py "$@"\n' >miniraft-health \
+    && printf '#!/bin/sh\nexec python -Pm miniraft.compose "$@"\n' >miniraft-compose \
+    && chmod 0755 miniraft-health miniraft-compose
 # Where Compose files for etcd usually mount their data. A new named volume gets the owner of its mount point.
-RUN install -d -o miniraft -g miniraft -m 0755 \
+# Group 0 is that of `user: 1001`, of OpenShift's random users, and of root without capabilities.
+RUN install -d -o miniraft -g 0 -m 0775 /var/lib/miniraft /default.etcd \
     /bitnami/etcd /bitnami/etcd/data /data /etcd /etcd-data /etcd_data /var/etcd /var/lib/etcd
 COPY . /source
 # Members cannot write bytecode, so it is compiled here. The import compiles the standard library modules in use,
@@ -26,10 +32,7 @@ USER $USER_ID
 EXPOSE 2379 2380
 # Checks /readyz on a Unix socket, so it works with any ports and TLS settings; a member without a leader is not healthy.
 # The start period allows for five members starting at once on a small machine; a member that is ready earlier is
-# healthy immediately. `-IS` and `_socket` avoid imports that would use more CPU time than an idle member.
+# healthy immediately.
 ENV MINIRAFT_HEALTH_SOCKET=/dev/shm/miniraft-health
-HEALTHCHECK --interval=3s --timeout=10s --start-period=600s --retries=3 \
-    CMD ["python", "-ISc", "import _socket, sys; member = _socket.socket(_socket.AF_UNIX); \
-member.connect('/dev/shm/miniraft-health'); member.sendall(b'GET /readyz HTTP/1.0\\r\\n\\r\\n'); \
-sys.exit(b' 200 OK' not in member.recv(4096))"]
-CMD ["python", "-m", "miniraft.server.image"]
+HEALTHCHECK --interval=3s --timeout=10s --start-period=600s --retries=3 CMD ["miniraft-health"]
+CMD ["python", "-Pm", "miniraft.server.image"]

@@ -39,19 +39,7 @@ x-member: &member
   # "starting" until it first has a leader, however long that takes, and then "healthy" for as long as it answers.
   healthcheck:
     start_period: 8760h
-    test:
-      - CMD
-      - python
-      - -ISc
-      - |
-        import _socket, posix, sys
-        probe = b'/livez' if posix.access('/dev/shm/started', posix.F_OK) else b'/readyz'
-        member = _socket.socket(_socket.AF_UNIX)
-        member.connect('/dev/shm/miniraft-health')
-        member.sendall(b'GET %b HTTP/1.0\r\n\r\n' % probe)
-        if b' 200 OK' not in member.recv(4096):
-            sys.exit(1)
-        open('/dev/shm/started', 'w').close()
+    test: [CMD, miniraft-health, member]
 
 x-client: &client
   ETCDCTL_CACERT: /certs/ca.crt
@@ -89,17 +77,13 @@ services:
     image: miniraft
     build: .
     pull_policy: build  # on each `up`, because another clone may have built an image with this name
-    command:
-      - sh
-      - -c
-      - |
-        for name in $$RETIRE; do flock --nonblock /cluster/$$name truncate --size 0 /cluster/$$name; done
-        exec miniraft certs --quiet --out /certs --member n1 --member n2 --member n3 --member n4 --member n5
+    command: miniraft-compose prepare
     environment:
       RETIRE: n4 n5
     healthcheck:
       disable: true
     volumes:
+      - ca-keys:/ca-keys  # the CAs' private keys, which no other service gets
       - certs:/certs
       - cluster:/cluster
 
@@ -111,23 +95,11 @@ services:
     environment:
       <<: *client
       ETCDCTL_ENDPOINTS: https://n1:2379,https://n2:2379,https://n3:2379
-    # An `up` that changes the size recreates this container. It is "starting" until no member lists a retired one
-    # (whose file is empty), so that after `up --wait` any member may fail.
+    # An `up` that changes the size recreates this container. It is "starting" until the retired members are
+    # removed, so that after `up --wait` any member may fail.
     healthcheck:
       start_period: 8760h
-      test:
-        - CMD
-        - bash
-        - -ec
-        - |
-          exec 3<>/dev/tcp/127.0.0.1/2378
-          if [ -e /dev/shm/started ]; then exit; fi
-          retired=$$(find /cluster -name 'n?' -empty -printf '//%f:\n')
-          for member in $${retired:+n1 n2 n3}; do
-            list=$$(etcdctl-py --endpoints https://$$member:2379 member list --consistency s)
-            if grep -F "$$retired" <<<"$$list"; then exit 1; fi
-          done
-          touch /dev/shm/started
+      test: [CMD, miniraft-health, view]
     ports:
       - "127.0.0.1:${PORT_VIEW:-2378}:2378"
     volumes:
@@ -235,6 +207,7 @@ services:
       - n5:/var/lib/miniraft
 
 volumes:
+  ca-keys:
   certs:
   cluster:
   n1:

@@ -84,6 +84,7 @@ VARIABLES = {
     "MINIRAFT_COMPOSE_DIR": "Set by `docker-compose.yml`: a shared directory that says if n4 and n5 exist.",
     "MINIRAFT_FLAGS_OVERRIDE": "Set by `docker-compose.yml`: a flag of etcdctl-py replaces its `ETCDCTL_*`"
     " variable, instead of conflicting with it.",
+    "MINIRAFT_DEFAULT_COMMAND": "Set by the image's default command: data goes to `data`, not `NAME.etcd`.",
     "MINIRAFT_HEALTH_SOCKET": "Set by the image: a Unix socket on which a member answers its health check.",
     "KUBERNETES_SERVICE_HOST": "Set in every pod: the API server that a member with `--statefulset` asks.",
     "KUBERNETES_SERVICE_PORT": "The port of that API server; 443 if it is not set.",

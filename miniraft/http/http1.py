@@ -216,7 +216,9 @@ class Http1Connection(ServerConnection):
     def _read_head(self) -> bool:
         if not self.has_capacity:  # a client that pipelines requests must also read the responses
             return False
-        data = self._input = self._input.lstrip(b"\r\n")  # RFC 9112, 2.2: empty lines before a request
+        if not self.request_count and self._input.startswith((b"\r", b"\n")):
+            raise BadRequest(HTTPStatus.BAD_REQUEST, "empty request line")  # as in etcd, `echo | nc` returns
+        data = self._input = self._input.lstrip(b"\r\n")  # RFC 9112, 2.2: empty lines between requests
         end = data.find(b"\r\n\r\n") + 4
         head = self._cached_heads.get(data[:end])
         if head is None:

@@ -8,19 +8,14 @@ from __future__ import annotations
 import os
 import runpy
 import sys
-from pathlib import Path
 
+from miniraft.server.config.container import DEFAULT_COMMAND_VARIABLE
 from miniraft.server.start.root_password import PASSWORD_VARIABLE
-
-_DATA = Path("/var/lib/miniraft/data")
-_BITNAMI_DATA = Path("/bitnami/etcd/data")
 
 
 def _defaults() -> dict[str, str]:
-    # Files written for Bitnami's image mount a volume there, and name no data directory.
-    has_bitnami_volume = any(map(Path.is_mount, (_BITNAMI_DATA, *_BITNAMI_DATA.parents[:-1])))
     defaults = {
-        "ETCD_DATA_DIR": str(_BITNAMI_DATA if has_bitnami_volume and not _DATA.exists() else _DATA),
+        DEFAULT_COMMAND_VARIABLE: "1",  # `config/container.py` chooses the data directory
         "ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379",
         "ETCD_ADVERTISE_CLIENT_URLS": "http://127.0.0.1:2379",
     }

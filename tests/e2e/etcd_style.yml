@@ -19,6 +19,12 @@ services:
     command: etcd -data-dir /etcd-data -listen-client-urls http://0.0.0.0:2379 -advertise-client-urls http://flags:2379
     read_only: true
     volumes: ["data:/etcd-data"]
+  another-user:
+    <<: *image
+    user: "1001"
+    cap_drop: [ALL]
+    read_only: true
+    volumes: ["etcd:/var/lib/etcd"]
   no-quorum:
     <<: *image
     entrypoint: /usr/local/bin/etcd
@@ -36,3 +42,4 @@ volumes:
   bitnami:
   data:
   elsewhere:
+  etcd:

@@ -225,6 +225,13 @@ def test_ports_are_published_on_loopback_only_and_no_container_controls_docker(c
     assert {volume["type"] for service in services for volume in service["volumes"]} == {"volume"}
 
 
+def test_only_the_issuer_has_the_keys_of_the_cas(healthy):
+    for name in ("n1", "view"):
+        files = healthy.docker("exec", healthy.container(name), "ls", "/certs", "/ca-keys").stdout
+        assert "ca.crt" in files
+        assert "ca.key" not in files
+
+
 def test_a_deleted_volume_heals_and_the_page_shows_how(healthy):
     with running_browser() as browser, Writer(healthy, "heal-") as writer:
         page = browser.new_page(viewport={"width": 1400, "height": 1000})
@@ -348,13 +355,17 @@ def test_the_image_in_place_of_etcds(cluster, tmp_path):
     """`cluster` has built the image."""
     project = ComposeCluster("miniraft-test-image", [], {}, 0, tmp_path)
     project.files = [ROOT / "tests/e2e/etcd_style.yml"]
-    working = ("defaults", "variables", "flags")
+    working = {
+        "defaults": "/var/lib/miniraft/data",
+        "variables": "/bitnami/etcd/data",
+        "flags": "/etcd-data",
+        "another-user": "/var/lib/etcd/default.etcd",
+    }
     try:
         project.compose("up", "--detach")
         project.compose("up", "--wait", f"--wait-timeout={PATIENCE_SECONDS:.0f}", *working)
-        for name, data in zip(
-            working, ("/var/lib/miniraft/data", "/bitnami/etcd/data", "/etcd-data"), strict=True
-        ):
+        for name, data in working.items():
+            assert project.compose("logs", name).stdout.count("is on no volume") == (name == "defaults")
             script = f"etcdctl --command-timeout=60s put a b && test -d {data}/member"
             project.docker("exec", project.container(name), "sh", "-c", script)
         for name, fix in (("volume-of-root", "user: root"), ("password", "MINIRAFT_ROOT_PASSWORD_FILE")):

@@ -89,9 +89,14 @@ def test_the_cache_for_heads_is_bounded():
     assert max(map(len, known)) <= 4096
 
 
-def test_empty_lines_before_a_request_are_ignored():
+def test_empty_lines_between_requests_are_ignored():
     client = connect(ok)
-    assert client.send(b"\r\n", b"\r", b"\n" + GET + b"\r\n\r\n" + GET) == 2 * OK
+    assert client.send(GET, b"\r\n", b"\r", b"\n" + GET + b"\r\n\r\n" + GET) == 3 * OK
+
+
+@pytest.mark.parametrize("line", [b"\n", b"\r\n"])
+def test_a_connection_that_begins_with_an_empty_line_is_refused(line):
+    assert connect(ok).send(line).startswith(b"HTTP/1.1 400 ")
 
 
 # Responses ----------------------------------------------------------------------------------------

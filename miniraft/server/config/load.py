@@ -22,6 +22,7 @@ from miniraft.server.config.checks import (
     already_bootstrapped,
     check,
 )
+from miniraft.server.config.container import DEFAULT_COMMAND_VARIABLE, Container
 from miniraft.server.config.effective import effective
 from miniraft.server.config.former import ALIASES, DEAD_FLAGS, GATE_ALIASES, REMOVED, RETIRED, check_retired
 from miniraft.server.config.settings import FLAGS, ServerConfig
@@ -74,6 +75,12 @@ def load(arguments: Sequence[str], environment: Mapping[str, str]) -> Loaded:
         return Loaded(ServerConfig(), warnings, given.help, given.version)
     settings = _combined(given, environment, warnings)
     config = effective(_config(settings, warnings), settings.values, warnings)
+    if environment.get("MINIRAFT_HEALTH_SOCKET"):  # only the image sets it
+        container = Container()
+        if not settings.config_file:
+            container.refuse_unread_config_file()
+        uses_defaults = DEFAULT_COMMAND_VARIABLE in environment and not settings.config_file
+        config = container.place_data(config, warnings, has_command=not uses_defaults)
     check_retired(settings.retired, warnings, has_data=already_bootstrapped(config))
     check(config, settings.values, warnings, is_from_file=bool(settings.config_file))
     listened = (

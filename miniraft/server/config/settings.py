@@ -321,7 +321,7 @@ class ServerConfig:
     )
     logger: str = flag(TEXT, "zap", "Kind of logger: zap.")
     log_outputs: tuple[str, ...] = flag(
-        OUTPUTS, ("default",), "default, stderr, stdout or file paths.", zero_is_default=True
+        OUTPUTS, ("default",), "default, stderr, stdout, systemd/journal or file paths.", zero_is_default=True
     )
     log_level: str = flag(LEVEL, "info", "debug, info, warn, error, panic or fatal.", zero_is_default=True)
     log_format: str = flag(TEXT, "", "json or console; unset: console on a terminal, json elsewhere.")

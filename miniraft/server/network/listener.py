@@ -25,7 +25,14 @@ from miniraft.http.http2.server import IDLE_DRAIN_PING_TIMEOUT_MS, Http2Server
 from miniraft.server.network.connections import SocketConnection
 from miniraft.server.network.descriptors import HANDSHAKE_DESCRIPTORS
 from miniraft.server.network.input_gate import InputGate
-from miniraft.server.network.sockets import ListenError, SocketOptions, bound_url, listen, share_a_socket
+from miniraft.server.network.sockets import (
+    ListenError,
+    SocketOptions,
+    accept,
+    bound_url,
+    listen,
+    share_a_socket,
+)
 from miniraft.server.reporting.causes import tls_cause
 from miniraft.server.tls.context import TlsError
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
@@ -238,7 +245,7 @@ class Listener:
             self._pause(address, listener, _PAUSE_WITHOUT_SLOTS_SECONDS)
             return False
         try:
-            accepted, caller = listener.accept()
+            accepted, caller = accept(listener)
         except (BlockingIOError, ConnectionError):
             return False  # none is waiting, or the client has disconnected already
         except OSError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import stat
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -87,9 +88,8 @@ def _listen_tcp(address: Url, options: SocketOptions, flag: str) -> socket.socke
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
             listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        # Connections inherit these from their listener.
+        # Connections inherit this from their listener.
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        _set_keepalive(listener)
         listener.bind(target)
         listener.listen(_BACKLOG)
         listener.setblocking(False)
@@ -115,11 +115,18 @@ def _resolve(address: Url, flag: str) -> tuple[socket.AddressFamily, tuple[objec
     return family, target
 
 
-def _set_keepalive(listener: socket.socket) -> None:
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _KEEPALIVE_OPTIONS.items():
-        if hasattr(socket, name):
-            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+def accept(listener: socket.socket) -> tuple[socket.socket, object]:
+    """Accepts a connection, with TCP keep-alive. Raises OSError.
+
+    The options are set on each connection, because on macOS it does not inherit the listener's idle time.
+    """
+    accepted, caller = listener.accept()
+    with suppress(OSError):  # a Unix socket, or the client has disconnected already
+        accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in _KEEPALIVE_OPTIONS.items():
+            if hasattr(socket, name):
+                accepted.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    return accepted, caller
 
 
 def _listen_unix(address: Url, flag: str) -> socket.socket:

@@ -120,7 +120,7 @@ def configure(
     """Sets the format, level and outputs for the whole process.
 
     `format` is console, json or auto (console on a terminal, json elsewhere). Each of `outputs` is
-    default or stderr, stdout, systemd/journal (the same as stderr, which the journal captures), or the path
+    default or stderr, stdout, systemd/journal (with priorities; stderr if there is no journal), or the path
     of a file to append to. Raises ValueError for an unknown format or level, and OSError if a file cannot
     be opened; the configuration is unchanged then.
     `member_name` is added, as `local-member`, to the JSON lines that have a cause.
@@ -163,8 +163,12 @@ def _open(format_name: str, outputs: Iterable[str], member_name: str) -> list[lo
     opened: list[logging.Handler] = []
     output: logging.StreamHandler[Any]
     try:
-        for name in dict.fromkeys("stderr" if o in ("default", "systemd/journal") else o for o in outputs):
-            if name in ("stderr", "stdout"):
+        for name in dict.fromkeys("stderr" if output == "default" else output for output in outputs):
+            if name == "systemd/journal":
+                from miniraft.server.reporting.journal import JournalHandler
+
+                output = JournalHandler()
+            elif name in ("stderr", "stdout"):
                 output = logging.StreamHandler(sys.stderr if name == "stderr" else sys.stdout)
             else:  # text that UTF-8 cannot encode, as in invalid file names, is escaped
                 output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")

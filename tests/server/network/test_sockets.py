@@ -7,7 +7,7 @@ import urllib.request
 import pytest
 
 from miniraft.common.urls import parse_url
-from miniraft.server.network.sockets import SocketOptions, bound_url, listen
+from miniraft.server.network.sockets import SocketOptions, accept, bound_url, listen
 from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
@@ -70,7 +70,7 @@ def test_an_ipv4_address_in_ipv6_notation():
 def test_an_accepted_connection_gets_the_keepalive_probes_of_etcd():
     with listening("http://127.0.0.1:0") as listener, socket.create_connection(listener.getsockname()):
         listener.settimeout(PATIENCE_SECONDS)
-        with listener.accept()[0] as accepted:
+        with accept(listener)[0] as accepted:
             assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
             options = (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT)
             assert [accepted.getsockopt(socket.IPPROTO_TCP, option) for option in options] == [30, 15, 9]

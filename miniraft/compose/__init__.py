@@ -1,0 +1,7 @@
+"""The commands of the container image that docker-compose.yml runs.
+
+__main__.py      `miniraft-compose`
+certificates.py  issues the certificates, and keeps the CAs' keys from the members
+size.py          retires n4 and n5, and checks that they are gone; see `server/start/compose.py`
+health.py        `miniraft-health`, the health checks
+"""

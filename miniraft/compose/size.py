@@ -1,0 +1,61 @@
+"""Retires optional members, and checks that the leader has removed them.
+
+`server/start/compose.py` describes the shared directory, in which a retired member has an empty file.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+_TIMEOUT_SECONDS = 2.0  # for each member; Docker gives the whole check ten
+
+
+def retire(shared: Path, name: str) -> None:
+    """Tells the leader to remove a member, unless that is running. Raises OSError."""
+    with (shared / name).open("ab") as file, suppress(BlockingIOError):
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        file.truncate(0)
+
+
+def retired_names(shared: Path) -> set[str]:
+    """Returns the members that the leader is to remove, or has removed."""
+    return {file.name for file in shared.glob("n?") if not file.stat().st_size}
+
+
+def reason_to_wait(retired: set[str], member_lists: Sequence[set[str] | None]) -> str:
+    """Returns why the cluster may still have a retired member, or "". A member that is down has no list.
+
+    A majority is enough. If n1 and n2 have applied the removal, either can be elected with the vote of n3.
+    """
+    answers = [names for names in member_lists if names is not None]
+    if remaining := retired & set().union(*answers):
+        return f"the leader has not removed {', '.join(sorted(remaining))} yet"
+    if len(answers) <= len(member_lists) // 2:
+        return f"only {len(answers)} of {len(member_lists)} members answered"
+    return ""
+
+
+def read_member_lists() -> list[set[str] | None]:
+    """Returns the peers' host names according to each of ETCDCTL_ENDPOINTS; None if it does not answer."""
+    from urllib.parse import urlsplit
+
+    from miniraft.client import Client, EtcdError, rpcs
+    from miniraft.pb.rpc_pb2 import MemberListRequest
+
+    def read(client: Client) -> set[str] | None:
+        try:
+            listed = client.call(rpcs.MEMBER_LIST, MemberListRequest())
+        except EtcdError:
+            return None
+        return {urlsplit(url).hostname or "" for member in listed.members for url in member.peerURLs}
+
+    with Client.from_env() as client:
+        impatient = client.within(_TIMEOUT_SECONDS, wait_for_ready=False)
+        return [read(impatient.at(url)) for url in os.environ["ETCDCTL_ENDPOINTS"].split(",")]

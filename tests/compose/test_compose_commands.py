@@ -1,0 +1,95 @@
+"""The commands that docker-compose.yml runs, without Docker."""
+
+import fcntl
+import shutil
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from miniraft.certs.directory import CertificateDirectory
+from miniraft.certs.make import Member, Request, make
+from miniraft.compose import health, size
+from miniraft.compose.certificates import issue
+from tests.support.free_ports import free_port
+from tests.support.patience import PATIENCE_SECONDS
+
+THREE = {"n1", "n2", "n3"}
+
+
+def files_in(directory):
+    return {file.name: file.read_bytes() for file in directory.iterdir()}
+
+
+def test_the_keys_of_the_cas_move_out_of_an_existing_volume(tmp_path):
+    certs, keys = tmp_path / "certs", tmp_path / "keys"
+    make(CertificateDirectory(certs), Request((Member("n1", ()),)))
+    before = files_in(certs)
+    issue(certs, keys)
+    issue(certs, keys, clients=("alice",))
+    assert files_in(keys) == {name: before.pop(name) for name in ("ca.key", "peer-ca.key")}
+    assert before.items() < files_in(certs).items()
+    assert (certs / "client-alice.crt").exists()
+    assert not list(certs.glob("*ca.key"))
+
+
+def test_either_volume_can_be_deleted(tmp_path):
+    certs, keys = tmp_path / "certs", tmp_path / "keys"
+    issue(certs, keys)
+    old_keys = files_in(keys)
+    shutil.rmtree(certs)
+    issue(certs, keys)
+    assert not old_keys.items() & files_in(keys).items()
+    issued = files_in(certs)
+    shutil.rmtree(keys)
+    issue(certs, keys)
+    assert files_in(certs) == issued
+
+
+def test_only_a_member_that_does_not_run_is_retired(tmp_path):
+    for name in ("n4", "n5"):
+        (tmp_path / name).write_text(f"https://{name}:2380")
+    with (tmp_path / "n4").open() as running:
+        fcntl.flock(running, fcntl.LOCK_SH)
+        size.retire(tmp_path, "n4")
+        size.retire(tmp_path, "n5")
+    assert size.retired_names(tmp_path) == {"n5"}
+
+
+@pytest.mark.parametrize(
+    ("lists", "reason"),
+    [
+        ([THREE, THREE, None], ""),
+        ([THREE, THREE, THREE | {"n4"}], "the leader has not removed n4 yet"),
+        ([THREE, None, None], "only 1 of 3 members answered"),
+    ],
+)
+def test_the_size_is_confirmed_by_a_majority(lists, reason):
+    assert size.reason_to_wait({"n4", "n5"}, lists) == reason
+
+
+def test_a_member_that_is_down_has_no_list(monkeypatch):
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", f"127.0.0.1:{free_port()}")
+    assert size.read_member_lists() == [None]
+
+
+def test_a_member_needs_a_leader_only_until_it_is_first_healthy(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def check(name, status):
+        command = [sys.executable, "-IS", health.__file__, name]
+        with (
+            subprocess.Popen(command, env={"MINIRAFT_HEALTH_SOCKET": "health"}) as probe,
+            server.accept()[0] as peer,
+        ):
+            page = peer.recv(4096).split()[1]
+            peer.sendall(b"HTTP/1.1 %b\r\n\r\n" % status)
+        return page, probe.returncode
+
+    with socket.create_server("health", family=socket.AF_UNIX) as server:
+        server.settimeout(PATIENCE_SECONDS)
+        assert check("member", b"503 Service Unavailable") == (b"/readyz", 1)
+        assert check("member", b"200 OK") == (b"/readyz", 0)
+        assert check("member", b"200 OK") == (b"/livez", 0)
+        assert check("ready", b"200 OK") == (b"/readyz", 0)
