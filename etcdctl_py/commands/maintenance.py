@@ -55,13 +55,16 @@ def _send_to_each(
 
     `failed` is the start of the error line, with `{}` for the endpoint.
     """
+    previous_notes: tuple[str, ...] = ()
     for endpoint in chosen_endpoints(call):
         try:
             yield endpoint, call.cluster.at(endpoint).send(rpc, request), None
         except CommandError as error:
             call.console.error_line(f"{failed.format(endpoint)} ({error.summary})")
-            for note in error.notes:
-                call.console.error_line(f"  {call.options.words().say(note)}")
+            if error.notes != previous_notes:
+                for note in error.notes:
+                    call.console.error_line(f"  {call.options.words().say(note)}")
+            previous_notes = error.notes
             yield endpoint, None, error
 
 
@@ -73,6 +76,7 @@ class Health(NamedTuple):
     error: str
     took_ns: int
     notes: tuple[str, ...] = ()
+    lacks_quorum: bool = False
 
     @property
     def took(self) -> str:
@@ -94,17 +98,21 @@ def health(call: Invocation) -> None:
     show(healths)
     if any(health.error for health in healths):
         notes = [f"{health.endpoint}: " + note for health in healths for note in health.notes]
+        if any(health.lacks_quorum for health in healths) and (lost := cluster.lost_quorum()):
+            notes = [f"{lost.sentence}.", lost.next_step]
         raise CommandError("unhealthy cluster", notes=tuple(notes))
 
 
 def _check_health(cluster: Cluster, endpoint: str, request: pb.RangeRequest) -> Health:
     start_seconds = cluster.now()
     notes: tuple[str, ...] = ()
+    lacks_quorum = False
     try:
         error = _read_health_key(cluster.at(endpoint), request)
     except CommandError as failure:
         error, notes = failure.summary, failure.notes
-    return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes)
+        lacks_quorum = failure.lacks_quorum
+    return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes, lacks_quorum)
 
 
 def _read_health_key(member: Cluster, request: pb.RangeRequest) -> str:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from miniraft.cli.console import Console
     from miniraft.cli.options import Options
+    from miniraft.cli.quorum import LostQuorum
     from miniraft.client.connection import Answer
     from miniraft.client.rpcs import Rpc
     from miniraft.client.transport.certificates import TlsFiles
@@ -39,6 +40,7 @@ Result = TypeVar("Result")
 _SHORTEST_REQUEST_SECONDS = 0.001
 _SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections with more frequent pings
 _KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
+_MAY_BE_APPLIED = "The write was sent and may still be applied. Check before you repeat it."
 _HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 
@@ -59,6 +61,7 @@ class Cluster:
         self.now: Callable[[], float] = time.perf_counter
         self._urls = urls
         self._options = options
+        self._may_count_members = not in_this_thread
 
     @property
     def urls(self) -> list[str]:
@@ -68,9 +71,20 @@ class Cluster:
     def at(self, endpoint: str) -> Cluster:
         """Returns a cluster that sends to one member only."""
         url = self._urls.get(endpoint) or url_of(endpoint, self._options, may_probe=not self.in_this_thread)
-        return Cluster(
+        member = Cluster(
             self.client.at(url), {endpoint: url}, self._options, in_this_thread=self.in_this_thread
         )
+        member._may_count_members = False  # or a command for each endpoint would repeat the count
+        return member
+
+    def lost_quorum(self) -> LostQuorum | None:
+        """Asks the endpoints why they have no leader. Returns None if they have one, or do not tell."""
+        if not self._may_count_members:
+            return None
+        from miniraft.cli import quorum
+
+        ask = partial(quorum.ask, self.client, partial(_http_context, self._options))
+        return quorum.explain(in_parallel(ask, self.urls))
 
     def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
         """Sends a request and returns the response. `limited` applies --command-timeout.
@@ -131,10 +145,18 @@ class Cluster:
         )
         if unanswered and not self.in_this_thread:
             found = _diagnose(self._urls, self._options, timed_out=timed_out)
+            if found.lacks_quorum and (lost := self.lost_quorum()):
+                found.message = f"no leader: {lost.sentence}"
+                found.notes = (lost.next_step,)
             if isinstance(error, OutcomeUnknownError):
-                found.notes += ("The write was sent and may still be applied. Check before you repeat it.",)
+                found.notes += (_MAY_BE_APPLIED,)
             raise found from None
-        raise server_error(error) from None
+        failure = server_error(error)
+        if failure.lacks_quorum and (lost := self.lost_quorum()):
+            failure.notes = (f"{lost.sentence}.", lost.next_step)
+            if isinstance(error, OutcomeUnknownError):
+                failure.notes += (_MAY_BE_APPLIED,)
+        raise failure from None
 
 
 def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:
@@ -231,13 +253,27 @@ def tls_files(options: Options) -> TlsFiles[ssl.SSLContext]:
         raise bad_arguments(f"open {error.filename}: {problem}") from None
 
 
+def _http_context(options: Options) -> ssl.SSLContext:
+    from miniraft.client.transport.certificates import make_context
+
+    files = (options["cacert"], options["cert"], options["key"])
+    context = make_context(
+        *files, verify=not options["insecure-skip-tls-verify"], server_name=options.server_name
+    )
+    context.set_alpn_protocols(["http/1.1"])
+    return context
+
+
 class UnreachableError(CommandError):
     """No endpoint served a request. `causes` has the cause at each endpoint."""
 
     def __init__(self, causes: dict[str, Cause]) -> None:
         notes: list[str] = []
-        for written, cause in causes.items():
-            notes += [f"{written}: {cause.summary}", "  " + cause.advice]
+        for advice in dict.fromkeys(cause.advice for cause in causes.values()):
+            notes += [
+                f"{written}: {cause.summary}" for written, cause in causes.items() if cause.advice == advice
+            ]
+            notes.append("  " + advice)
         if len(causes) == 1:
             ((written, cause),) = causes.items()
             message = f"{written}: {cause.summary}"
@@ -246,6 +282,10 @@ class UnreachableError(CommandError):
             message = f"none of the {len(causes)} endpoints could serve the request"
         super().__init__(message, notes=tuple(notes))
         self.causes = causes
+
+    @property
+    def lacks_quorum(self) -> bool:
+        return any(cause.lacks_quorum for cause in self.causes.values())
 
     @property
     def summary(self) -> str:

@@ -43,6 +43,11 @@ class CommandError(Exception):
         """The message for a line that already names the endpoint."""
         return self.message
 
+    @property
+    def lacks_quorum(self) -> bool:
+        """Whether a member is up, but no majority has confirmed the request."""
+        return self.message.startswith((errors.NoLeader.message, errors.TimedOut.message))
+
     def lines(self) -> list[str]:
         """Returns the lines to print. Notes are indented, because scripts read the last line that is not."""
         return [*([f"Error: {self.message}"] if self.message else []), *(f"  {note}" for note in self.notes)]

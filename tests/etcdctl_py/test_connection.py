@@ -175,7 +175,7 @@ def test_a_name_that_does_not_exist():
     stderr, _ = failure("--endpoints", "no-such-host.invalid:2379", "get", "k")
     assert "no-such-host.invalid" in stderr
     assert "has no address" in stderr
-    assert "The member may be down" in stderr
+    assert "only in its network, and only while it runs" in stderr
 
 
 def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
@@ -529,10 +529,14 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
         deadline = time.monotonic() + PATIENCE_SECONDS
         while True:
             stderr, _ = failure("--endpoints", address, "get", "k", "--command-timeout", "200ms")
-            if "has no leader" in stderr:
+            if "no leader" in stderr:
                 break
             assert time.monotonic() < deadline, stderr
-        assert "Start the missing members" in stderr
+        assert "1 of 2 members is connected; 2 are needed" in stderr
+        assert stderr.endswith("\n  Start or reconnect m2.\n")
+        both = f"{address},{ready[1].result()}"
+        stderr, _ = failure("--endpoints", both, "endpoint", "health", "--command-timeout", "200ms")
+        assert stderr.endswith("cluster\n  1 of 2 members is up; 2 are needed.\n  Start or reconnect m2.\n")
         stale = run_ours("--endpoints", address, "get", "k", "--consistency", "s")
         assert stale.out == b"k\nv\n"
         known = run_ours("--endpoints", address, "member", "list", "--consistency", "s")
@@ -587,3 +591,13 @@ def test_ipv6_and_unix_sockets(program, tmp_path):
         assert run_ours("--endpoints", f"http://localhost:{port}", "put", "k", "v").code == 0
     stderr, _ = failure("--endpoints", f"unix://{tmp_path}/none.sock", "get", "k")
     assert "no socket" in stderr
+
+
+def test_a_tls_member_that_hangs_is_sent_no_plain_request():
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        url = f"https://127.0.0.1:{hanging.getsockname()[1]}"
+        assert find_cause(url, (None, None, None), timed_out=True, timeout=0.2).is_silent
+        hanging.setblocking(False)
+        hanging.accept()[0].close()  # the handshake
+        with pytest.raises(BlockingIOError):
+            hanging.accept()

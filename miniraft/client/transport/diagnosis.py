@@ -46,6 +46,7 @@ class Cause(NamedTuple):
     is_permanent: bool = False  # retrying does not help
     is_silent: bool = False  # the address accepts connections, and then says nothing
     advises_start: bool = False  # the advice is to start a member
+    lacks_quorum: bool = False  # the member itself is up
 
 
 class Diagnosis(NamedTuple):
@@ -101,8 +102,6 @@ def find_cause(
     with connection:
         connection.settimeout(min(_ANSWER_TIMEOUT_SECONDS, timeout))
         if uses_tls(url):
-            if timed_out and _speaks_only_http(endpoint):
-                return _expects_http(endpoint)  # it took our TLS hello for the start of a request
             return _probe_tls(endpoint, connection)
         return _probe_plain(endpoint, connection, timed_out=timed_out)
 
@@ -156,8 +155,8 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
         return Cause(
             f"the name {endpoint.host!r} has no address ({error.strerror or error})",
             Advice(
-                "The member may be down: a stopped container or pod loses its name. Start it, or check the"
-                " name in ",
+                "The name of a container or pod resolves only in its network, and only while it runs. Start"
+                " the member if it is down, or give another address in ",
                 _ENDPOINTS,
                 ".",
             ),
@@ -220,13 +219,16 @@ def _probe_tls(endpoint: _Endpoint, connection: socket.socket) -> Cause:
         context = make_context(
             *endpoint.files, verify=endpoint.verifies_servers, server_name=endpoint.server_name
         )
-        context.set_alpn_protocols(["http/1.1"])
+        # A TLS server ignores the second name. For a plain one, it ends the "request", which it then refuses.
+        context.set_alpn_protocols(["http/1.1", "\r\n\r\n"])
     try:
         secured = secure(connection, endpoint.url, context, min(_ANSWER_TIMEOUT_SECONDS, endpoint.timeout))
     except ssl.SSLCertVerificationError as error:
         return _certificate_cause(endpoint, error)
     except OSError as error:
-        if _speaks_only_http(endpoint):
+        # A TLS server, even one that hangs now, would log a plain request as the user's mistake.
+        may_use_tls = isinstance(error, TimeoutError) or "ALERT" in str(error)
+        if not may_use_tls and _speaks_only_http(endpoint):
             return _expects_http(endpoint)
         return _handshake_cause(endpoint, error)
     with secured:
@@ -425,12 +427,14 @@ def _health_cause(answer: bytes) -> Cause:
         return Cause(
             "the member is up but has no leader: most members are down or cannot reach each other",
             "Start the missing members; see who is up with: etcdctl-py endpoint status (all endpoints)",
+            lacks_quorum=True,
             advises_start=True,
         )
     if b"RANGE ERROR" in answer:
         return Cause(
             "the member is up but cannot reach a majority of the cluster",
             "Start the missing members, or repair the network between them.",
+            lacks_quorum=True,
             advises_start=True,
         )
     if b'"health"' in answer:

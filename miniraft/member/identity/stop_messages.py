@@ -70,9 +70,10 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
         Cause("cluster-id-mismatch"),
         f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
         f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
-        f"{peer.name})",
+        f"{peer.name}). A likely cause is that its --initial-cluster-token or --initial-cluster differs from "
+        "the others'",
         Fix(". "),
-        "If you want a new one, stop the members of that one first. To join it, ",
+        "If so, correct it. If you want a new one, stop the members of that one first. To join it, ",
         join,
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import textwrap
 from dataclasses import asdict
 from functools import partial
@@ -139,7 +140,8 @@ def line_of(console: Console, options: Options, fix: Command, *, is_whole: bool 
 
 
 def _lines(report: Report, notes: list[str]) -> Iterator[str]:
-    wrap = partial(textwrap.wrap, width=_WIDTH, break_long_words=False, break_on_hyphens=False)
+    width = min(shutil.get_terminal_size((_WIDTH, 0)).columns, _WIDTH)
+    wrap = partial(textwrap.wrap, width=width, break_long_words=False, break_on_hyphens=False)
     yield report.summary
     if any(finding.commands for finding in report.findings):
         yield from notes

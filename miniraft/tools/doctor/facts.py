@@ -72,6 +72,10 @@ class Answering:
         """Whether the member also answered the second time that its status was requested."""
         return self.status is not self.first.status
 
+    def reaches(self, peer_id: int) -> bool:
+        """Whether its metrics show a connection to a peer."""
+        return bool(self.metrics.value("etcd_network_active_peers", Remote=f"{peer_id:x}"))
+
     def increase(self, metric: str, **labels: str) -> int:
         """Returns how much a counter has grown between doctor's two readings of /metrics.
 
@@ -181,11 +185,7 @@ class Facts:
 
     def is_connected(self, member_id: int) -> bool:
         """Whether a member that works with the leader reports a connection to this one."""
-        return any(
-            member.metrics.value("etcd_network_active_peers", Remote=f"{member_id:x}")
-            for member in self.answering
-            if member.status.leader
-        )
+        return any(member.reaches(member_id) for member in self.answering if member.status.leader)
 
     def has_started(self, member: pb.Member) -> bool:
         """Whether a member has run. During an upgrade to etcd 3.6, a serving one can lack its name."""

@@ -140,7 +140,7 @@ def test_a_lost_member_is_replaced_step_by_step(three):
     assert "connection refused" in found["unreachable"]["evidence"][0]
     text = three.run("doctor", "--sample=0s").out.decode()
     assert f"Problem: Member {lost.name} does not answer." in text
-    assert text.endswith("\n2 problems to fix.\n")
+    assert text.endswith("\n1 problem to fix.\n")
     assert found["unreachable"]["advice"].startswith("Start the member again")
     assert "member remove" not in text
     printed = three.follow(three.give_up(found["unreachable"]))

@@ -170,11 +170,22 @@ def test_a_member_is_down_only_if_its_peers_miss_it_or_it_hangs():
         facts.failures.append(Failure("http://n3:2379", Cause(summary, "Look.", **kind), Metrics(), 3))
         return facts
 
-    down = {"unreachable": True, "no-spare": True}
+    down = {"unreachable": True, "no-spare": False}
     assert found(without_n3("connection refused", 0)) == down
     assert found(without_n3("it accepts connections but does not answer", 1, is_silent=True)) == down
     assert found(without_n3("connection refused", 1)) == {}
     assert judge(without_n3("connection refused", 1)).unchecked[0].what == "Member n3"
+
+
+def test_a_lost_quorum_is_the_headline_and_each_dead_member_is_one_problem():
+    facts = cluster(member(1, leader=0), member(2, leader=0), count=5)
+    del facts.answering[2:]
+    refused = Cause("connection refused", "Start it.", advises_start=True)
+    facts.failures += [Failure(f"http://127.0.0.1:2379{number}", refused, Metrics()) for number in (3, 4, 5)]
+    report = judge(facts)
+    assert report.summary.endswith("2 of 5 members are up; 3 are needed.")
+    assert [finding.name for finding in report.findings] == [*["unreachable"] * 3, "no-leader"]
+    assert report.findings[0].sentence == "Member n3 does not answer."
 
 
 def linked(down=(), unanswered=(), uptimes=()):
@@ -232,9 +243,9 @@ def test_a_learner_is_not_the_one_to_go_on_alone():
     facts.members[2].isLearner = True
     del facts.answering[1]
     assert "--force-new-cluster" not in str(judge(facts))
-    assert "--lost=n2" in judge(facts).findings[0].advice
+    assert "--lost=n2" in judge(facts).findings[1].advice
     facts.lost = "n2"
-    assert "n1, copy its data directory, and start it once with --force" in judge(facts).findings[0].advice
+    assert "n1, copy its data directory, and start it once with --force" in judge(facts).findings[1].advice
 
 
 @pytest.mark.parametrize("lost", ["", "3"])

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 _MODULES = [
     module.__name__ for module in (members, certificates, links, data, clients, speed)
 ]  # causes first
+_CONSEQUENCES = ("no-leader", "no-spare", "lagging", "frequent-elections")  # of findings in any module
 _NOT_IN_A_BACKUP = Unchecked(
     "Members, leader, quota, free space, disks, peers, elections, hashes, certificates and versions",
     "they do not apply to files that 'miniraft open' serves; 'du' shows what fills these",
@@ -58,7 +59,9 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
             findings.append(Finding(result.name, result.needs_action, sentence, evidence, advice, commands))
     return Report(
         printable(_summary(facts)),
-        tuple(sorted(findings, key=lambda finding: not finding.needs_action)),
+        tuple(
+            sorted(findings, key=lambda finding: (not finding.needs_action, finding.name in _CONSEQUENCES))
+        ),
         tuple(Unchecked(*map(printable, item)) for item in unchecked),
     )
 
@@ -72,6 +75,8 @@ def _summary(facts: Facts) -> str:
         return f"Opened files, at revision {revision}."
     if len(facts.sides) > 1:
         return f"Cluster {statuses[0].header.cluster_id:x}: split into {len(facts.sides)} clusters."
+    if lost := members.lost_quorum(facts):
+        return f"Cluster {statuses[0].header.cluster_id:x} has no leader: {lost}."
     count = counted(max(len(facts.members), len(statuses)), "member")
     leader = f"leader {facts.name_of(facts.leader_id)}" if facts.leader_id else "no leader"
     size = humanize_bytes(max(status.dbSize for status in statuses))

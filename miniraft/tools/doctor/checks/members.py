@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
+from miniraft.cli.quorum import count_words
 from miniraft.common.loss import Loss, Observed, Permission, declare
 from miniraft.common.urls import Reach, reach_of
 from miniraft.tools.doctor.checks.common import (
@@ -111,6 +112,43 @@ def _may_be_removed(facts: Facts, failure: Failure) -> bool:
     return is_complete and failure.cause.advises_start and not failure.metrics
 
 
+def _down_voters(facts: Facts) -> list[str]:
+    """Returns the names of the voters that neither answer nor are connected to a member that does."""
+
+    def is_up(voter: pb.Member) -> bool:
+        hangs = any(failure.is_silent for failure in _failures(facts, voter))
+        return bool(facts.find(voter.ID)) or (
+            not hangs and any(peer.reaches(voter.ID) for peer in facts.answering)
+        )
+
+    return sorted(facts.name_of(voter.ID) for voter in facts.voters if not is_up(voter))
+
+
+def lost_quorum(facts: Facts) -> str:
+    """Returns "2 of 5 members are up; 3 are needed" if that is why there is no leader, or else ""."""
+    voters = len(facts.voters)
+    up = voters - len(_down_voters(facts))
+    return count_words(up, voters) if voters and not facts.leader_id and up <= voters // 2 else ""
+
+
+def _forwarded_failures(facts: Facts) -> list[Failure]:
+    """Returns the failing endpoints that are probably the forwarded ports of members that are down.
+
+    From Docker's host, n3 is 127.0.0.1:23793, while the member list has n3:2379. That is one problem.
+    """
+    advertised = {url for member in facts.members for url in member.clientURLs}
+    is_forwarded = any(member.url not in advertised for member in facts.answering)
+    down = [
+        member
+        for member in facts.members
+        if facts.has_started(member) and not facts.find(member.ID) and not _is_hidden(facts, member)
+    ]
+    unmatched = [
+        failure for failure in facts.failures if not (failure.member_id or failure.cause.is_permanent)
+    ]
+    return unmatched if is_forwarded and len(unmatched) <= len(down) else []
+
+
 @check
 def split(facts: Facts) -> Results:
     """Reports a split brain: several clusters with one id.
@@ -168,10 +206,10 @@ def no_leader(facts: Facts) -> Results:
     if facts.leader_id or not without:
         return
     evidence = [f"no leader is known to {listed(without)}"]
-    missing = [facts.name_of(member.ID) for member in facts.voters if not facts.find(member.ID)]
+    missing = _down_voters(facts)
     if facts.voters:
         count = len(facts.voters)
-        evidence.append(f"{count - len(missing)} of {count} voters answer; a leader needs {count // 2 + 1}")
+        evidence.append(f"{count - len(missing)} of {count} voters are up; a leader needs {count // 2 + 1}")
     advice = (
         "Check the network and the certificates between the members' peer URLs; their logs say what fails."
     )
@@ -222,6 +260,8 @@ def unreachable_members(facts: Facts) -> Results:
             yield Unchecked(f"Member {facts.name_of(member.ID)}", f"{why}. {advice}".removesuffix("."))
             continue
         sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
+        if forwarded := _forwarded_failures(facts):
+            evidence += (f"nothing answers at {listed(failure.url for failure in forwarded)} either",)
         if not any(member.metrics for member in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
         if _may_remove(facts, member):
@@ -247,7 +287,10 @@ def unreachable_members(facts: Facts) -> Results:
 @check
 def unreachable_endpoints(facts: Facts) -> Results:
     """Reports each given endpoint that fails and is not the address of a missing member."""
+    forwarded = _forwarded_failures(facts)
     for failure in facts.failures:
+        if failure in forwarded:
+            continue
         if not failure.member_id and (facts.leader_id or not _is_leaderless(failure)):
             sentence = f"The endpoint {failure.url} does not answer."
             advice = failure.cause.advice
@@ -362,7 +405,7 @@ def no_spare(facts: Facts) -> Results:
     if facts.leader_id and out and count - len(out) == needed:
         yield Finding(
             "no-spare",
-            True,
+            False,  # each member that is out has a finding of its own
             "No member is spare: if one more fails, the cluster stops.",
             (f"{count - len(out)} of {count} voting members work, and a leader needs {needed}",),
             f"Bring back or replace {listed(out)} before you restart any other member.",

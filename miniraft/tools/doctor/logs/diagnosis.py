@@ -138,6 +138,8 @@ def _sentence(seen: _Seen) -> str:
     cause = seen.message.cause
     if seen.verdict is Verdict.UNKNOWN:
         return f"Cannot tell {seen.message.doubt or f'whether this still holds: {_clause(cause)}'}"
+    if seen.message.is_ordinary:
+        return cause
     if seen.verdict is Verdict.OCCASIONAL:
         return f"Only now and then: {_clause(cause)}"
     if seen.verdict is Verdict.OVER:

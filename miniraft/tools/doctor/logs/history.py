@@ -32,6 +32,8 @@ _PEER = re.compile(
     r"|(?:WARN|INFO) +(?:(?:connected|lost connection|cannot connect) to|removed(?: learner)?) ([\w.-]{1,80})"
     r"|(?:WARN|ERROR) +([\w.-]{1,80}) (?:refused the connection|has cut the link)"
 )
+# "took":"1m2.5s", "sync duration of 2.5s", or took-seconds=2.5
+_TOOK = re.compile(r"(?:took(?:-seconds)?|duration of)\W{1,6}(?:(\d{1,4})m)?(\d{1,6}(?:\.\d+)?)s?(?![\w.])")
 _KILLED, _STOPPED, _INCOMPLETE = MESSAGES["killed"], MESSAGES["stopped"], MESSAGES["start-incomplete"]
 
 
@@ -54,6 +56,7 @@ class Sighting:
     count: int = 0
     is_fatal: bool = False
     is_lasting: bool = False  # see `LineKind`
+    severe_at_seconds: float = -math.inf  # of the latest line that is a problem by itself
     since_seconds: int = 0  # when its lines began to come without a long pause
     latest_seconds: deque[int] = field(default_factory=deque)  # of as many lines as it takes to matter
     crashes_seconds: deque[int] = field(default_factory=lambda: deque(maxlen=2))  # while the member served
@@ -189,6 +192,7 @@ class Member:
             sighting.latest_seconds = deque(maxlen=message.min_count)
         if sighting.run < self.ready_run:
             sighting.is_lasting = False
+            sighting.severe_at_seconds = -math.inf
             sighting.latest_seconds.clear()
         if not sighting.latest_seconds or now_seconds - sighting.latest_seconds[-1] > RECENT_SECONDS:
             sighting.since_seconds = now_seconds
@@ -199,6 +203,8 @@ class Member:
             self._has_crashed = True
             sighting.crashes_seconds.append(now_seconds)
         sighting.run, sighting.version = self.run, self.version
+        if message.severe_seconds and _took_seconds(line.text) >= message.severe_seconds:
+            sighting.severe_at_seconds = now_seconds
         sighting.count += 1
         sighting.latest_seconds.append(now_seconds)
         return sighting
@@ -221,6 +227,11 @@ class Member:
                 and not (message.ends_with_peer and peer and is_other)
             ):
                 del self.sightings[message, about]
+
+
+def _took_seconds(text: str) -> float:
+    found = _TOOK.search(text)
+    return 60 * int(found[1] or 0) + float(found[2]) if found else 0
 
 
 def _peer(text: str) -> str:

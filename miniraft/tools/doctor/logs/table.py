@@ -57,6 +57,8 @@ class Message:
     unless: Sequence[str] = ()
     min_count: int = 1  # lines in the last minutes of the log; fewer are no problem
     min_seconds: int = 0  # a shorter burst is none either
+    severe_seconds: int = 0  # one line is enough if it reports that something took this long
+    is_ordinary: bool = False  # healthy clusters log it too, at any rate
     is_state: bool = False  # it lasts until a line ends it, so even one line leaves a doubt
     is_event: bool = False  # it is over once it has been logged
     is_early_warning: bool = False  # only the running member can tell whether it needs action

@@ -54,10 +54,16 @@ def judge(member: Member) -> list[tuple[Sighting, Verdict]]:
         return (
             sighting.message.name in cause_names
             and is_recent
+            and not _is_one_rejection(sighting)
             and sighting.run >= max(member.ready_run, member.fatal_run)
         )
 
     return [(sighting, Verdict.HOLDS if is_cause(sighting) else verdict) for sighting, verdict in judged]
+
+
+def _is_one_rejection(sighting: Sighting) -> bool:
+    """Whether a single incoming handshake has failed, which any mistyped command causes."""
+    return sighting.count == 1 and "rejected connection" in sighting.line.text
 
 
 def _judge_alone(sighting: Sighting, member: Member) -> Verdict:
@@ -72,6 +78,10 @@ def _judge_alone(sighting: Sighting, member: Member) -> Verdict:
     if sighting.run < member.fatal_run:  # a later start has failed, perhaps before it got as far
         return Verdict.UNKNOWN
     if sighting.is_fatal or message.is_crash:
+        return Verdict.HOLDS
+    if message.is_ordinary or _is_one_rejection(sighting):
+        return Verdict.OCCASIONAL
+    if member.clock.seconds - sighting.severe_at_seconds <= RECENT_SECONDS:
         return Verdict.HOLDS
     if message.is_early_warning:
         return Verdict.UNKNOWN

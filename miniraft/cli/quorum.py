@@ -1,0 +1,85 @@
+"""Counts the members after a request has failed, to explain a lost quorum in one sentence."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.client import EtcdError, rpcs
+from miniraft.client import messages as pb
+from miniraft.client.inspection import read_page
+from miniraft.common.terminal import printable
+
+if TYPE_CHECKING:
+    import ssl
+    from collections.abc import Callable, Sequence
+
+    from miniraft.client import Client
+
+_TIMEOUT_SECONDS = 2.0
+_ACTIVE_PEER = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1', re.MULTILINE)
+
+
+class MemberReport(NamedTuple):
+    """What one member knows of its cluster."""
+
+    status: pb.StatusResponse
+    voters: dict[int, str]  # names by ID
+    connected_ids: frozenset[int] | None  # None if it serves no metrics
+
+
+class LostQuorum(NamedTuple):
+    """Why a cluster has no leader, and what to do."""
+
+    sentence: str
+    next_step: str
+
+
+def count_words(count: int, voters: int, state: str = "up") -> str:
+    """Returns "2 of 5 members are up; 3 are needed"."""
+    return (
+        f"{count} of {voters} members {'is' if count == 1 else 'are'} {state}; {voters // 2 + 1} are needed"
+    )
+
+
+def ask(client: Client, make_context: Callable[[], ssl.SSLContext], url: str) -> MemberReport | None:
+    """Returns the report of the member at a URL, or None if it gives none."""
+    member = client.at(url).within(_TIMEOUT_SECONDS, wait_for_ready=False)
+    try:
+        status = member.call(rpcs.STATUS, pb.StatusRequest())
+        listed = member.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
+    except EtcdError:
+        return None
+    voters = {voter.ID: printable(voter.name) or f"{voter.ID:x}" for voter in listed if not voter.isLearner}
+    connected_ids = None
+    with suppress(OSError, ValueError):
+        metrics = read_page(url, "/metrics", _TIMEOUT_SECONDS, make_context)
+        if "etcd_server_has_leader" in metrics:
+            connected_ids = frozenset(int(peer_id, 16) for peer_id in _ACTIVE_PEER.findall(metrics))
+    return MemberReport(status, voters, connected_ids)
+
+
+def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
+    """Explains why there is no leader. Returns None if there is one, or if the reports do not tell."""
+    reports = [report for report in by_endpoint if report]
+    cluster_ids = {report.status.header.cluster_id for report in reports}
+    if len(cluster_ids) != 1 or any(report.status.leader for report in reports):
+        return None
+    voters = max(reports, key=lambda report: report.status.raftIndex).voters
+    present_ids = {report.status.header.member_id for report in reports}
+    state = "up"
+    if len(by_endpoint) < len(voters):  # of the others, only their peers can tell
+        state = "connected"
+        for report in reports:
+            if report.connected_ids is None:
+                return None
+            present_ids |= report.connected_ids
+    missing = sorted(name for voter_id, name in voters.items() if voter_id not in present_ids)
+    count = len(voters) - len(missing)
+    if count > len(voters) // 2:
+        return LostQuorum(
+            f"{count} of {len(voters)} members are {state}, but have not elected a leader",
+            "Try again. If it lasts, 'miniraft doctor' checks the members.",
+        )
+    return LostQuorum(count_words(count, len(voters), state), f"Start or reconnect {', '.join(missing)}.")

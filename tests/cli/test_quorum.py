@@ -1,0 +1,33 @@
+"""The sentence for a lost quorum says only what the members' reports show."""
+
+import pytest
+
+from miniraft.cli.quorum import MemberReport, explain
+from miniraft.client import messages as pb
+
+
+def report(number, connected=None, leader=0, cluster_id=1):
+    status = pb.StatusResponse(
+        header=pb.ResponseHeader(member_id=number, cluster_id=cluster_id), leader=leader
+    )
+    return MemberReport(status, {voter: f"n{voter}" for voter in range(1, 6)}, connected)
+
+
+def test_members_are_counted_by_their_endpoints_or_else_by_their_peers():
+    step = "Start or reconnect n3, n4, n5."
+    assert explain([report(1), report(2), None, None, None]) == ("2 of 5 members are up; 3 are needed", step)
+    assert explain([report(1, {2})]) == ("2 of 5 members are connected; 3 are needed", step)
+
+
+def test_members_that_are_up_are_not_blamed():
+    assert explain([report(number) for number in range(1, 6)]).sentence.startswith(
+        "5 of 5 members are up, but"
+    )
+
+
+@pytest.mark.parametrize(
+    "reports",
+    [[None], [report(1)], [report(1, set(), leader=3)], [report(1, set()), report(2, set(), cluster_id=2)]],
+)
+def test_nothing_is_claimed_without_evidence(reports):
+    assert explain(reports) is None
