@@ -15,7 +15,10 @@ _FLAGS = (
 
 @contextlib.contextmanager
 def running_browser():
-    """Prefers the headless shell: the same engine without the browser around it, for less CPU time."""
+    """Prefers the headless shell: the same engine without the browser around it, for less CPU time.
+
+    Fails at the end if any page had an uncaught error.
+    """
     from playwright.sync_api import sync_playwright
 
     program = shutil.which("chromium-headless-shell") or shutil.which("chromium")
@@ -24,7 +27,22 @@ def running_browser():
         sync_playwright() as playwright,
         contextlib.closing(playwright.chromium.launch(executable_path=program, args=_FLAGS)) as browser,
     ):
+        errors = []
+        browser.new_page = _listening(browser.new_page, "pageerror", errors.append)
+        browser.new_context = _listening(
+            browser.new_context, "weberror", lambda event: errors.append(event.error)
+        )
         yield browser
+        assert not errors, [error.stack or error.message for error in errors]
+
+
+def _listening(create, event, listener):
+    def create_and_listen(**options):
+        created = create(**options)
+        created.on(event, listener)
+        return created
+
+    return create_and_listen
 
 
 def open_panels(page):

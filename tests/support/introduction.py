@@ -68,6 +68,7 @@ _SHOWN = """() => {
         seats: text("#majority").replace(/\\s+/g, " "),
         sizes: text("#sizes").replace(/\\s+/g, " "),
         covered: all("#picture :is(.copy, .answer, .sum) > rect").filter(isOnAMember).length,
+        isResultCovered: box("#introduction .result").bottom > box("#introduction .buttons").top + 1,
         votes: text(".ballot title, .ballot text"),
         isInView: isInView(box("#stage")) && isInView(box("#introduction .do"))
             && (innerWidth > 900 || box("#stage").bottom <= box("#introduction .do").top),
@@ -111,6 +112,7 @@ def check_introduction(page):
         assert (shown["below"], shown["answers"], shown["votes"]) == ("", {}, ""), f"step {step} starts clean"
     for step, shown in (*before.items(), *after.items()):
         assert shown["isInView"], f"the picture and the button of step {step}"
+        assert not shown["isResultCovered"], f"the buttons cover the result of step {step}"
         assert not shown["covered"], f"a label covers a member in step {step}"
     _check_copies(before, after)
     _check_refusals(before, after)

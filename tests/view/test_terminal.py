@@ -93,6 +93,10 @@ def test_quorum_arithmetic():
     assert quorum_words(five) == "alive 5/5, quorum 3, can lose 2"
     lost = ClusterView("/d", (member(1), member(2, "killed"), member(3, "stopped")))
     assert quorum_words(lost) == "alive 1/3, quorum 2, quorum lost: no writes"
+    assert "quorum lost" in quorum_words(lost._replace(had_quorum=False))
+    silent = ClusterView("/d", tuple(member(n)._replace(answer=None) for n in (1, 2, 3)))
+    assert "quorum lost" in quorum_words(silent)
+    assert quorum_words(silent._replace(had_quorum=False)) == "alive 0/3, quorum 2, starting"
 
 
 def test_the_leader_with_the_higher_term_is_shown():

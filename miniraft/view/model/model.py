@@ -60,6 +60,7 @@ class Model:
         self._names: dict[int, str] = {}
         self._responders: dict[str, Responder] = {}  # by URL, because two clusters may use the same names
         self._mismatch = ""
+        self._had_quorum = False
         self._order = CausalOrder(hold_ms)
         self._noted: list[ViewEvent] = []
         self._recorded: dict[tuple[str, str], tuple[float, Record]] = {}  # the last of each kind and member
@@ -198,7 +199,9 @@ class Model:
             number = track.number or (members[-1].number + 1 if members else 1)
             members.append(self._member_view(track, number, listed.get(track.name)))
         view = ClusterView("", tuple(members), self.events.newest_last(), links=tuple(sorted(self.links)))
-        return view._replace(sides=partitions.sides(view), mismatch=self._mismatch)
+        return view._replace(
+            sides=partitions.sides(view), mismatch=self._mismatch, had_quorum=self._had_quorum
+        )
 
     def standing(self) -> Standing:
         """Returns the members, the leader and the cut links, as input for checking a membership change."""
@@ -228,6 +231,7 @@ class Model:
         self._follow_cluster(now_ms)
         self._follow_links(now_ms)
         view = self.view()
+        self._had_quorum |= view.can_lose >= 0
         if self.members:
             urls = {member.name: member.client_url for member in view.members}
             members = (

@@ -102,6 +102,7 @@ class ClusterView(NamedTuple):
     links: tuple[tuple[str, str], ...] = ()  # those that are cut
     sides: tuple[Side, ...] = ()  # empty unless a link is cut
     mismatch: str = ""  # a warning of several lines, if the endpoints belong to different clusters
+    had_quorum: bool = True  # since the viewer started
 
     def member(self, text: str) -> MemberView:
         """Finds a member by name, else by number. Raises ClusterError."""
@@ -171,6 +172,8 @@ def quorum_words(view: ClusterView) -> str:
         lose = f"can lose {view.can_lose}"
     elif view.leader and view.leader.is_heard:  # it would step down without a majority
         lose = "the others cannot be reached from here"
+    elif not view.had_quorum and all(member.state == "running" for member in view.members):
+        lose = "starting"
     else:
         lose = "quorum lost: no writes"
     return f"alive {view.alive}/{view.voters}, quorum {view.quorum}, {lose}"

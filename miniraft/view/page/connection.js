@@ -7,6 +7,7 @@ const LONGEST_CONNECT_MS = 5000;
 const LONGEST_SILENCE_MS = 6000; // the server sends something every two seconds, unless it hangs
 const POST_DELAYS_MS = [0, 100, 300, 1000]; // before each attempt
 let token = "";
+let isReloading = false;
 let aheadMs = 0; // of the source's clock, which may be that of a container or another machine
 
 // Returns the time on the source's clock.
@@ -23,10 +24,17 @@ export function connect({ hello, news, lost }) {
   socket.addEventListener("open", () => clearTimeout(timer));
   let silence = 0;
   socket.addEventListener("message", (event) => {
+    if (isReloading) return;
     clearTimeout(silence);
     silence = setTimeout(lost, LONGEST_SILENCE_MS);
     const message = JSON.parse(event.data);
     if (message.type === "hello") {
+      // A new server may have other members, keys and code, so nothing that the page remembers holds.
+      if (token && token !== message.token) {
+        isReloading = true;
+        location.reload();
+        return;
+      }
       token = message.token;
       aheadMs = message.nowMs ? message.nowMs - Date.now() : 0;
       hello(message);

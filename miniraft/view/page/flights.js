@@ -77,7 +77,7 @@ export class Replay {
    */
   advance(moment, history, now, heartbeatEveryMs) {
     const entry = history.latest("written")?.entry;
-    if (entry !== this.#lastEntry && this.#before.size && !this.#write)
+    if (entry && entry !== this.#lastEntry && this.#before.size && !this.#write)
       this.#write = { entry, begun: now, station: -1 };
     this.#lastEntry = entry;
     this.#followWrite(moment, history, now);

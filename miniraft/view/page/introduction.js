@@ -180,7 +180,10 @@ export class Introduction {
     clearTimeout(this.#timer);
     const isBusy = (visit.state === "running" || visit.state === "done") && usable && !typed;
     if (isBusy) this.#timer = setTimeout(this.host.changed, REDRAW_MS);
+    const isNewResult = visit.seen && !this.seen.textContent;
     setExplained(this.seen, visit.seen);
+    // In a microtask, because the picture's caption is drawn later in this frame.
+    if (isNewResult) queueMicrotask(() => this.seen.scrollIntoView({ block: "nearest" }));
     setText(this.failure, visit.failure);
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
     const line = typed ? actionLine(typed, now, this.cluster) : "";

@@ -25,7 +25,7 @@ function gapTo(box, { x, y }) {
 }
 
 /** @type {(one: Box, other: Box) => number} */
-const overlap = (one, other) =>
+export const overlap = (one, other) =>
   Math.max(
     0,
     Math.min(

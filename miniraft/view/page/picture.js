@@ -3,7 +3,7 @@
 import { RIM, SUM, along, between, distance, layOut, pairsOf, pathThrough, rifts } from "./ring.js";
 import { ballotsOf, requestsOf, stands } from "./election.js";
 import { answerTag, cardRoom, copyCard } from "./cards.js";
-import { Labels } from "./labels.js";
+import { Labels, overlap } from "./labels.js";
 import { draws } from "./lesson.js";
 import { leaderWords, list, quorumWords, roleWords, termClass } from "./words.js";
 import { setAttributes, setDrawing, setText, svg } from "./dom.js";
@@ -33,6 +33,7 @@ export class Picture {
     const labels = new Labels(places, sides, { width, height });
     const ballots = !lesson ? ballotsOf(moment, Math.max(since, now - VOTES_SHOWN_MS))
       : draws(lesson, "vote") ? [...requestsOf(moment), ...ballotsOf(moment, since).filter((vote) => vote.granted && !vote.preVote)] : [];
+    const tags = [];
     const voted = ballots.map(({ from, to }) => [from, to]);
     setAttributes(this.drawing, { viewBox: `0 0 ${width} ${height}` });
     setDrawing(
@@ -41,7 +42,7 @@ export class Picture {
       ...sides.map((side) => island(side, places)),
       ...rifts(places, sides).map((rift) => svg("path", { class: "rift", d: pathThrough(rift) })),
       ...pairsOf(members).map((pair) => link(pair, places, cuts, voted, lesson)),
-      ...ballots.map((vote) => voteArrow(vote, places, ballots.length <= 4)),
+      ...ballots.map((vote) => voteArrow(vote, places, ballots.length <= 4, tags)),
       ...members.map((member) => node(member, places.get(member.name), moment, lesson)),
       ...cards.map((card) => copyCard(card, labels)),
       ...sides.map((side) => sum(side, labels.sum(side))),
@@ -117,17 +118,26 @@ function link([one, other], places, cuts, voted, lesson) {
   return svg("path", { class: "follows", d: pathThrough(line(from, to)), "marker-end": "url(#head-tip)" });
 }
 
-function voteArrow(vote, places, hasRoom) {
+// Returns the longest of the texts that fits on an arrow beside the `taken` tags, with its box.
+function placeTag(start, end, texts, taken) {
+  const choices = texts.flatMap((words) => [0.42, 0.3, 0.55, 0.18, 0.7].map((part) => (
+    { ...along(start, end, part), width: words.length * 7.4 + 12, height: 20, words })));
+  const covered = (box) => taken.reduce((total, other) => total + overlap(box, other), 0);
+  return choices.reduce((best, box) => (covered(box) < covered(best) ? box : best));
+}
+
+function voteArrow(vote, places, hasRoom, tags) {
   const from = places.get(vote.from);
   const to = places.get(vote.to);
   if (!from || !to) return null;
   const [start, end] = between(from, to, 14);
-  const tag = along(start, end, 0.42);
   const kind = vote.granted || vote.asks ? "granted" : "refused";
   const name = vote.preVote ? "pre-vote" : "vote";
   const isLong = hasRoom && distance(start, end) > 110;
-  const words = vote.asks ? `${isLong ? "vote for me" : ""}?` : `${vote.granted ? "✓" : "✗"}${isLong ? ` ${name}` : ""}`;
-  const width = words.length * 7.4 + 12;
+  const sign = vote.asks ? "?" : vote.granted ? "✓" : "✗";
+  const tag = placeTag(start, end, isLong ? [vote.asks ? "vote for me?" : `${sign} ${name}`, sign] : [sign], tags);
+  tags.push(tag);
+  const { words, width } = tag;
   return svg("g", { class: vote.asks ? "request" : "ballot" },
     svg("title", {}, vote.asks ? `${vote.from} asks ${vote.to} for its vote in term ${vote.term}`
       : vote.granted ? `${vote.from} gave its ${name} to ${vote.to} for term ${vote.term}`

@@ -564,3 +564,23 @@ def check_that_a_conflict_is_found_behind_shared_entries(page):
     conflict = page.evaluate(CONFLICT, [[2, 2, 2], [2, 2, 3]])
     assert conflict == "entry 3 is of term 2 on one side, of term 3 on the other"
     assert not page.evaluate(CONFLICT, [[2, 2, 2], [2, 2]])
+
+
+def test_an_open_page_follows_a_cluster_that_is_started_again_with_another_size(browser, tmp_path):
+    words = ("--no-tls", "--base-port", str(free_ports(5)[0] + 1), "--fresh", "--yes")
+    with contextlib.closing(browser.new_page(reduced_motion="no-preference")) as page:
+        page.set_default_timeout(PATIENCE_MS)
+        for size in (2, 1):
+            with running(tmp_path, f"--nodes={size}", *words) as cluster:
+                url = cluster.wait_for("^web url=").partition("=")[2]
+                cluster.wait_for("^ready ")
+                if page.url != url:
+                    page.goto(url)
+                wait_for_text(page, "#quorum-words", f"alive {size}/{size}")
+                open_panels(page)
+                wait_for_text(page, "[data-member=n1] .pid", f"pid {cluster.pids()[0]}")
+                assert page.locator("#members [data-member]").count() == size
+                assert ask(page, "put") == ("ok", "✓ OK")
+                wait_for_text(page, "#way", "committed")
+                assert cluster.stop() == 0
+            wait_for_text(page, "#mode", "not connected")
