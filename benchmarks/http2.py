@@ -2,7 +2,7 @@
 
 The requests are recorded from grpcio (`tests/http/blocks`) and answered immediately. This measures only
 frames, headers and messages, without sockets, protobuf or a member. Each result is printed next to that
-of the library that our code replaces.
+of the library that our code replaces. Only the comparison with grpcio's server includes sockets.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from h2.connection import H2Connection
 from h2.events import StreamEnded
 from hpack import Decoder
 
+from benchmarks import grpc_servers
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.grpc import GrpcServerCall
 from miniraft.http.http2 import Http2Settings
@@ -129,6 +130,9 @@ def main() -> None:
     ours = _best_us(lambda: FieldTable().read, [], deadlines)
     theirs = _best_us(lambda: partial(Decoder().decode, raw=True), [], deadlines)
     _print("decoding a field block, without any cache", ours, "hpack", theirs)
+    for at_once in (1, 50):
+        ours, theirs = grpc_servers.compare(at_once)
+        _print(f"an echo server on loopback, {at_once} at once", ours, "grpcio", theirs)
 
 
 if __name__ == "__main__":
