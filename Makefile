@@ -1,23 +1,28 @@
-# make cluster     start three members with TLS on this machine, with a live view; needs only Python 3.11+
-#                  NODES=5 starts five; ARGS=--help lists all options
-# make install     only install miniraft into .venv, which the other targets do when they need it
-# make check       check formatting and types, test the packages that do no I/O
-# make test        the same, and all quick tests that need only Python
-# make test-changed  the tests that the changes since main can affect; ARGS=--list only says which
-# make test-all    also the slow tests, and those that need other programs, such as etcd, Docker or a browser
-#                  ARGS=--help lists its stages; ARGS=--resume leaves out those that have passed
-# make test-long   fresh seeds for the simulator and the other testers; MINUTES=30 says for how long
-# make test-drills run every drill with each of its causes, and the lines of courses
-# make test-chart  test the Helm chart: see docs/internals/how-it-is-tested.md
-# make test-chart-situations  upgrade and repair releases that are in trouble, on a real kubelet
-# make test-lowest run the quick start with the lowest declared versions of the dependencies
-# make docs        build the documentation as a searchable site, in build/site
-# make playground  serve a whole cluster that runs in a browser tab, on http://127.0.0.1:2377/
+# make cluster       start three members with TLS; needs only Python 3.11+
+#                    NODES=5 starts five; ARGS=--help lists all options
+# make playground    serve a cluster that runs in a browser tab, on port 2377
+# make install       install miniraft into .venv, as the other targets do
+# make docs          build the documentation as a site, in build/site
+# make image         build the container image
+# make bench         compare the speed with etcd's
+# make check         check formatting and types, test the packages without I/O
+# make test          the same, and all quick tests that need only Python
+# make test-changed  the tests that your changes affect; ARGS=--list names them
+# make test-all      also those that are slow, or need etcd, Docker or a browser
+#                    ARGS=--help lists its stages; ARGS=--resume continues
+# make test-long     fresh seeds for the simulator and others, for MINUTES=30
+# make test-drills   every drill with each of its causes
+# make test-lowest   the quick start with the lowest versions of dependencies
+# make test-chart    the Helm chart: see docs/internals/how-it-is-tested.md
+# make test-chart-situations  upgrade and repair Helm releases in trouble
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: help install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
+
+help:
+	@sed -n '/^#/!q; s/^# //p' Makefile
 
 # Tests call make too, and these are not meant for that.
 unexport ARGS
@@ -30,11 +35,21 @@ LONG := slow or programs
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
+# Shows one short line for each package. Errors go to stderr; the last line passes pip's exit code through the pipe.
+define pip_install
+{ $(BIN)/pip install --disable-pip-version-check --editable $(1); echo "exit $$?"; } | \
+while read -r verb subject rest; do case "$$verb $$subject" in \
+	Collecting*) echo "  fetching $${subject%%[<>=!~]*}";; \
+	"Installing collected") echo "  installing";; \
+	exit*) exit "$$subject";; \
+esac; done
+endef
+
 define install_editable
 	@$(PYTHON) -c 'import sys; sys.exit("Python 3.11 or newer is needed, this is %s; try: make PYTHON=python3.13" % sys.version.split()[0] if sys.version_info < (3, 11) else 0)'
 	$(PYTHON) -m venv $(VENV)
-	@echo 'Installing miniraft and its dependencies into $(VENV). This takes a minute, the first time only.'
-	$(BIN)/pip install --quiet --disable-pip-version-check --editable $(1)
+	@echo 'Installing miniraft into $(VENV). This takes a minute, the first time only.'
+	@$(call pip_install,$(1))
 	touch $(sort $(VENV)/installed $@)
 endef
 
@@ -46,7 +61,7 @@ $(VENV)/installed-dev: pyproject.toml
 	$(call install_editable,'.[dev]')
 
 $(VENV)/installed-playground: $(VENV)/installed
-	$(BIN)/pip install --quiet --disable-pip-version-check --editable '.[playground]'
+	@$(call pip_install,'.[playground]')
 	touch $@
 
 install: $(VENV)/installed

@@ -66,7 +66,6 @@ class Progress:
             if self._is_terminal
             else AtIntervals(_PLAIN_INTERVAL_SECONDS, self._show, _PLAIN_INTERVAL_SECONDS)
         )
-        self._is_open = False  # the terminal's cursor is in the progress line
         self._is_complete = False  # 100 % has been shown
         self._lock = Lock()  # several threads may do the work
 
@@ -82,19 +81,46 @@ class Progress:
     def _show(self, done: int, total: int) -> None:
         text = f"{self._label}: {percent(done, total)}%"
         if self._is_terminal:
-            self._is_open = done < total
             if self._has_bar:
                 text = f"[{'#' * (percent(done, total) // 5):<20}] {text}"
-            _write(f"\r{text}" if self._is_open else f"\r{text}\n")
+            _line.show(text)
+            if done >= total:
+                _line.end()
         else:
             self._write_line(text)
 
     def __enter__(self) -> Progress:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        if self._is_open:
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if self._is_terminal and error_type:
+            _line.end()  # it shows how far the work got
+        elif self._is_terminal:
+            _line.erase()
+
+
+class _TerminalLine:
+    """The unfinished line on the terminal. The steps of one command take turns on it."""
+
+    def __init__(self) -> None:
+        self._width = 0
+
+    def show(self, text: str) -> None:
+        _write(f"\r{text.ljust(self._width)}")
+        self._width = len(text)
+
+    def end(self) -> None:
+        if self._width:
             _write("\n")
+            self._width = 0
+
+    def erase(self) -> None:
+        if self._width:
+            self.show("")
+            _write("\r")
+
+
+_line = _TerminalLine()
 
 
 def _write(text: str) -> None:

@@ -30,6 +30,8 @@ MAX_PORT = 65535
 DEFAULT_NODES = 3
 # As in etcd's Procfile for a local cluster. Each peer port is one higher.
 DEFAULT_CLIENT_PORTS = (2379, 22379, 32379, 42379, 52379, 62379, 12379)
+# The kernel may give those of n4, n5 and n6 to any outgoing connection. These are below its range.
+_SPARE_CLIENT_PORTS = {42379: 24379, 52379: 25379, 62379: 27379}
 DEFAULT_DIRECTORY = "cluster-data"
 DIRECTORY_VARIABLE = "MINIRAFT_CLUSTER"  # overrides the default; set by `miniraft cluster env`
 LAYOUT_FILE = "cluster.json"
@@ -46,6 +48,21 @@ class MemberLayout(NamedTuple):
     name: str
     client_port: int
     peer_port: int
+
+    @property
+    def has_default_ports(self) -> bool:
+        """Whether its ports are the usual or the spare ones of its number."""
+        usual = DEFAULT_CLIENT_PORTS[self.number - 1]
+        return self.client_port in (usual, _SPARE_CLIENT_PORTS.get(usual))
+
+    def with_spare_ports(self) -> MemberLayout:
+        """Returns the member with the ports that replace its usual ones; unchanged if there are none."""
+        spare = _SPARE_CLIENT_PORTS.get(self.client_port)
+        return (
+            self._replace(client_port=spare, peer_port=spare + 1)
+            if spare and self.has_default_ports
+            else self
+        )
 
 
 class WebPort(NamedTuple):
@@ -86,7 +103,7 @@ class ClusterLayout(NamedTuple):
     @property
     def base_port(self) -> int | None:
         """The --base-port that the cluster was created with; None for the default ports."""
-        if all(member.client_port == DEFAULT_CLIENT_PORTS[member.number - 1] for member in self.members):
+        if all(member.has_default_ports for member in self.members):
             return None
         return self.members[0].client_port - 2 * (self.members[0].number - 1)
 
@@ -267,6 +284,12 @@ def save(layout: ClusterLayout) -> None:
         ) from None
 
 
+def avoid_taken_ports(member: MemberLayout) -> MemberLayout:
+    """Returns a new member with its spare ports, if it has such and its default ones are in use."""
+    is_taken = why_taken(member.client_port) or why_taken(member.peer_port)
+    return member.with_spare_ports() if is_taken else member
+
+
 def check_ports(layout: ClusterLayout) -> None:
     """Raises ClusterError if a port of the cluster is in use."""
     elsewhere = "--base-port 12379"
@@ -283,7 +306,7 @@ def check_member_ports(member: MemberLayout, advice: str) -> None:
         if why := why_taken(port):
             raise ClusterError(
                 f"port {port} of {member.name} cannot be used: {why} "
-                f"(ss -ltnp 'sport = :{port}' shows by what); {advice}"
+                f"(ss -tanp 'sport = :{port}' shows by what); {advice}"
             )
 
 

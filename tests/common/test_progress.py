@@ -23,10 +23,20 @@ def test_a_pipe_gets_a_line_every_ten_seconds(clock, capsys):
     assert capsys.readouterr() == ("", "copying: 40%\ncopying: 80%\n")
 
 
-@pytest.mark.parametrize(("last", "end"), [(3, "\n"), (4, "\rcopying: 100%\n"), (9, "\rcopying: 100%\n")])
+@pytest.mark.parametrize(
+    ("last", "end"), [(3, "\r            \r"), (4, "\rcopying: 100%\n"), (9, "\rcopying: 100%\n")]
+)
 def test_a_terminal_gets_one_line_that_is_ended_once(clock, capsys, monkeypatch, last, end):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     with Progress("copying") as shown:
         for done in range(1, last + 1):
             shown(done, 4)
     assert capsys.readouterr().err == "\rcopying: 25%" + end
+
+
+def test_a_step_covers_the_unfinished_line_of_the_one_before(clock, capsys, monkeypatch):
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
+    with Progress("checking") as checking, Progress("copy") as copying:
+        checking(0, 4)
+        copying(4, 4)
+    assert capsys.readouterr().err == "\rchecking: 0%\rcopy: 100%  \n"

@@ -15,6 +15,7 @@ import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
 from tests.documentation.pages import blocks
+from tests.documentation.test_commands import prepare_environment
 from tests.e2e.compose_walk import Walk
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
@@ -76,6 +77,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     environment["PORT_VIEW"] = str(port + 5)
     clone = tmp_path / "my projects" / "miniraft-documentation"
     make_clone(clone)
+    prepare_environment(clone)
 
     def compose(*arguments):
         command = ["docker", "compose", *arguments]
@@ -90,6 +92,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
         # On a busy machine, an election has other causes, and its times have other units.
         transcript = re.sub(r"(elected leader of term \d+).*", r"\1…", "".join(block.text for block in three))
         transcript = re.sub(r"(?m)^(n\d-1) +\|", r"\1 …|", transcript)  # Compose's padding varies
+        transcript = re.sub(r"(?m), (tru|fals)e$", ", …e", transcript)  # any member may lead
         (clone / "quick-start.md").write_text(f"```console\n{transcript}```\n")
         assert five.text in (clone / "docs/operating/docker.md").read_text()
         type_in(clone, environment, clone / "quick-start.md")

@@ -110,16 +110,18 @@ def answering(answer):
 
 @contextlib.contextmanager
 def waiting_for_http():
-    """A port that answers HTTP, and keeps reading any other input."""
+    """A port that answers HTTP, and reads any other input up to an empty line."""
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
-            if self.request.recv(4096).startswith(b"GET "):
-                self.request.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-                return
             with contextlib.suppress(OSError):
-                while self.request.recv(4096):
-                    pass
+                head = b""
+                while b"\r\n\r\n" not in head and (more := self.request.recv(4096)):
+                    head += more
+                status = b"200 OK" if head.startswith(b"GET ") else b"400 Bad Request"
+                self.request.sendall(
+                    b"HTTP/1.1 %b\r\nContent-Length: 0\r\nConnection: close\r\n\r\n" % status
+                )
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever)

@@ -64,6 +64,8 @@ class ProcessOwner(Owner):
                 and layout.port_in(pending.peer_urls[0])
             ):
                 return member.name, pending.peer_urls[0]  # it was added by hand, with a port of its own
+        if not waiting and member not in layout.members:
+            member = layouts.avoid_taken_ports(member)
         return member.name, layout.peer_url(member)
 
     def prepare(self, name: str, peer_url: str) -> None:
@@ -114,4 +116,6 @@ class ProcessOwner(Owner):
     def _member(self, name: str, peer_url: str) -> MemberLayout:
         layout = self._cluster.layout
         member = next(place for place in layout.places() if place.name == name)
+        if layout.peer_url(member.with_spare_ports()) == peer_url:
+            return member.with_spare_ports()
         return member._replace(peer_port=layout.port_in(peer_url) or member.peer_port)

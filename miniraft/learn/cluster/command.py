@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from miniraft.local.layout import ClusterLayout
 
 FOLLOW_SECONDS = 0.3
+_NOT_READY = "not all members answer yet; see the events in the cluster's terminal"
 _CONTEXT = {"help_option_names": ["-h", "--help"]}
 
 _HELP = f"The cluster's directory.  [default: ${layouts.DIRECTORY_VARIABLE}, or {layouts.DEFAULT_DIRECTORY}]"
@@ -163,7 +164,7 @@ def _member_command(name: str, words: str) -> Callable[..., None]:
         reply = ask(directory, name, member)
         click.echo(reply["message"])
         if name == "restart" and reply.get("is_for_members", True) and not wait_until_ready(directory):
-            click.echo("not all members answer yet; see the events in the cluster's terminal")
+            click.echo(_NOT_READY)
 
     return act
 
@@ -171,6 +172,27 @@ def _member_command(name: str, words: str) -> Callable[..., None]:
 _MEMBER_HELP = "MEMBER is a name, a number, `leader`, or `all`, which skips members already in that state."
 for _name, _words in COMMANDS.items():
     _member_command(_name, f"{_words} {_MEMBER_HELP}")
+
+
+@command.command()
+@click.argument("members", nargs=-1)
+@_data_dir
+@click.pass_context
+def start(context: click.Context, members: tuple[str, ...], data_dir: str | None) -> None:
+    """Start these members, or all, if they are down. Those that run are left alone."""
+    from miniraft.learn.cluster.control import ask, wait_until_ready
+
+    directory = _directory(context, data_dir)
+    layout = _layout(directory)
+    chosen = layout.members if members in ((), ("all",)) else [layout.member(text) for text in members]
+    states = {member["name"]: member["state"] for member in ask(directory, "status")["status"]["members"]}
+    down = [member.name for member in chosen if states.get(member.name) not in ("running", "paused")]
+    for name in dict.fromkeys(down):
+        click.echo(ask(directory, "restart", name)["message"])
+    if not down:
+        click.echo("nothing to start")
+    elif not wait_until_ready(directory):
+        click.echo(_NOT_READY)
 
 
 def _change_command(name: str, words: str) -> Callable[..., None]:

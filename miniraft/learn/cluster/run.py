@@ -81,6 +81,8 @@ def prepare(options: Options) -> ClusterLayout:
             f"{found}; leave out the options to run that cluster, "
             "choose another --data-dir, or add --fresh to delete it"
         )
+    if not existing and options.base_port is None:
+        layout = layout._replace(members=tuple(map(layouts.avoid_taken_ports, layout.members)))
     layouts.check_ports(layout)  # before the layout is saved, which the next start would use
     page_place(layout, options)  # likewise
     layouts.save(layout)  # first, so that the next start recognizes the directory if this one is interrupted

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 _ELECTION_US, _POLL_US = 20_000_000, 50_000
 _ARGUMENTS = dict.fromkeys((*COMMANDS, *CHANGES), " MEMBER") | {
     "add": " [MEMBER]",
+    "start": " [MEMBER]",
     "partition": " GROUP...",
     "heal": "",
     "status": "",
@@ -29,6 +30,9 @@ _LACKS = {
     **dict.fromkeys(("export", "unset", "source"), "shell that keeps variables"),
     **{name: name for name in ("curl", "docker", "kubectl", "pip", "pipx", "uv", "pytest", "python")},
 }
+CLUSTER_COMMANDS = frozenset(
+    _ARGUMENTS
+)  # they work without `miniraft cluster`, as `put` does without etcdctl
 PROGRAMS = frozenset({"miniraft", "make", "eval", *_LACKS})
 
 
@@ -50,12 +54,26 @@ async def _cluster_command(cluster: TabCluster, command: str = "--help", *argume
         return _NOT_NEEDED
     if command in ("logs", "restore"):
         raise ClusterError(_ELSEWHERE.format("files"))
-    counts = {"add": (0, 1), "partition": (len(arguments) or 1,), "heal": (0,), "status": (0,)}
+    counts = {
+        "add": (0, 1),
+        "start": (0, 1),
+        "partition": (len(arguments) or 1,),
+        "heal": (0,),
+        "status": (0,),
+    }
     has_flags = any(word.startswith("-") for word in arguments)
     if command not in _ARGUMENTS or len(arguments) not in counts.get(command, (1,)) or has_flags:
         raise ClusterError(_USAGE)
     if command == "status":
         return status_text(cluster.source.view())
+    if command == "start":
+        down = [name for name, state in cluster.states().items() if not state.is_alive]
+        if arguments not in ((), ("all",)):
+            chosen = cluster.source.view().member(arguments[0]).name
+            down = [name for name in down if name == chosen]
+        return (
+            "\n".join([await cluster.source.execute("restart", name) for name in down]) or "nothing to start"
+        )
     if command in COMMANDS and arguments == ("all",):
         return await _for_all(cluster, command)
     if command not in ("add", "partition") and arguments == ("leader",):

@@ -14,7 +14,7 @@ from miniraft.cli.console import Console, to_bytes, to_text
 from miniraft.cli.failure import ExitCode
 from miniraft.cli.invocation import TOOLS, run_tool
 from miniraft.common.tasks import Future, Task
-from miniraft.learn.playground.other_programs import PROGRAMS, run_other
+from miniraft.learn.playground.other_programs import CLUSTER_COMMANDS, PROGRAMS, run_other
 from miniraft.learn.playground.rerun import MAX_ANSWERS, Program
 from miniraft.local.state import ClusterError
 from miniraft.sim.programs.client_network import ClientNetwork
@@ -101,6 +101,8 @@ class Prompt:
             if value.startswith(("$(", "(")):
                 return self._refuse(_NO_SHELL)
             environment[name] = value
+        if words and words[0] in CLUSTER_COMMANDS:
+            words = ["miniraft", "cluster", *words]
         program = words[0].rpartition("/")[2] if words else ""  # of .venv/bin/miniraft
         is_tool = program == "miniraft" and any(word in TOOLS for word in words[1:2])
         if program in PROGRAMS and not is_tool:

@@ -48,7 +48,8 @@ def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path)
         assert f"is not running (killed); restart {leader}" in again.stderr
 
         before = len(cluster.lines)
-        miniraft(tmp_path, "restart", leader)
+        assert re.fullmatch(rf"{leader} started: pid \d+\n", miniraft(tmp_path, "start").stdout)
+        assert miniraft(tmp_path, "start", leader).stdout == "nothing to start\n"
         cluster.wait_for(r"^status alive=3/3 quorum=2 can-lose=1 leader=n\d", before)
         assert "ready to serve client requests" in miniraft(tmp_path, "logs", leader).stdout
         found = status(tmp_path)

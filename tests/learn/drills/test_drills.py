@@ -78,10 +78,8 @@ def test_restore(tmp_path, tools):
         (learner.directory / f"{MANIFEST}.bak").unlink()
         with learner.edited(*moved(learner, FLAG, MOUNT, HOST)):
             learner.solved()
-        with learner.edited():  # as the manual of 0.5.0 has it
-            learner.shell(
-                f"sed '/ path: /s|cp1/var/lib/etcd|&-restored|' {MANIFEST} > new; mv new {MANIFEST}"
-            )
+        with learner.edited():  # as on a real node
+            learner.shell(f"sed 's|path: /var/lib/etcd|&-restored|' {MANIFEST} > new; mv new {MANIFEST}")
             learner.solved()
 
         learner.told("etcd uses cp1/var/lib/etcd, not")

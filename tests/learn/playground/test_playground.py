@@ -202,6 +202,12 @@ def test_the_prompt_runs_or_explains_each_command_of_the_first_pages(tab):
             assert code == 0, (line, output)
 
 
+def test_commands_for_the_cluster_work_as_they_are_suggested(tab):
+    assert "killed" in tab.etcdctl("kill leader")[1]
+    assert tab.etcdctl("start")[1].count("started") == 1
+    assert "nothing to start" in tab.etcdctl("start n1")[1]
+
+
 def test_etcdctl_without_a_majority_times_out_in_virtual_time(tab):
     for name in ("n1", "n2"):
         tab.do("kill", name)

@@ -20,17 +20,8 @@ READINESS_PATHS = {API_SERVER: "/readyz", CONTROLLER_MANAGER: "/healthz", SCHEDU
 _CPU_REQUESTS = {API_SERVER: "250m", CONTROLLER_MANAGER: "200m", SCHEDULER: "100m"}
 
 
-def manifest_text(
-    node: EtcdNode,
-    members: Sequence[EtcdNode],
-    more_flags: Mapping[str, object] = {},
-    *,
-    has_whole_data_path: bool = False,
-) -> str:
-    """Returns etcd's static pod manifest for `node`, in a new cluster of `members`.
-
-    `has_whole_data_path`: the hostPath of the data is its path on this machine.
-    """
+def manifest_text(node: EtcdNode, members: Sequence[EtcdNode], more_flags: Mapping[str, object] = {}) -> str:
+    """Returns etcd's static pod manifest for `node`, in a new cluster of `members`."""
     flags = {
         "advertise-client-urls": node.client_url,
         "cert-file": node.pki / "server.crt",
@@ -55,8 +46,6 @@ def manifest_text(
     }
     volumes = {"etcd-certs": node.pki, "etcd-data": node.data}
     host_paths = {name: node.as_in_manifest(path) for name, path in volumes.items()}
-    if has_whole_data_path:
-        host_paths["etcd-data"] = str(node.data)
     container = {
         "name": "etcd",
         "image": ETCD_IMAGE,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from miniraft.client import prefix
 from miniraft.learn.lab.drills.drill import BACKUP, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
-from miniraft.learn.lab.drills.manifest import manifest_text
 from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
 
 FILE = "cp1/opt/backup/etcd.db"
@@ -19,12 +18,7 @@ class Restore(Drill):
     order = 20
 
     def prepare(self) -> None:
-        self.progress("starting etcd on cp1")
-        self.cp1.manifest.parent.mkdir()
-        # The manual of earlier releases changes the hostPath with a `sed` that looks for cp1/var/lib/etcd.
-        text = manifest_text(self.cp1, [self.cp1], has_whole_data_path=True)
-        self.cp1.manifest.write_text(text, encoding="utf-8")
-        self.judge.expect_serving([self.cp1])
+        self.start_cluster([self.cp1])
         self.put_keys()
         self.save_snapshot(self.site.directory / FILE)
         client = self.judge.client(self.cp1).idempotent()
