@@ -5,15 +5,19 @@ from __future__ import annotations
 import base64
 import json
 import os
+import queue
+import random
 import re
 import shutil
 import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
@@ -24,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 READY_TIMEOUT_SECONDS = 60.0
+_RETRY_SECONDS = 0.05
 HANDLED = r'^grpc_server_handled_total{.*grpc_code="(\w+)".*} (\S+)$'  # in a member's metrics
 REPOSITORY = Path(__file__).resolve().parent.parent
 
@@ -77,8 +82,8 @@ class Cluster:
     ) -> None:
         """Reserves ports and a temporary directory for `size` members, without starting them.
 
-        With `shared_ports`, JSON is served on the gRPC port, as etcd does by default. Only a `size` of three
-        has members to fail over to, restart or replace.
+        With `shared_ports`, JSON is served on the gRPC port, as etcd does by default. Failover, restart and
+        replacement need a `size` of three or more.
         """
         self.name = name
         self.directory = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
@@ -91,6 +96,7 @@ class Cluster:
         self.ports = [Ports(next(numbers), next(numbers), next(numbers), next(numbers)) for _ in range(size)]
         if shared_ports:
             self.ports = [ports._replace(json=ports.grpc) for ports in self.ports]
+        self.advertised_ports = [ports.peer for ports in self.ports]  # a relay may take their place
         self.processes: list[subprocess.Popen[str]] = []
 
     def __enter__(self) -> Self:
@@ -119,8 +125,9 @@ class Cluster:
         ports = self.ports[number]
         clients = f"http://127.0.0.1:{ports.grpc},https://127.0.0.1:{ports.tls}"
         name = f"m{number}"
-        peers = {f"m{n}": f"http://127.0.0.1:{ports.peer}" for n, ports in enumerate(self.ports)}
+        peers = {f"m{n}": f"http://127.0.0.1:{port}" for n, port in enumerate(self.advertised_ports)}
         flags = {
+            "listen-peer-urls": f"http://127.0.0.1:{ports.peer}",
             "cert-file": self._certificate.with_suffix(".crt"),
             "key-file": self._certificate.with_suffix(".key"),
             "quota-backend-bytes": 8 << 30,
@@ -210,24 +217,37 @@ class Cluster:
             sizes += [int(line.split()[1]) << 10 for line in status.splitlines() if line.startswith("VmRSS")]
         return max(sizes)
 
-    def failover_seconds(self) -> float:
-        """Kills the leader and restarts it; returns the seconds from the kill to the next successful put."""
+    def failover_seconds(self, killed_followers: int = 0) -> float:
+        """Kills the leader and some followers; returns the seconds from then to the next successful put.
+
+        Restarts them afterwards.
+        """
         leader = self.leader()
-        survivors = [number for number in range(3) if number != leader]
-        self.processes[leader].kill()
-        self.processes[leader].wait()
+        followers = [number for number in range(len(self.ports)) if number != leader]
+        survivor, *others = random.sample(followers, 1 + killed_followers)
         began = time.monotonic()
-        while True:
-            for number in survivors:
-                try:
-                    self.put(number, b"failover", b"", timeout_seconds=0.25)
-                except OSError:
-                    if time.monotonic() - began > READY_TIMEOUT_SECONDS:
-                        raise
-                    continue
-                elapsed = time.monotonic() - began
-                self.processes[leader] = self._spawn(leader)
-                return elapsed
+        for number in (leader, *others):
+            self.processes[number].kill()
+        elapsed = self._time_of_next_put(survivor) - began
+        for number in (leader, *others):
+            self.processes[number].wait()
+            self.processes[number] = self._spawn(number)
+        return elapsed
+
+    def _time_of_next_put(self, member: int) -> float:
+        """Starts another put every 50 ms until one succeeds: etcd loses those that it forwards too early."""
+        acknowledged_at: queue.SimpleQueue[float] = queue.SimpleQueue()
+
+        def put() -> None:
+            with suppress(OSError):
+                self.put(member, b"failover", b"")
+                acknowledged_at.put(time.monotonic())
+
+        for _ in range(int(READY_TIMEOUT_SECONDS / _RETRY_SECONDS)):
+            threading.Thread(target=put, daemon=True).start()
+            with suppress(queue.Empty):
+                return acknowledged_at.get(timeout=_RETRY_SECONDS)
+        raise TimeoutError(f"{self.name} acknowledges no put for {READY_TIMEOUT_SECONDS:g} s")
 
     def restart_seconds(self) -> float:
         """Restarts a follower; returns the seconds from its start until it has caught up."""

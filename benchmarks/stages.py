@@ -177,7 +177,7 @@ class Trio:
     def _send(self, sender: Member, effects: Effects, who: str) -> None:
         pieces: dict[int, list[bytes]] = {}
         for message in effects.messages:
-            sender.encoder.append(pieces.setdefault(message.receiver, []), message)
+            pieces.setdefault(message.receiver, []).append(sender.encoder.encode(message))
         batches = {receiver: b"".join(batch) for receiver, batch in pieces.items()}
         self.times.end(f"{who}: messages out")
         for receiver, batch in batches.items():

@@ -26,7 +26,7 @@ from miniraft.member.auth.credentials import Credentials, CredentialSettings
 from miniraft.member.host import ASK_LEASES, CHECK_LEARNER, HASH_KEYSPACE, PeerUnreachableError
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
-from miniraft.member.leases.questions import SharedQuestions
+from miniraft.member.leases.questions import MAX_LATE_CALLS, SharedQuestions
 from miniraft.member.maintenance.corruption_checks import answer_hash
 from miniraft.member.membership.changes import MembershipChanges
 from miniraft.member.monitoring.recent_events import MAX_PEERS, History
@@ -87,7 +87,8 @@ class Service:
         self.when_leaderless: list[Callable[[], None]] = []
         self.at_each_tick: list[Callable[[], None]] = []
         self._lease_calls: dict[Future[bytes], int] = {}  # unanswered, with the leader that was asked
-        self._renewals = SharedQuestions(partial(self._ask_leader, renew=True))
+        self._renewals = SharedQuestions(partial(self._ask_leader, renew=True, skip_expired=True))
+        self._late_renewals = SharedQuestions(partial(self._ask_leader, renew=True), MAX_LATE_CALLS)
         self._times = SharedQuestions(partial(self._ask_leader, renew=False))
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
@@ -270,12 +271,12 @@ class Service:
             Task(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
 
     async def _ask_until_answered(self, lease_ids: Sequence[int], *, renew: bool) -> LeaseAnswers:
-        shared = self._renewals if renew else self._times
+        forward = self._forward_renewals if renew else self._times.ask
         deadline_ms = self.host.now_ms() + self.member.requests.timeout_ms
         while True:
             has_leader = self.member.raft.leader != 0
             try:
-                return await (self._ask_here(lease_ids, renew=renew) if self.leads else shared.ask(lease_ids))
+                return await (self._ask_here(lease_ids, renew=renew) if self.leads else forward(lease_ids))
             except PeerUnreachableError as error:
                 failure = str(error)
             except (NotPrimaryLessor, LeaderReplaced):
@@ -286,6 +287,11 @@ class Service:
                     self.member.stalls.note("lease-requests-fail", text)
                 raise TimedOut if has_leader else NoLeader
             await self.host.sleep(_LEADER_RETRY_MS)
+
+    async def _forward_renewals(self, lease_ids: Sequence[int]) -> LeaseAnswers:
+        """Has the leader renew leases. Waits for the revocation of expired ones in calls of their own."""
+        answers = await self._renewals.ask(lease_ids)
+        return await self._late_renewals.ask(lease_ids) if AWAITS_ENTRY in answers else answers
 
     async def _ask_leader(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> LeaseAnswers:
         """Asks the leader once to renew leases or for their TTLs; returns an answer for each lease."""
@@ -314,7 +320,11 @@ class Service:
         if question.only_extend:
             self.member.requests.lessor.extend(question.lease_ids, self.host.now_ms())
             return b""
-        what: LeaseFlags = {"renew": question.renew, "at_once": question.at_once}
+        what: LeaseFlags = {
+            "renew": question.renew,
+            "at_once": question.at_once,
+            "skip_expired": question.skip_expired,
+        }
         try:
             leases = map(_write_times, await self._ask_here(question.lease_ids, **what))
             answer = peer_pb2.LeaseAnswer(leases=leases)

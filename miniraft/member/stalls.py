@@ -1,4 +1,4 @@
-"""What holds up or refuses a member's requests. All of it is logged, and shown in the member's status.
+"""What holds up or refuses a member's requests. All of it is logged; failures are also in its status.
 
 A part that holds something back calls `Stalls.note` for as long as it does. `note_stalls` does so for Raft,
 which reports nothing by itself. A text names no duration, so that it stays the same while its cause lasts.
@@ -22,6 +22,10 @@ _SHOWN_TICKS = 3  # after a cause was last noted
 _QUIET_TICKS = 600  # between two warnings with the same cause: a minute by default
 _NEARLY_FULL_SHARE = 0.9
 _CHECK_NETWORK = "check the network between them with large packets (MTU), and any proxy"
+# A member with these causes is only busy. Cluster API and k3s take any error in its status for a failure.
+_ONLY_LOGGED = frozenset(
+    {"long-apply", "too-much-uncommitted", "too-much-pending", "too-much-unstored", "too-much-unapplied"}
+)
 
 
 class StallLine(NamedTuple):
@@ -52,7 +56,7 @@ class Stalls:
     @property
     def texts(self) -> list[str]:
         """The texts of the current stalls, for the errors in the member's status."""
-        return [text for text, _ in self._current.values()]
+        return [text for cause, (text, _) in self._current.items() if cause not in _ONLY_LOGGED]
 
     def tick(self) -> None:
         """Forgets the causes that have ended, and sets `lines` to the messages that should be logged now."""
@@ -81,6 +85,9 @@ def note_stalls(stalls: Stalls, raft: Raft, name_of: Callable[[int], str]) -> No
     elif raft.leader and raft.ticks < raft.liveness.starved_until:
         text = f"heartbeats of the leader {name_of(raft.leader)} arrive, but its entries do not"
         stalls.note("entries-do-not-arrive", f"{text}: {_CHECK_NETWORK}")
+    elif raft.leader and raft.ticks < raft.liveness.blocked_until:
+        text = f"heartbeats get through, but writes forwarded to the leader {name_of(raft.leader)} do not"
+        stalls.note("entries-do-not-arrive", f"{text}: {_CHECK_NETWORK}")
 
 
 def _note_leader(stalls: Stalls, raft: Raft, name_of: Callable[[int], str]) -> None:
@@ -102,8 +109,10 @@ def _note_leader(stalls: Stalls, raft: Raft, name_of: Callable[[int], str]) -> N
 def _reason(raft: Raft, follower: Progress) -> str:
     if not liveness.is_alive(raft, follower):
         return "does not answer"
-    if follower.contact.starved_ticks:
-        return "receives heartbeats but no entries (check the MTU)"
+    if follower.contact.has_missed_snapshot:
+        return "needs a snapshot, whose transfer has failed (see the log)"
     if follower.state is ProgressState.SNAPSHOT:
         return "is being sent a snapshot"
+    if follower.contact.starved_ticks:
+        return "receives heartbeats but no entries (check the MTU)"
     return "waits for its disk" if follower.contact.is_storing else "acknowledges no entries"

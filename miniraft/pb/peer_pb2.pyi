@@ -1,4 +1,5 @@
 from miniraft.pb import observer_pb2 as _observer_pb2
+from miniraft.pb import raft_pb2 as _raft_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -6,6 +7,16 @@ from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class Batch(_message.Message):
+    __slots__ = ("hello", "messages", "sent_at_ns")
+    HELLO_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    SENT_AT_NS_FIELD_NUMBER: _ClassVar[int]
+    hello: Hello
+    messages: _containers.RepeatedCompositeFieldContainer[_raft_pb2.Message]
+    sent_at_ns: int
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[_raft_pb2.Message, _Mapping]]] = ..., sent_at_ns: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
     __slots__ = ("cluster_id", "member_id", "receiver_id", "server_version", "member_name", "peer_urls", "call_key", "introduction", "public_key", "reads_packed_values", "accepts_bulk_messages")
@@ -232,16 +243,18 @@ class ProveReply(_message.Message):
     def __init__(self, signature: _Optional[bytes] = ...) -> None: ...
 
 class LeaseQuestion(_message.Message):
-    __slots__ = ("lease_ids", "renew", "at_once", "only_extend")
+    __slots__ = ("lease_ids", "renew", "at_once", "only_extend", "skip_expired")
     LEASE_IDS_FIELD_NUMBER: _ClassVar[int]
     RENEW_FIELD_NUMBER: _ClassVar[int]
     AT_ONCE_FIELD_NUMBER: _ClassVar[int]
     ONLY_EXTEND_FIELD_NUMBER: _ClassVar[int]
+    SKIP_EXPIRED_FIELD_NUMBER: _ClassVar[int]
     lease_ids: _containers.RepeatedScalarFieldContainer[int]
     renew: bool
     at_once: bool
     only_extend: bool
-    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., at_once: _Optional[bool] = ..., only_extend: _Optional[bool] = ...) -> None: ...
+    skip_expired: bool
+    def __init__(self, lease_ids: _Optional[_Iterable[int]] = ..., renew: _Optional[bool] = ..., at_once: _Optional[bool] = ..., only_extend: _Optional[bool] = ..., skip_expired: _Optional[bool] = ...) -> None: ...
 
 class LeaseTimes(_message.Message):
     __slots__ = ("granted_ttl", "remaining_ttl", "awaits_entry")

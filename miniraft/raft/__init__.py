@@ -7,6 +7,7 @@ the generator passed in. Start reading with `message.py` and `raft.py`:
     raft.py         the state of one member, its events, and the message handlers for each role
     ready.py        what to write, send and apply, and in which order
     election.py     campaigning, voting and following a leader
+    succession.py   who campaigns first when the leader's process has ended
     timer.py        the election timer
     leadership.py   check-quorum, leadership transfer and membership changes
     liveness.py     whether a peer is alive and makes progress, and when a leader gives way

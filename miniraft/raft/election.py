@@ -13,10 +13,10 @@ to campaign.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from miniraft.raft import read_index, replication
+from miniraft.raft import read_index, replication, succession
 from miniraft.raft.message import RequestVote, RequestVoteReply, VoteResult, is_granted
 from miniraft.raft.observation import (
     ElectionStarted,
@@ -47,6 +47,8 @@ class Candidacy:
     start_reason: str = ""  # only reported: see `ElectionStarted`
     votes: dict[int, bool] = field(default_factory=dict)  # the first reply of each voter: granted or not
     recovering_voters: set[int] = field(default_factory=set)  # their votes count only if all voters agree
+    early_request: RequestVote | None = None  # of a rival that saw the leader disconnect first; unanswered
+    early_request_ticks: int = 0  # for how long that has waited
 
     def full_votes(self) -> int:
         """Returns the number of granted votes, without those of recovering voters."""
@@ -106,22 +108,41 @@ def set_leader(raft: Raft, leader: int) -> None:
 
 
 def leader_disconnected(raft: Raft) -> None:
-    """Starts an election soon instead of waiting for the timeout: the leader's process has probably ended.
+    """Campaigns in this member's turn instead of after the timeout: the leader's process has probably ended.
 
-    Our addition. The followers whose connections closed now consider the leader dead and grant each other's
-    pre-votes. They still campaign at random times. The leader's next message restores the normal timeout.
+    See `succession.py`. The leader's next message restores the normal timeout.
     """
     if raft.role != Role.FOLLOWER or raft.leader == NO_MEMBER:
         return
     raft.timer.leader_gone = True
     raft.timer.skip_to(raft.settings.election_ticks)
-    raft.timer.expire_soon(raft.random)
+    raft.timer.expire_in(succession.ticks_until_turn(raft))
+    _answer_early_request(raft)
+    if raft.timer.elapsed >= raft.timer.timeout:
+        campaign(raft)
+
+
+def _answer_early_request(raft: Raft) -> None:
+    request, raft.candidacy.early_request = raft.candidacy.early_request, None
+    raft.candidacy.early_request_ticks = 0
+    if request is not None:
+        handle_vote_request(raft, replace(request, saw_disconnect=False))  # so that it does not wait again
+
+
+def _give_up_turn(raft: Raft) -> None:
+    raft.timer.leader_gone = False
+    become_follower(raft, raft.term, NO_MEMBER, "another candidate goes first")
+    raft.restart_election_timer()
 
 
 # Campaigning -------------------------------------------------------------------------------
 def tick(raft: Raft) -> None:
     """Advances the timers of a member that does not lead."""
     read_index.expire_forwarded(raft)
+    if raft.candidacy.early_request is not None:
+        raft.candidacy.early_request_ticks += 1
+        if raft.candidacy.early_request_ticks >= succession.TURN_TICKS:
+            _answer_early_request(raft)
     if raft.timer.advance() >= raft.timer.timeout:
         campaign(raft)
 
@@ -221,6 +242,7 @@ def _request_votes(raft: Raft, pre_vote: bool) -> None:
             commit=log.committed,
             commit_term=log.term(log.committed) or 0,
             start_id=raft.start_id,
+            saw_disconnect=pre_vote and raft.timer.leader_gone,
         )
         for voter in raft.config.voters
         if voter != raft.member_id
@@ -240,11 +262,6 @@ def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     if message.pre_vote != (raft.role == Role.PRE_CANDIDATE) or message.campaign_term != raft.candidacy.term:
         return  # a reply to an earlier round
     _count_vote(raft, message.sender, message.result)
-    if raft.role == Role.CANDIDATE and message.result == VoteResult.ALREADY_VOTED and raft.timer.leader_gone:
-        # Two members saw the leader's connection close at the same time and split the votes. Retry soon,
-        # but only once: if that fails too, disks or network are slow and need the full timeout.
-        raft.timer.leader_gone = False
-        raft.timer.expire_soon(raft.random)
 
 
 def learn_commit(raft: Raft, index: int, term: int) -> None:
@@ -334,6 +351,10 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
     if raft.role != Role.LEADER and raft.following.installing is None:
         learn_commit(raft, message.commit, message.commit_term)
     result = _refusal_of_election(raft, message)
+    is_early = result == VoteResult.LEADER_ALIVE and message.saw_disconnect and raft.role == Role.FOLLOWER
+    if is_early and raft.candidacy.early_request is None:
+        raft.candidacy.early_request = message
+        return
     if result is None:
         if not pre_vote and message.term > raft.term:
             become_follower(raft, message.term, NO_MEMBER, "higher term")
@@ -344,6 +365,8 @@ def handle_vote_request(raft: Raft, message: RequestVote) -> None:
             raft.vote = candidate
             raft.timer.reset()
     _reply(raft, message, result)
+    if pre_vote and is_granted(result) and succession.gives_way(raft, message):
+        _give_up_turn(raft)
 
 
 def _reply(raft: Raft, request: RequestVote, result: VoteResult) -> None:

@@ -1,7 +1,7 @@
 """Check-quorum, leadership transfer and membership changes on the leader.
 
 A leader steps down if it does not hear from a majority (check-quorum, thesis 6.2). Our additions: it gives
-way if its entries do not reach a majority (`liveness.py`), and transfers leadership if its disk stalls.
+way if only heartbeats get through (`liveness.py`), and transfers leadership if its disk stalls.
 
 For a transfer (thesis 3.10) it stops accepting proposals, waits until the target's log
 is as long as its own, and tells the target to start an election immediately. It repeats that with every tick:
@@ -29,8 +29,6 @@ from miniraft.raft.state import NO_MEMBER, Role
 if TYPE_CHECKING:
     from miniraft.raft.raft import Raft
 
-UNREPLICATED = "its entries do not reach a majority, although heartbeats do"
-
 
 @dataclass(slots=True)
 class Transfer:
@@ -53,7 +51,7 @@ def tick(raft: Raft) -> None:
             become_follower(raft, raft.term, NO_MEMBER, "quorum lost")
             return
     if (successor := liveness.better_leader(raft)) is not None:
-        _give_way(raft, successor.member_id)
+        _give_way(raft, successor)
     elif raft.transfer is not None:
         _tick_transfer(raft, raft.transfer)
     elif _is_disk_stalled(raft):
@@ -61,7 +59,7 @@ def tick(raft: Raft) -> None:
         start_transfer(raft, best.member_id, raft.durability.stalled_ticks)
 
 
-def _give_way(raft: Raft, successor: int) -> None:
+def _give_way(raft: Raft, successor: liveness.Successor) -> None:
     """Steps down, and has a follower campaign at once. A transfer would wait for entries that do not arrive.
 
     This member has the longest log, and would win any election. So it lets the others try first.
@@ -71,8 +69,8 @@ def _give_way(raft: Raft, successor: int) -> None:
         Handover(sender=own_id, receiver=follower, term=raft.term, count=count)
         for follower in raft.replication.followers
     )
-    raft.outbox.messages.append(TimeoutNow(sender=own_id, receiver=successor, term=raft.term))
-    become_follower(raft, raft.term, NO_MEMBER, UNREPLICATED)
+    raft.outbox.messages.append(TimeoutNow(sender=own_id, receiver=successor.member_id, term=raft.term))
+    become_follower(raft, raft.term, NO_MEMBER, successor.reason)
     raft.timer.postpone(3 * raft.settings.election_ticks)
 
 

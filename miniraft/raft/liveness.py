@@ -11,6 +11,9 @@ heartbeats reach it, and entries do not. Example: the host of leader A has a wro
 starved. They would commit without A, but they hear its heartbeats and never campaign. So A gives way. If B
 and C waited for their disks instead, or if C were down, no other leader would do better, and A stays.
 
+In the other direction, a follower is *blocked*: it says that it forwards writes, and they do not arrive. If B
+and C are both blocked, A gives way too. If only B is, the problem may as well be B's, and A stays.
+
 Whether the next leader has the same problem shows only once it leads. So each handover makes all members
 wait four times as long before the next. No safety rule depends on any of this: a leader may always step down.
 """
@@ -18,15 +21,15 @@ wait four times as long before the next. No safety rule depends on any of this: 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.raft.message import ProgressQuery, ProgressReport, Reception
+from miniraft.raft.message import ForwardQuery, ForwardsMissing, ProgressQuery, ProgressReport, Reception
 from miniraft.raft.progress import ProgressState
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import Role
 
 if TYPE_CHECKING:
-    from miniraft.raft.message import Handover
+    from miniraft.raft.message import ForwardProposals, Handover
     from miniraft.raft.progress import Progress
     from miniraft.raft.raft import Raft
 
@@ -39,6 +42,16 @@ _HANDOVER_MEMORY_TIMEOUTS = 600
 _HANDOVER_FACTOR = 4
 _MAX_HANDOVERS = 3
 
+UNREPLICATED = "its entries do not reach a majority, although heartbeats do"
+UNFORWARDED = "the writes that a majority forwards do not reach it, although heartbeats do"
+
+
+class Successor(NamedTuple):
+    """The follower to which a leader gives way."""
+
+    member_id: int
+    reason: str
+
 
 @dataclass(slots=True)
 class Liveness:
@@ -47,6 +60,7 @@ class Liveness:
     handover_count: int = 0  # how often leaders have given way lately, as far as this member knows
     forget_handovers_at: int = 0  # tick
     starved_until: int = 0  # only reported; before this tick, the leader's entries count as not arriving
+    blocked_until: int = 0  # the same for the writes that this member forwards
 
 
 def stall_ticks(raft: Raft) -> int:
@@ -61,7 +75,7 @@ def data_arrives(raft: Raft, sender: int) -> None:
     A follower tells its leader without being asked: heartbeats may be stuck on the same congested link.
     """
     if (follower := raft.replication.followers.get(sender)) is not None:
-        follower.contact.data_silent_ticks = 0
+        follower.contact.data_silent_ticks = follower.contact.blocked_ticks = 0
     elif raft.role == Role.FOLLOWER and sender == raft.leader and not raft.timer.leader_gone:
         raft.timer.leader_heard(raft.ticks)
         _report(raft, Reception.RECEIVING)
@@ -92,8 +106,37 @@ def handle_report(raft: Raft, message: ProgressReport) -> None:
         contact.progressed()
     elif message.reception != Reception.STARVED:
         contact.is_storing, contact.starved_ticks = True, 0
-    elif contact.stalled_ticks >= _QUERY_TICKS and not _awaits_first_snapshot(follower):
+    elif contact.stalled_ticks >= _QUERY_TICKS:
         contact.is_storing, contact.starved_ticks = False, contact.starved_ticks or 1
+
+
+def query_forwards(raft: Raft) -> None:
+    """Tells the leader that this follower has just sent it a ForwardProposals."""
+    raft.outbox.messages.append(ForwardQuery(sender=raft.member_id, receiver=raft.leader, term=raft.term))
+
+
+def forward_arrived(raft: Raft, message: ForwardProposals) -> None:
+    """Records that a follower's forwarded messages arrive."""
+    contact = raft.replication.followers[message.sender].contact
+    contact.blocked_ticks = 0
+    if message.entries:
+        data_arrives(raft, message.sender)
+
+
+def handle_forward_query(raft: Raft, message: ForwardQuery) -> None:
+    """Counts a follower as blocked until its next ForwardProposals arrives; tells it if that takes long."""
+    contact = raft.replication.followers[message.sender].contact
+    contact.query_silent_ticks = 0
+    contact.blocked_ticks = contact.blocked_ticks or 1
+    if contact.blocked_ticks >= stall_ticks(raft):
+        raft.outbox.messages.append(
+            ForwardsMissing(sender=raft.member_id, receiver=message.sender, term=raft.term)
+        )
+
+
+def handle_forwards_missing(raft: Raft, _message: ForwardsMissing) -> None:
+    """Records that this follower's writes do not reach the leader."""
+    raft.liveness.blocked_until = raft.ticks + _QUERY_TICKS
 
 
 def _awaits_first_snapshot(follower: Progress) -> bool:
@@ -110,18 +153,25 @@ def tick(raft: Raft) -> None:
         contact = follower.contact
         contact.silent_ticks += 1
         contact.data_silent_ticks += 1
+        contact.query_silent_ticks += 1
+        is_blocked = contact.blocked_ticks and contact.query_silent_ticks < raft.settings.election_ticks
+        contact.blocked_ticks = contact.blocked_ticks + 1 if is_blocked else 0
         if follower.match > contact.match or follower.match == raft.log.last_index:
             contact.match = follower.match
             contact.progressed()
             continue
         contact.stalled_ticks += 1
-        contact.starved_ticks += contact.starved_ticks > 0
+        is_starved = (
+            contact.starved_ticks and is_alive(raft, follower) and not _awaits_first_snapshot(follower)
+        )
+        contact.starved_ticks = contact.starved_ticks + 1 if is_starved else 0
         if contact.stalled_ticks >= _QUERY_TICKS and is_alive(raft, follower):
             query = ProgressQuery(
                 sender=raft.member_id,
                 receiver=follower.member_id,
                 term=raft.term,
-                starved_ticks=contact.starved_ticks,
+                # A failed snapshot has its own warning, with its cause, which may be a full disk.
+                starved_ticks=0 if contact.has_missed_snapshot else contact.starved_ticks,
             )
             raft.outbox.messages.append(query)
 
@@ -175,21 +225,27 @@ def can_renew_leases(raft: Raft, within_ticks: int) -> bool:
     return _is_quorum(raft, working)
 
 
-def better_leader(raft: Raft) -> Progress | None:
-    """Returns the follower to give way to, if this leader cannot commit and the others could without it."""
-    if can_commit(raft):
-        return None
+def better_leader(raft: Raft) -> Successor | None:
+    """Returns the follower to give way to, if a majority would serve writes better without this leader."""
     patience_ticks = stall_ticks(raft) * _HANDOVER_FACTOR ** _recent_handovers(raft)
-    able = [
+    alive = [
         follower
         for follower in other_voters(raft)
-        if is_alive(raft, follower)
-        and follower.member_id not in raft.barriers
-        and (is_progressing(raft, follower) or follower.contact.starved_ticks >= patience_ticks)
+        if is_alive(raft, follower) and follower.member_id not in raft.barriers
     ]
+    if can_commit(raft):
+        reason = UNFORWARDED
+        able = [follower for follower in alive if follower.contact.blocked_ticks >= patience_ticks]
+    else:
+        reason = UNREPLICATED
+        able = [
+            follower
+            for follower in alive
+            if is_progressing(raft, follower) or follower.contact.starved_ticks >= patience_ticks
+        ]
     if len(able) < majority(len(raft.config.voters)):
         return None
-    return max(able, key=lambda follower: follower.match)
+    return Successor(max(able, key=lambda follower: follower.match).member_id, reason)
 
 
 def _recent_handovers(raft: Raft) -> int:

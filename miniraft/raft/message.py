@@ -7,11 +7,14 @@
     InstallSnapshot  -> AppendEntriesReply                             figure 13
     TimeoutNow                                                         thesis 3.10
     ProgressQuery    -> ProgressReport                                 liveness.py
+    ForwardQuery     -> ForwardsMissing
     Handover
     ForwardProposals -> ForwardRefusal                                 requests forwarded to the leader
     ReadIndex        -> ReadIndexReply
     TransferLeadership
     RecoveryRequest  -> RecoveryReply                                  recovery.py
+
+proto/miniraft/pb/raft.proto defines how they are sent.
 
 The classes are mutable dataclasses with slots because those are the fastest to create and read. A message
 must not be modified after it was sent, because others may hold a reference to it.
@@ -41,6 +44,7 @@ class VoteResult(IntEnum):
     NOT_A_VOTER = 6
     # Counts only if all voters grant theirs (recovery.py). Releases without recovery take it for a refusal.
     GRANTED_WHILE_RECOVERING = 7
+    REFUSED = 8  # for no reason that this release knows
 
 
 def is_granted(result: int) -> bool:
@@ -69,7 +73,7 @@ class Message:
 class AppendEntries(Message):
     """The leader's entries after `previous_index`; without entries, it checks that the logs match there.
 
-    A message received from the network must pass `check_order` before it is used.
+    Raft relies on the order of the entries, so a decoder must ensure what `check_order` checks.
     """
 
     previous_index: int  # prevLogIndex
@@ -154,6 +158,7 @@ class RequestVote(Message):
     commit: int = 0  # the last entry that the candidate knows to be committed: see `election.learn_commit`
     commit_term: int = 0
     start_id: int = 0  # of the candidate's process
+    saw_disconnect: bool = False  # it campaigns because the leader's connections closed: see succession.py
 
 
 @dataclass(slots=True)
@@ -205,8 +210,18 @@ class ProgressReport(Message):
 
 
 @dataclass(slots=True)
+class ForwardQuery(Message):
+    """The follower has just sent a ForwardProposals, which this message can overtake."""
+
+
+@dataclass(slots=True)
+class ForwardsMissing(Message):
+    """The leader's answer to a ForwardQuery, only if no ForwardProposals has arrived for a long time."""
+
+
+@dataclass(slots=True)
 class Handover(Message):
-    """The leader steps down because its entries do not reach a majority."""
+    """The leader steps down because entries do not get through between it and a majority."""
 
     count: int  # of such handovers lately, including this one
 

@@ -36,6 +36,7 @@ _REASONS: dict[int, str] = {
     VoteResult.LEADER_ALIVE: "it has heard from a leader recently",
     VoteResult.TERM_BEHIND: "its term is higher",
     VoteResult.NOT_A_VOTER: "it is not a voter",
+    VoteResult.REFUSED: "it gave no reason",
 }
 _WHILE_RECOVERING = ": it is catching up, so its vote counts only if all voters agree"
 

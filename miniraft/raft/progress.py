@@ -44,6 +44,8 @@ class Contact:
 
     silent_ticks: int = _NEVER_TICKS  # since its last reply
     data_silent_ticks: int = _NEVER_TICKS  # since it last forwarded entries, or a part of them
+    blocked_ticks: int = 0  # since it has been saying that it forwards writes, and none arrive; 0: they do
+    query_silent_ticks: int = _NEVER_TICKS  # since it last said so
     match: int = 0  # at the last tick
     # Since its last progress
     stalled_ticks: int = 0

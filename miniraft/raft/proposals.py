@@ -166,8 +166,7 @@ def handle_forward_proposals(raft: Raft, message: ForwardProposals) -> None:
     A message without entries asks about the previous message: it is refused unless that one was accepted.
     """
     sender, start_id, number = message.sender, message.start_id, message.number
-    if message.entries:
-        liveness.data_arrives(raft, sender)
+    liveness.forward_arrived(raft, message)
     received = raft.proposals.received.setdefault((sender, start_id), Received())
     if number > received.seen:
         received.seen = number
@@ -220,3 +219,4 @@ def check_forwarded(raft: Raft) -> None:
     newest = forwarding.previous
     if newest and forwarding.term == raft.term and leader not in (NO_MEMBER, raft.member_id):
         _forward(raft, newest, newest)
+        liveness.query_forwards(raft)

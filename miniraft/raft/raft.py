@@ -31,7 +31,9 @@ from miniraft.raft.message import (
     AppendEntriesReply,
     CommitNotice,
     ForwardProposals,
+    ForwardQuery,
     ForwardRefusal,
+    ForwardsMissing,
     Handover,
     Heartbeat,
     HeartbeatReply,
@@ -81,6 +83,7 @@ _NOT_LEADING: Handlers = {
     ForwardRefusal: proposals.handle_forward_refusal,
     RecoveryReply: recovery.handle_reply,
     ProgressQuery: liveness.handle_query,
+    ForwardsMissing: liveness.handle_forwards_missing,
     Handover: liveness.handle_handover,
 }
 HANDLERS: dict[str, Handlers] = {
@@ -98,6 +101,7 @@ HANDLERS: dict[str, Handlers] = {
         TransferLeadership: leadership.handle_transfer_leadership,
         RecoveryRequest: recovery.handle_request,
         ProgressReport: liveness.handle_report,
+        ForwardQuery: liveness.handle_forward_query,
         **dict.fromkeys(_FROM_A_LEADER, _second_leader),
     },
 }
@@ -118,6 +122,7 @@ _FROM_MEMBERS_ONLY = frozenset(
         TransferLeadership,
         RecoveryRequest,
         ProgressReport,
+        ForwardQuery,
     }
 )
 
@@ -346,7 +351,7 @@ class Raft:
     def report_disconnected(self, member_id: int) -> None:
         """Reports that this member closed its connection, most likely because its process ended.
 
-        If it was the leader, an election starts within a few ticks instead of a full timeout. Followers that
+        If it was the leader, an election starts without a timeout (succession.py). Followers that
         still hear from the leader refuse their pre-votes, so a single broken connection does little harm. If
         it was the target of a leadership transfer, the transfer is aborted.
         """

@@ -7,8 +7,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from random import Random
 
-EARLY_ELECTION_TICKS = 3  # an election that does not wait for the timeout starts within this many ticks
-
 
 class ElectionTimer:
     """Counts the ticks since the leader's last message; on a leader, since its last quorum check."""
@@ -20,7 +18,7 @@ class ElectionTimer:
         self.timeout = 0  # a member that does not lead campaigns when `elapsed` reaches it
         self.expiry_reason = "timeout"  # only reported; "disconnected" if that has shortened the timeout
         self.leader_heard_at = 0  # the tick of the last message from a leader
-        self.leader_gone = False  # the leader's connection has closed since then
+        self.leader_gone = False  # the leader's connection has closed since then: see succession.py
 
     def restart(self, election_ticks: int, random: Random) -> None:
         """Restarts the timer with a new random timeout, so that members rarely campaign together."""
@@ -45,9 +43,9 @@ class ElectionTimer:
         """Restarts the timer so that it expires this much later than usual."""
         self.elapsed = -ticks
 
-    def expire_soon(self, random: Random) -> None:
-        """Shortens the timeout to a few random ticks from now, because the leader has disconnected."""
-        self.timeout = self.elapsed + 1 + random.randrange(EARLY_ELECTION_TICKS)
+    def expire_in(self, ticks: int) -> None:
+        """Shortens the timeout to this many ticks from now, because the leader has disconnected."""
+        self.timeout = self.elapsed + ticks
         self.expiry_reason = "disconnected"
 
     def leader_heard(self, now_ticks: int) -> None:

@@ -137,6 +137,66 @@ def test_leadership_does_not_bounce_between_members_with_the_same_problem():
     assert term_of(cluster) == term + 3  # after 2 s, 8 s and 32 s
 
 
+def with_lost_forwards(writer_count):
+    """Returns a cluster and its leader, which the writes of the first followers do not reach."""
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    cluster.lose = lambda message: type(message) is ForwardProposals and message.receiver in ids(leader)
+    for node in cluster.nodes[1 : 1 + writer_count]:
+        node.put("forwarded", now_ms=cluster.now_ms)
+    return cluster, leader
+
+
+def test_a_leader_that_the_writes_of_a_majority_do_not_reach_gives_way():
+    cluster, leader = with_lost_forwards(2)
+    cluster.tick(GIVE_WAY_TICKS - 7)
+    assert leader.member.raft.role == "leader"
+    cluster.tick(7)
+    assert all(node.answers.result("forwarded") for node in cluster.nodes[1:])
+
+
+def test_it_stays_if_one_follower_cannot_forward_and_only_that_one_reports_an_error():
+    cluster, leader = with_lost_forwards(1)
+    cluster.tick(GIVE_WAY_TICKS)
+    assert "writes forwarded to the leader n1 do not" in errors_of(cluster.nodes[1])
+    assert errors_of(leader) == errors_of(cluster.nodes[2]) == ""
+    cluster.tick(TICKS_TO_TIMEOUT)
+    cluster.nodes[2].put("after the other has given up", now_ms=cluster.now_ms)
+    cluster.tick(GIVE_WAY_TICKS)
+    assert (leader.member.raft.role, errors_of(cluster.nodes[1])) == ("leader", "")
+
+
+def test_it_stays_while_forwarded_writes_arrive_slowly():
+    cluster, leader = with_lost_forwards(2)
+    for _ in range(2 * GIVE_WAY_TICKS):
+        leader.member.report_receiving(cluster.nodes[1].member.member_id)
+        cluster.tick()
+    assert (leader.member.raft.role, errors_of(cluster.nodes[1])) == ("leader", "")
+
+
+def test_forwarded_writes_that_wait_for_a_disk_are_not_blamed_on_the_network():
+    cluster = MemoryCluster(3)
+    cluster.elect()
+    follower = cluster.nodes[1]
+    follower.hold_log = True
+    follower.put("forwarded", now_ms=cluster.now_ms)
+    cluster.tick(2 * GIVE_WAY_TICKS)
+    assert "MTU" not in errors_of(follower)
+
+
+@pytest.mark.parametrize("has_failed_once", [False, True])
+def test_a_snapshot_transfer_is_not_blamed_on_the_network(has_failed_once):
+    cluster, leader = without_bulk_path(unreached=slice(2, None))
+    cluster.tick(6)  # the follower reports that it receives no entries
+    raft, (follower_id,) = leader.member.raft, ids(cluster.nodes[2])
+    if has_failed_once:
+        raft.replication.followers[follower_id].become_snapshot(raft.applied, raft.ticks)
+        raft.report_snapshot_sent(follower_id, False)
+    raft.replication.followers[follower_id].become_snapshot(raft.applied, raft.ticks)
+    cluster.tick(2 * GIVE_WAY_TICKS)
+    assert errors_of(cluster.nodes[2]) == ""
+
+
 def test_a_follower_says_that_its_forwarded_writes_are_lost():
     cluster = MemoryCluster(3)
     cluster.elect()
@@ -155,11 +215,14 @@ def test_a_follower_says_that_its_forwarded_writes_are_lost():
         ({"limits": Limits(max_unapplied_entries=-1)}, "not applied yet"),
     ],
 )
-def test_each_limit_that_refuses_writes_is_named(settings, text):
+def test_each_limit_that_refuses_writes_is_logged(settings, text):
     cluster = MemoryCluster(1, **settings)
     cluster.tick(2)
     cluster.nodes[0].put("refused", now_ms=cluster.now_ms)
-    assert text in errors_of(cluster.nodes[0])
+    assert errors_of(cluster.nodes[0]) == "", "a busy member is not unhealthy"
+    stalls = cluster.nodes[0].member.stalls
+    stalls.tick()
+    assert text in " ".join(line.message for line in stalls.lines)
 
 
 def test_a_cause_is_logged_once_a_minute_and_when_it_ends():

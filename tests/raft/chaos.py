@@ -31,6 +31,7 @@ ACTIONS = {  # relative weights
     "transfer": 2,
     "change": 4,
     "campaign": 2,
+    "disconnect": 2,
 }
 
 
@@ -180,6 +181,12 @@ class ChaosRun:
         host = self._random_host()
         if host:
             host.raft.campaign()
+
+    def do_disconnect(self):
+        """Most members see their leader's connections close, whether or not it has ended."""
+        for host in self.cluster.hosts.values():
+            if host.alive and self.random.random() < 0.7:
+                host.raft.report_disconnected(host.raft.leader)
 
     def do_propose(self):
         host = self._random_host()

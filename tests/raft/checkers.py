@@ -116,7 +116,8 @@ class Checkers:
 
     def _acknowledged_is_on_disk(self, host, message):
         if type(message) is AppendEntriesReply:
-            on_disk = host.disk.snapshot.index + len(host.disk.entries)
+            # A later leader may have truncated the log in the same sync. The reply is then merely late.
+            on_disk = host.disk.ends.get(message.term, host.disk.snapshot.index + len(host.disk.entries))
             if message.match_index > on_disk:
                 raise Violation(
                     f"member {host.member_id} acknowledges {message.match_index}, its disk ends at {on_disk}"

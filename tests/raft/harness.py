@@ -24,6 +24,7 @@ class Disk:
     snapshot: SnapshotMetadata
     entries: list[Entry] = field(default_factory=list)
     unsynced: deque = field(default_factory=deque)
+    ends: dict = field(default_factory=dict)  # by past term: the last index on disk when the next term began
     listener: object = None  # called for each write with the preceding entry's term and the entries
 
     def submit(self, ready):
@@ -32,6 +33,8 @@ class Disk:
     def sync_one(self):
         ready = self.unsynced.popleft()
         if ready.hard_state is not None:
+            if ready.hard_state.term > self.hard_state.term:
+                self.ends[self.hard_state.term] = self.snapshot.index + len(self.entries)
             self.hard_state = ready.hard_state
         if ready.entries:
             self._append(ready.entries)

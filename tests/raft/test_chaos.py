@@ -91,10 +91,8 @@ def read_without_a_quorum(monkeypatch):
 
     monkeypatch.setattr(read_index, "_is_confirmed", lambda raft, number: True)
     monkeypatch.setattr(read_index, "start_round", answer_at_once)
-    weights = {"read": 60, "propose": 40, "partition": 4, "heal": 1, "tick": 300, "crash": 1, "change": 1}
-    for action, weight in weights.items():  # partitions that outlast an election
-        monkeypatch.setitem(ACTIONS, action, weight)
-    for action, weight in (("read", 60), ("heal", 0.2), ("tick", 200)):  # long partitions
+    weights = {"deliver": 1000, "read": 60, "partition": 4, "heal": 1, "crash": 1, "disconnect": 10}
+    for action, weight in weights.items():  # elections that end before a partitioned leader steps down
         monkeypatch.setitem(ACTIONS, action, weight)
 
 
@@ -163,9 +161,16 @@ PLANTED = {
 }
 # Seeds known to find the rarer bugs. They only save time: all other seeds are tried after them.
 FIRST_SEEDS = {
-    vote_before_it_is_durable: 91,
-    accept_proposals_of_earlier_terms: 16,
-    replace_all_members_at_once: 12,
+    vote_for_any_log: 8,
+    vote_before_it_is_durable: 203,
+    skip_the_consistency_check: 1,
+    read_without_a_quorum: 24,
+    read_before_the_term_has_a_commit: 19,
+    trust_a_stale_sync: 31,
+    accept_proposals_of_earlier_terms: 21,
+    accept_late_proposals: 3,
+    propose_again_when_a_term_begins: 1,
+    replace_all_members_at_once: 16,
 }
 
 

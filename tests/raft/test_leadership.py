@@ -201,25 +201,6 @@ def test_the_first_timeout_is_shortened_unless_there_is_a_leader(knows_leader, s
     assert waited(shortened=False) - waited(shortened=True) == skipped_ticks
 
 
-def test_a_split_vote_after_the_leader_disconnected_is_retried_quickly_only_once():
-    raft = member(term=1)
-    step(raft, Heartbeat, 2, term=1)
-    raft.report_disconnected(2)
-    waited, reasons = [], []
-    for _ in range(3):
-        term, before = raft.term, raft.ticks
-        while raft.term == term and raft.ticks < 100:
-            raft.tick()
-            reasons += [started.reason for started in of_type(ElectionStarted, raft.outbox.observations)]
-            drain(raft)
-        waited.append(raft.ticks - before)
-        refusal = {"campaign_term": raft.term, "result": VoteResult.ALREADY_VOTED}
-        step(raft, RequestVoteReply, 3, term=raft.term, **refusal)
-    assert max(waited[:2]) <= 3
-    assert waited[2] >= raft.settings.election_ticks
-    assert reasons == ["disconnected", "disconnected", "timeout"]
-
-
 def test_an_election_after_a_full_timeout_is_not_attributed_to_the_closed_connection():
     raft = member(term=1, pre_vote=True)
     step(raft, Heartbeat, 2, term=1)

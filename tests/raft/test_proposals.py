@@ -3,7 +3,7 @@
 import pytest
 
 from miniraft.raft.entry import Entry, EntryKind
-from miniraft.raft.message import ForwardProposals, ForwardRefusal, Heartbeat
+from miniraft.raft.message import ForwardProposals, ForwardQuery, ForwardRefusal, Heartbeat
 from miniraft.raft.proposals import Refused
 from tests.raft.single import ack, drain, lead, member, step
 
@@ -134,7 +134,7 @@ def test_a_follower_checks_whether_its_last_message_was_accepted(follower):
     number = follower.propose([b"a"])
     drain(follower)
     follower.check_forwarded()
-    assert drain(follower) == [ForwardProposals(1, 2, 1, number, number)]
+    assert drain(follower) == [ForwardProposals(1, 2, 1, number, number), ForwardQuery(1, 2, 1)]
     step(follower, Heartbeat, 3, term=2)
     follower.check_forwarded()
     assert drain(follower) == [], "the next leader never got it"

@@ -59,6 +59,10 @@ class Condition(NamedTuple):
 
 C = Condition
 CONDITIONS = {
+    # Succession
+    "a member gives up its turn only once": C(
+        election._give_up_turn, "raft.timer.leader_gone = False", "pass", "a successor that cannot receive"
+    ),
     # Who counts
     "a leader doubts its voters while it has inherited a change": C(
         Raft.is_quorum,

@@ -93,7 +93,7 @@ class Member:
             self.raft.recover()
 
     def receive(self, message, keyspace):
-        if isinstance(message, RequestVote):
+        if isinstance(message, RequestVote) and (self.raft.timer.leader_gone or not message.saw_disconnect):
             self.raft.timer.elapsed = self.settings.election_ticks
         self.raft.step(message)
         if keyspace is not None and self.raft.following.installing == keyspace.position:
@@ -101,6 +101,9 @@ class Member:
 
     def time_out(self):
         self.raft.campaign()
+
+    def lose_leader(self):
+        self.raft.report_disconnected(self.raft.leader)
 
     def tick(self):
         self.raft.tick()

@@ -90,6 +90,7 @@ def check(cluster, state):
         groups = [*groups, history.configs[-1][1].members if is_settled else cluster.ids]
     for group in groups:
         key = tuple(state.members[member_id] for member_id in group)
+        key += (_disturbances(cluster, state, group),)
         if key not in cluster.elections:
             cluster.elections[key] = _elects(cluster, state, group)
         if not cluster.elections[key]:
@@ -97,10 +98,24 @@ def check(cluster, state):
             raise Violation(f"no progress: {names} elect no leader that all of them follow with a vote")
 
 
+def _disturbances(cluster, state, group):
+    """Returns the messages with which members that can send, but not receive, keep disturbing a group."""
+    kept = sorted(state.kept) if cluster.scenario.is_disturbed else ()
+    messages = {number: cluster.messages[number][0] for number in kept}
+    return tuple(
+        number
+        for number, message in messages.items()
+        if message.sender not in group and message.receiver in group
+    )
+
+
 def _elects(cluster, state, group):
+    disturbances = _disturbances(cluster, state, group)
+
     def run(own, *event):
         nonlocal state
         state, sent = cluster.happen(state, own, *event)
+        state, _ = cluster.wave(state, disturbances, cluster.ids)
         *_, state = state, *cluster.waves(state, sent, group)
 
     def view(viewed_id):

@@ -19,6 +19,7 @@ class Scenario(NamedTuple):
     keeps: tuple = ()  # the kinds of messages that may arrive late, and repeatedly
     is_overtaken: bool = False  # whether waves leave out the kept messages, so that all others overtake them
     has_waves: bool = True  # otherwise, each step delivers one kept message at most
+    is_disturbed: bool = False  # whether kept messages from outside a majority arrive in each of its rounds
     max_requests: int = 99
     settings: object = MappingProxyType({})  # of RaftConfig
 
@@ -74,6 +75,21 @@ SCENARIOS = {
     "late reads": Scenario("c takes a read|[ab] times out", led("abc"), keeps=(rpc.ReadIndex,)),
     "transfers": Scenario(USUAL + "|hands over", led("abc"), keeps=(rpc.TimeoutNow,)),
     "five voters": Scenario("[ab] times out|a takes a write", led("abcde"), voters="abcde"),
+    # The leader's connections close
+    "succession": Scenario(
+        "disconnect|[bc] times out|[bc] retries|a sends|a takes a write|b stops", led("abc"), keeps=VOTES
+    ),
+    "a successor that is behind": Scenario(
+        "disconnect|[bc] times out", (*led("abc"), "a takes a write; all in ac"), quick_depth=3
+    ),
+    "a successor that cannot receive": Scenario(
+        "c times out",
+        (*led("abcde"), *(f"{name} sees a disconnect" for name in "bcde")),
+        quick_depth=1,
+        voters="abcde",
+        keeps=(rpc.RequestVote,),
+        is_disturbed=True,
+    ),
     # Control messages overtake entries
     "overtaken entries": Scenario(
         "b times out|heartbeats|[ab] takes a|hands over to b", led("abc"), **SLOW_ENTRIES

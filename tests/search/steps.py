@@ -134,6 +134,8 @@ class Cluster:
         view = self.views[state.members[own]]
         if not view.leads:
             yield "times out", "time_out"
+        if view.leader not in (0, own):
+            yield "sees a disconnect", "lose_leader"
         yield "sends heartbeats" if view.leads else "retries", "tick"
         yield "crashes", "start"
         yield "syncs" if view.is_stalled else "stops syncing", "stall", not view.is_stalled

@@ -47,9 +47,10 @@ class Http2Client(Http2Connection):
 
     def next_stream_id(self) -> int:
         """Allocates the id for a new stream. Raises ConnectionError if no stream can be opened."""
-        if not self.can_open_stream or self._last_stream_id >= MAX_STREAM_ID - 1:
+        if not self.can_open_stream:
             raise ConnectionError("the connection accepts no further streams")
         self._last_stream_id = (self._last_stream_id + 1) | 1  # 5.1.1: odd, and always higher
+        self.is_closing = self._last_stream_id == MAX_STREAM_ID  # the next stream needs a new connection
         return self._last_stream_id
 
     def stream_sent(self, stream: Http2Stream) -> None:

@@ -79,6 +79,7 @@ class LeaseFlags(TypedDict, total=False):
 
     renew: Required[bool]
     at_once: bool
+    skip_expired: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -94,6 +95,7 @@ class LeaseQuestion:
     deadline_ms: int
     renew: bool
     at_once: bool = False  # do not wait for log entries: answer AWAITS_ENTRY for renewals that need one
+    skip_expired: bool = False  # the same, but only for expired leases, whose revocation may take long
     answers: list[LeaseTimes | None] = field(init=False)
     awaited_entries: int = field(default=0, init=False)
     is_over: bool = field(default=False, init=False)
@@ -246,7 +248,7 @@ class PrimaryLessor:
                 continue
             has_ended = timed.has_ended(clock_ms)
             if has_ended or timed.checkpoint_in_log:
-                if waiting is None:
+                if waiting is None or (has_ended and waiting.skip_expired):
                     answers.append(AWAITS_ENTRY)
                     continue
                 waiting.awaited_entries += 1

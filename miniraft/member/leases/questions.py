@@ -19,15 +19,19 @@ if TYPE_CHECKING:
     from miniraft.member.leases.primary_lessor import LeaseAnswers
 
 MAX_CALLS = 16
+MAX_LATE_CALLS = 4  # for renewals that wait until an expired lease is revoked
 
 
 class SharedQuestions:
-    """Batches a follower's lease requests of one kind into at most MAX_CALLS concurrent calls.
+    """Batches a follower's lease requests of one kind into a limited number of concurrent calls.
 
     Each call takes the oldest requests, and ends at its timeout at the latest.
     """
 
-    def __init__(self, call: Callable[[Sequence[int]], Coroutine[Any, None, LeaseAnswers]]) -> None:
+    def __init__(
+        self, call: Callable[[Sequence[int]], Coroutine[Any, None, LeaseAnswers]], max_calls: int = 0
+    ) -> None:
+        self._max_calls = max_calls or MAX_CALLS
         self._call = call
         self._queued: dict[Future[LeaseAnswers], Sequence[int]] = {}
         self._call_count = 0
@@ -46,7 +50,7 @@ class SharedQuestions:
             self._queued.pop(future, None)  # if its client is gone
 
     def _start_calls(self) -> None:
-        while self._queued and self._call_count < MAX_CALLS:
+        while self._queued and self._call_count < self._max_calls:
             lease_ids: list[int] = []
             shares: dict[Future[LeaseAnswers], slice] = {}
             while self._queued and len(lease_ids) < STEP_KEYS:

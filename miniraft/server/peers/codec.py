@@ -1,192 +1,250 @@
-"""The wire format of Raft messages.
+"""Converts Raft's messages to and from those of the same names in proto/miniraft/pb/raft.proto.
 
-After the Hello that opens a stream, every gRPC message on it is a batch:
-
-    batch    a sequence of messages
-    message  number u8, size u32, and `size` bytes: the fields in the order of LAYOUTS (little-endian),
-             followed in AppendEntries and ForwardProposals by the entries, encoded as in the log
-
-Sender and receiver are not encoded: they are the two ends of the stream. A layout never changes; a new
-one gets a new number, which older versions ignore. Number 0 is not a Raft message but a request to echo
-the timestamp it carries. Number 19 has the fields that were added to the next message after its layout was
-fixed, each as u64; without it they are 0.
-
-Protobuf would take five times as long for these few integers, and that time is part of the latency of
-every write. Snapshot metadata is sent as protobuf, with the data (proto/miniraft/pb/peer.proto).
+Each message is serialized as a `Batch` of its own. Protobuf defines the concatenation of two messages as
+their merger, so those for one peer are simply joined, and an AppendEntries is serialized once for all peers.
 """
 
 from __future__ import annotations
 
 from dataclasses import fields
-from functools import partial
+from itertools import count, groupby, repeat
 from operator import attrgetter
-from struct import Struct
 from typing import TYPE_CHECKING, Any
 
-from miniraft.pb import peer_pb2
+from google.protobuf.message import DecodeError
+
+from miniraft.pb import peer_pb2, raft_pb2
+from miniraft.pb.peer_pb2 import Batch
 from miniraft.raft import message as rpc
-from miniraft.raft.entry import decode_entries, encode_entries
+from miniraft.raft.entry import ENTRY_DATA, ENTRY_KIND, Entry, new_entry
+from miniraft.raft.message import VoteResult
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
-    from miniraft.raft.entry import Entry
+    from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
+
     from miniraft.raft.message import Message
 
-LAYOUTS: dict[type[Message], tuple[int, str]] = {  # number, and one letter of `struct` for each field
-    rpc.AppendEntries: (1, "QQQQ"),  # and entries
-    rpc.AppendEntriesReply: (2, "QQ"),
-    rpc.AppendEntriesRejection: (3, "QQBQQ"),
-    rpc.CommitNotice: (4, "QQQ"),
-    rpc.Heartbeat: (5, "QQQ"),
-    rpc.HeartbeatReply: (6, "QQ"),
-    rpc.RequestVote: (7, "QQQ??"),
-    rpc.RequestVoteReply: (8, "QQ?BQQ"),
-    rpc.TimeoutNow: (9, "Q"),
-    rpc.ReadIndex: (11, "QQ"),
-    rpc.ReadIndexReply: (12, "QQq"),
-    rpc.TransferLeadership: (13, "QQ"),
-    rpc.ForwardRefusal: (15, "QQQ"),
-    rpc.ForwardProposals: (16, "QQQQ"),  # and entries
-    rpc.RecoveryRequest: (17, "QQ"),
-    rpc.RecoveryReply: (18, "QQQ"),
-    rpc.ProgressQuery: (20, "QQ"),
-    rpc.ProgressReport: (21, "QB"),
-    rpc.Handover: (22, "QQ"),
+    Runs = RepeatedCompositeFieldContainer[raft_pb2.Entries]
+    Reader = Callable[[int, int, Any], Message]  # from sender, receiver and the protobuf message
+
+# Raft's class for each kind of `raft_pb2.Message`
+_CLASSES: dict[str, type[Message]] = {
+    kind.name: getattr(rpc, kind.message_type.name)
+    for kind in raft_pb2.Message.DESCRIPTOR.fields
+    if kind.message_type
 }
-_ECHO = 0
-_ADDED = 19
-
-_HEAD = Struct("<BI")
-_U64 = Struct("<Q")
-_ECHO_REQUEST = Struct("<BIQ")
-
-
-class _Layout:
-    """Encodes and decodes one class of messages."""
-
-    def __init__(self, kind: type[Message], number: int, letters: str) -> None:
-        names = [field.name for field in fields(kind)][2:]  # the first two are sender and receiver
-        self.kind: Callable[..., Message] = kind
-        self.number = number
-        self.has_entries = "entries" in names
-        if self.has_entries:
-            names.remove("entries")
-        if len(names) < len(letters):
-            raise TypeError(f"{kind.__name__} has the fields {names}, its layout is {letters!r}")
-        self.fields_of = _getter(names[: len(letters)])
-        self.added = names[len(letters) :]
-        self._added_of = _getter(self.added) if self.added else lambda _message: ()
-        self._pack_added = partial(Struct(f"<BI{len(self.added)}Q").pack, _ADDED, 8 * len(self.added))
-        self.pack = Struct("<BI" + letters).pack
-        body = Struct("<" + letters)
-        self.size, self.unpack_from = body.size, body.unpack_from
-
-    def encode_added(self, message: Message) -> bytes:
-        """Returns the extension (number 19) that precedes `message` and carries its newer fields."""
-        return self._pack_added(*self._added_of(message))
-
-    def decode_added(self, message: Message, encoded: bytes) -> None:
-        """Sets the newer fields of `message` from its extension (number 19); ignores unknown ones."""
-        for name, start in zip(self.added, range(0, len(encoded) - 7, 8), strict=False):
-            setattr(message, name, *_U64.unpack_from(encoded, start))
+# Most messages are copied field by field. These attributes have another name in the .proto file.
+_RENAMED: dict[type[Message], dict[str, str]] = {
+    rpc.RequestVote: {"last_index": "last_log_index", "last_term": "last_log_term", "commit": "commit_index"},
+    rpc.Heartbeat: {"commit": "leader_commit"},
+    rpc.AppendEntriesRejection: {"previous_index": "prev_log_index"},
+    rpc.CommitNotice: {"commit": "leader_commit"},
+}
+_ENTRY_KINDS = frozenset(raft_pb2.EntryKind.values())
+_REFUSALS = frozenset(raft_pb2.RequestVoteReply.Refusal.values()) - {raft_pb2.RequestVoteReply.UNSPECIFIED}
 
 
-def _getter(names: list[str]) -> Callable[[Message], tuple[int, ...]]:
-    """Returns a function that returns the given fields of a message as a tuple."""
-    get: Callable[[Message], Any] = attrgetter(*names)
-    return get if len(names) > 1 else lambda message: (get(message),)
+def _field_names(kind: str) -> dict[str, str]:
+    """Returns the protobuf field of each attribute of a message, except for its sender and receiver."""
+    renamed = _RENAMED.get(_CLASSES[kind], {})
+    return {field.name: renamed.get(field.name, field.name) for field in fields(_CLASSES[kind])[2:]}
 
 
-_BY_KIND = {kind: _Layout(kind, *layout) for kind, layout in LAYOUTS.items()}
-_BY_NUMBER = {layout.number: layout for layout in _BY_KIND.values()}
-
-
+# Encoding ------------------------------------------------------------------------------------
 class MessageEncoder:
-    """Encodes messages; entries that go to several followers are encoded only once.
-
-    Two runs of entries are equal if they have the same first and last object and the same length: by the
-    log matching property (section 5.3), the entries between them are then the same too.
-    """
-
-    __slots__ = ("_count", "_encoded", "_first", "_last")
+    """Serializes the messages of one member."""
 
     def __init__(self) -> None:
-        self._first: Entry | None = None
-        self._last: Entry | None = None
-        self._count = 0
-        self._encoded = b""
+        self._writers: dict[type[Message], Callable[[Any], bytes]] = {
+            **{message_class: _plain_writer(kind) for kind, message_class in _CLASSES.items()},
+            rpc.RequestVoteReply: _write_vote_reply,
+            rpc.AppendEntries: self._write_append_once,
+            rpc.ForwardProposals: _write_proposals,
+        }
+        self._last_append: tuple[object, ...] = ()
+        self._last_encoded = b""
 
-    def append(self, pieces: list[bytes], message: Any) -> int:
-        """Appends the encoded message to `pieces`; returns its size in bytes."""
-        layout = _BY_KIND[type(message)]
-        size, added = layout.size, b""
-        if layout.added:
-            added = layout.encode_added(message)
-            pieces.append(added)
-        if layout.has_entries and message.entries:
-            entries = self.encode_entries(message.entries)
-            size += len(entries)
-            pieces.append(layout.pack(layout.number, size, *layout.fields_of(message)))
-            pieces.append(entries)
-        else:
-            pieces.append(layout.pack(layout.number, size, *layout.fields_of(message)))
-        return len(added) + _HEAD.size + size
+    def encode(self, message: Message) -> bytes:
+        """Returns a serialized `Batch` with this message."""
+        return self._writers[type(message)](message)
 
-    def encode_entries(self, entries: Sequence[Entry]) -> bytes:
-        """Returns the entries encoded as in the log; reuses the last result for the same entries."""
-        count = len(entries)
-        first, last = entries[0], entries[-1]
-        if first is not self._first or last is not self._last or count != self._count:
-            self._encoded = encode_entries(entries)
-            self._first, self._last, self._count = first, last, count
-        return self._encoded
+    def _write_append_once(self, message: rpc.AppendEntries) -> bytes:
+        content = (
+            message.term,
+            message.previous_index,
+            message.previous_term,
+            message.commit,
+            message.entries,
+        )
+        if content != self._last_append:
+            self._last_append, self._last_encoded = content, _write_append(message)
+        return self._last_encoded
+
+
+def _plain_writer(kind: str) -> Callable[[Message], bytes]:
+    """Returns the function that serializes a message of only numbers. It reuses one `Batch`, for speed."""
+    batch = Batch()
+    body, names = getattr(batch.messages.add(), kind), tuple(_field_names(kind).items())
+    serialize = batch.SerializeToString
+
+    def write(message: Message) -> bytes:
+        for attribute, field in names:
+            setattr(body, field, getattr(message, attribute))
+        return serialize()
+
+    return write
+
+
+def _write_vote_reply(message: rpc.RequestVoteReply) -> bytes:
+    refusal: Any = message.result if message.result in _REFUSALS else None
+    reply = raft_pb2.RequestVoteReply(
+        term=message.term,
+        vote_granted=message.granted,
+        campaign_term=message.campaign_term,
+        pre_vote=message.pre_vote,
+        start_id=message.start_id,
+        refusal=refusal,
+        is_recovering=message.result == VoteResult.GRANTED_WHILE_RECOVERING,
+        commit_index=message.commit,
+        commit_term=message.commit_term,
+    )
+    return Batch(messages=[raft_pb2.Message(request_vote_reply=reply)]).SerializeToString()
+
+
+def _write_append(message: rpc.AppendEntries) -> bytes:
+    batch = Batch()  # not reused: protobuf would keep the memory of all earlier entries
+    body = batch.messages.add().append_entries
+    body.term = message.term
+    body.prev_log_index = message.previous_index
+    body.prev_log_term = message.previous_term
+    body.leader_commit = message.commit
+    _add_entries(body.entries, message.entries)
+    return batch.SerializeToString()
+
+
+def _write_proposals(message: rpc.ForwardProposals) -> bytes:
+    batch = Batch()
+    body = batch.messages.add().forward_proposals
+    body.term = message.term
+    body.previous = message.previous
+    body.number = message.number
+    body.last_applied = message.applied
+    body.start_id = message.start_id
+    _add_entries(body.entries, message.entries)
+    return batch.SerializeToString()
+
+
+def _add_entries(runs: Runs, entries: Sequence[Entry]) -> None:
+    # Usually all are normal entries of one term.
+    if entries and entries[0].term == entries[-1].term and not any(map(ENTRY_KIND, entries)):
+        runs.add(term=entries[0].term, data=map(ENTRY_DATA, entries))
+        return
+    for (term, kind), run in groupby(entries, attrgetter("term", "kind")):
+        runs.add(term=term, kind=kind, data=map(ENTRY_DATA, run))
+
+
+def encode_hello(hello: peer_pb2.Hello) -> bytes:
+    """Returns the batch that opens a stream."""
+    return Batch(hello=hello).SerializeToString()
 
 
 def encode_echo_request(sent_at_ns: int) -> bytes:
-    """Returns the part of a batch that requests an echo of a timestamp."""
-    return _ECHO_REQUEST.pack(_ECHO, 8, sent_at_ns)
+    """Returns a batch that requests the echo of a timestamp."""
+    return Batch(sent_at_ns=sent_at_ns).SerializeToString()
 
 
-def decode_batch(batch: bytes, sender: int, receiver: int) -> tuple[list[Message], int]:
+# Decoding ------------------------------------------------------------------------------------
+def decode_hello(encoded: bytes) -> peer_pb2.Hello:
+    """Returns the Hello in the batch that opens a stream. Raises DecodeError."""
+    return Batch.FromString(encoded).hello
+
+
+def decode_batch(encoded: bytes, sender: int, receiver: int) -> tuple[list[Message], int]:
     """Returns the messages of a batch from `sender`, and the timestamp to echo or 0.
 
-    Messages with unknown numbers, sent by newer versions, are ignored. Raises ValueError for a truncated
-    message and for entries that are not in log order.
+    Ignores the kinds of later releases. Raises ValueError for a malformed batch or invalid entries.
     """
-    messages: list[Message] = []
-    sent_at_ns = start = 0
-    end, added = len(batch), b""
-    while start < end:
-        if start + _HEAD.size > end:
-            raise ValueError(f"message cut off at byte {start} of {end}")
-        number, size = _HEAD.unpack_from(batch, start)
-        start += _HEAD.size
-        stop = start + size
-        layout = _BY_NUMBER.get(number)
-        if stop > end or (layout is not None and size < layout.size):
-            raise ValueError(f"message {number} of {size} bytes cut off at byte {start} of {end}")
-        if layout is None:
-            if number == _ECHO:
-                sent_at_ns = int.from_bytes(batch[start:stop], "little")
-        elif layout.has_entries:
-            entries = decode_entries(batch, start + layout.size, stop)
-            message = layout.kind(sender, receiver, *layout.unpack_from(batch, start), entries)
-            if isinstance(message, rpc.AppendEntries):
-                message.check_order()
-            messages.append(message)
-        else:
-            messages.append(layout.kind(sender, receiver, *layout.unpack_from(batch, start)))
-        if added and layout is not None:
-            layout.decode_added(messages[-1], added)
-        added = batch[start:stop] if number == _ADDED else b""
-        start = stop
-    if added:
-        raise ValueError(f"message cut off after its added fields, at byte {end}")
-    return messages, sent_at_ns
+    try:
+        batch = Batch.FromString(encoded)
+    except DecodeError as error:
+        raise ValueError(str(error)) from None
+    messages = [
+        _READERS[kind](sender, receiver, getattr(message, kind))
+        for message in batch.messages[:]  # a list is faster to iterate than protobuf's container
+        if (kind := message.WhichOneof("kind"))
+    ]
+    return messages, batch.sent_at_ns
 
 
+def _plain_reader(kind: str) -> Reader:
+    create, names = _CLASSES[kind], _field_names(kind).values()
+    values_of: Callable[[Any], Any] = attrgetter(*names)
+    if len(names) == 1:  # `attrgetter` then returns no tuple
+        return lambda sender, receiver, body: create(sender, receiver, values_of(body))
+    return lambda sender, receiver, body: create(sender, receiver, *values_of(body))
+
+
+def _read_vote_reply(sender: int, receiver: int, body: raft_pb2.RequestVoteReply) -> Message:
+    if body.vote_granted:
+        result = VoteResult.GRANTED_WHILE_RECOVERING if body.is_recovering else VoteResult.GRANTED
+    else:
+        result = VoteResult(body.refusal) if body.refusal in _REFUSALS else VoteResult.REFUSED
+    return rpc.RequestVoteReply(
+        sender=sender,
+        receiver=receiver,
+        term=body.term,
+        campaign_term=body.campaign_term,
+        pre_vote=body.pre_vote,
+        result=result,
+        commit=body.commit_index,
+        commit_term=body.commit_term,
+        start_id=body.start_id,
+    )
+
+
+def _read_append(sender: int, receiver: int, body: raft_pb2.AppendEntries) -> Message:
+    term, previous_index, previous_term = body.term, body.prev_log_index, body.prev_log_term
+    entries: list[Entry] = []
+    term_before = previous_term
+    for run in body.entries[:]:
+        run_term = run.term
+        if not term_before <= run_term <= term:
+            raise ValueError(f"entries of term {run_term} cannot follow term {term_before} in term {term}")
+        entries += _read_run(run, run_term, count(previous_index + len(entries) + 1))
+        term_before = run_term
+    return rpc.AppendEntries(
+        sender, receiver, term, previous_index, previous_term, body.leader_commit, entries
+    )
+
+
+def _read_proposals(sender: int, receiver: int, body: raft_pb2.ForwardProposals) -> Message:
+    entries: list[Entry] = []
+    for run in body.entries[:]:
+        entries += _read_run(run, 0, repeat(0))
+    return rpc.ForwardProposals(
+        sender, receiver, body.term, body.previous, body.number, body.last_applied, entries, body.start_id
+    )
+
+
+def _read_run(run: raft_pb2.Entries, term: int, indexes: Iterator[int]) -> Iterator[Entry]:
+    kind = run.kind
+    if kind not in _ENTRY_KINDS:
+        raise ValueError(f"entries of the unknown kind {kind}")
+    return map(new_entry, repeat(Entry), zip(repeat(term), indexes, repeat(kind), run.data[:]))
+
+
+_READERS: dict[str, Reader] = {
+    **{kind: _plain_reader(kind) for kind in _CLASSES},
+    "request_vote_reply": _read_vote_reply,
+    "append_entries": _read_append,
+    "forward_proposals": _read_proposals,
+}
+
+
+# Snapshots -----------------------------------------------------------------------------------
 def snapshot_to_pb(snapshot: SnapshotMetadata) -> peer_pb2.SnapshotMetadata:
     """Converts the metadata of a snapshot to protobuf."""
     config = peer_pb2.ConfigState(voters=snapshot.config.voters, learners=snapshot.config.learners)

@@ -16,8 +16,8 @@ if TYPE_CHECKING:
 
 # The methods of the peer API: see proto/miniraft/pb/peer.proto, and `member/host.py` for further requests.
 SERVICE = "/miniraft.peer.Peer/"
-MESSAGES = "Messages"
-BULK = "BulkMessages"
+MESSAGES = "Raft"
+BULK = "RaftBulk"
 INSTALL_SNAPSHOT = "InstallSnapshot"
 DESCRIBE = "Describe"
 CONFIRM = "Confirm"

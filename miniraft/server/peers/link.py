@@ -24,6 +24,7 @@ import contextlib
 import math
 import random
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -37,23 +38,13 @@ from miniraft.raft.message import BULK_MESSAGES
 from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import Contact
-from miniraft.server.peers.codec import encode_echo_request
 from miniraft.server.peers.diagnosis import explain_failure
-from miniraft.server.peers.dialing import (
-    BULK,
-    CALL_KEY,
-    CONFIRM,
-    DESCRIBE,
-    MEMBER_MESSAGE_BYTES,
-    MESSAGES,
-    SERVICE,
-    dial,
-    prepare,
-)
+from miniraft.server.peers.dialing import CALL_KEY, CONFIRM, DESCRIBE, SERVICE, dial, prepare
 from miniraft.server.peers.finder import Finder
 from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
-from miniraft.server.peers.outbox import OpenStream, Outbox
-from miniraft.server.peers.questions import ask
+from miniraft.server.peers.outbox import Outbox
+from miniraft.server.peers.protocols import OpenStream, PeerProtocol, open_control_stream, open_stream
+from miniraft.server.peers.questions import QuestionChannel
 from miniraft.server.reporting import log
 from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
 from miniraft.server.tls.handshake import describe_tls_error
@@ -61,15 +52,12 @@ from miniraft.server.tls.handshake import describe_tls_error
 if TYPE_CHECKING:
     from collections.abc import Container
 
-    from miniraft.api.metrics.counters import PeerStatistics
     from miniraft.member.identity.introduction import Introduction, Verdict
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.raft.message import Message
     from miniraft.server.network.calls import ClientConnection
-    from miniraft.server.peers.codec import MessageEncoder
     from miniraft.server.peers.finder import Route
-    from miniraft.server.peers.handshake import LocalMember
-    from miniraft.server.peers.transport import PeerEvents
+    from miniraft.server.peers.transport import PeerTransport
     from miniraft.server.tls.context import TlsOptions
 
 # The timeout for TCP and TLS, and again for Hello, including the Confirm call that the peer makes meanwhile.
@@ -89,6 +77,7 @@ _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
 # each other's certificates by DNS would otherwise have to call at the same instant.
 _REFUSED_SECONDS = 10.0
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
+_BULK_ECHO_SECONDS = 20.0  # proxies end a silent stream, nginx after 60 s
 _DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
 _LOG_AGAIN_SECONDS = 600.0  # the same failure
 _UNCONFIRMED_WARNING_SECONDS = 5.0  # a shorter failure to call back is normal while members start
@@ -103,32 +92,27 @@ def _is_unconfirmed(failure: Exception) -> bool:
 class PeerLink:
     """Sends messages to one peer. Invariant: each at most once, and in order within a connection."""
 
-    def __init__(
-        self,
-        peer: MemberInfo,
-        local: LocalMember,
-        events: PeerEvents,
-        tls: TlsOptions,
-        statistics: PeerStatistics,
-    ) -> None:
+    def __init__(self, peer: MemberInfo, transport: PeerTransport, tls: TlsOptions) -> None:
         self.peer = peer
         self.claimed_urls: tuple[str, ...] = ()  # from the peer's own Hello
-        self.statistics = statistics
+        self.statistics = transport.statistics_of(peer.id)
         self.connected_at = 0.0  # monotonic time; 0: not connected
         self.refusal: RefusalKind | None = None  # that ended the last attempt
-        self._local = local
-        self._events = events
+        self.is_closed_by_peer = False  # that ended the last stream; until the transport has reported it
+        self._transport = transport
+        self._local = transport.local
+        self._events = transport.events
         self._tls = tls
-        self._finder = Finder(peer.id, local, tls, self.retry_now)
+        self._finder = Finder(peer.id, self._local, tls, self.retry_now)
         self._route: Route | None = None
-        self._connection: ClientConnection | None = None  # of the route
+        self._questions: QuestionChannel | None = None  # of the route
         self._refused_route: Route | None = None
         self._refused_until = 0.0
         self._stream: Call | None = None  # set while messages can be sent
         self._call_key = b""  # of that stream
         self._is_connecting = True
-        self._control = Outbox()
-        self._bulk = Outbox()
+        self._control = Outbox(transport.encoder)
+        self._bulk = Outbox(transport.encoder)
         self._unconfirmed_since = math.inf  # since when the peer answers, but does not accept the call
         self._is_loss_reported = False
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
@@ -210,14 +194,14 @@ class PeerLink:
         return contact if contact is not None and contact.url in self._listed_urls else None
 
     # Messages -------------------------------------------------------------------------------
-    def add(self, message: Message, encoder: MessageEncoder) -> None:
+    def add(self, message: Message) -> None:
         """Buffers a message for the next `flush`; drops it if the buffer is full or the link is waiting."""
         if self._stream is not None:
             limit_bytes = _MAX_BUFFERED_BYTES
         else:
             limit_bytes = _MAX_EARLY_BYTES if self._is_connecting else 0
         outbox = self._bulk if type(message) in BULK_MESSAGES else self._control
-        if not outbox.add(message, encoder, limit_bytes):
+        if not outbox.add(message, limit_bytes):
             self._report_lost_messages()
             if self._stream is not None:
                 self._warn("peer-send-buffer-full", "dropped messages to peer, which reads them too slowly")
@@ -241,21 +225,20 @@ class PeerLink:
     # Questions ------------------------------------------------------------------------------
     async def ask(self, method: str, question: bytes, timeout_ms: int) -> bytes:
         """Sends a unary request and returns the peer's answer. Raises PeerUnreachableError."""
-        if self._connection is None or self._stream is None:
+        if self._questions is None or self._stream is None:
             urls = ", ".join(self.urls)
             raise PeerUnreachableError(f"{self.name} at {urls} is not connected: {self._reason}")
-        return await ask(
-            self._connection, method, question, timeout_ms, ((CALL_KEY, self._call_key.hex().encode()),)
-        )
+        metadata = ((CALL_KEY, self._call_key.hex().encode()),)
+        return await self._questions.ask(method, question, timeout_ms, metadata)
 
     async def confirm(self, call_key: bytes) -> bool:
         """Asks the peer whether it made the call identified by `call_key`. Raises PeerUnreachableError."""
         try:
             async with asyncio.timeout(self._connect_timeout_seconds):
-                while (connection := self._connection) is None:
+                while (questions := self._questions) is None:
                     await self._dialled.wait()
             question = peer_pb2.ConfirmRequest(call_key=call_key).SerializeToString()
-            answer = await ask(connection, CONFIRM, question, int(self._connect_timeout_seconds * 1000))
+            answer = await questions.ask(CONFIRM, question, int(self._connect_timeout_seconds * 1000))
         except TimeoutError:
             self._extend_connect_timeout()
             raise PeerUnreachableError(self._reason) from None
@@ -281,12 +264,13 @@ class PeerLink:
                 failure = await self._attempt(url)
             finally:
                 url = url if self._route is None else self._route.url
-                connection, self._connection, self._route = self._connection, None, None
+                connection = None if self._route is None else self._route.connection
+                questions, self._questions, self._route = self._questions, None, None
                 was_connected, self._stream = self._stream is not None, None
                 self._control.stream = self._bulk.stream = None
                 self._dialled.clear()
-                if connection is not None:
-                    connection.close()
+                if questions is not None:
+                    questions.close()
             self._is_connecting = False
             # A peer confirms a call by calling back. If both went through their URLs in turn, and the wrong
             # ones were slow to fail, they might never be at the right ones together.
@@ -313,26 +297,21 @@ class PeerLink:
         try:
             self._route = route = await self._finder.connect(url, self._connect_timeout_seconds)
             url, connection = route.url, route.connection
-            self._connection = connection
+            self._questions = questions = QuestionChannel(connection, partial(self._dial_again, route))
             self._dialled.set()
             with self._local.calling(self.peer.id) as hello:
                 async with asyncio.timeout(self._connect_timeout_seconds):
-                    stream = Call(connection.http, SERVICE + MESSAGES)
-                    stream.send_message(hello.SerializeToString())
-                    reply = await stream.read()
-                if reply is None:
-                    return ConnectionResetError("the peer ended the stream instead of answering Hello")
-                answer = peer_pb2.MessageStreamReply.FromString(reply)
-                await self._recognise(answer.hello, connection, url)
-                self.statistics.server_version = answer.hello.server_version
-                self.statistics.reads_packed_values = answer.hello.reads_packed_values
+                    stream, answer = await open_control_stream(connection, hello)
+                await self._recognise(answer, connection, url)
+                self.statistics.server_version = answer.server_version
+                self.statistics.reads_packed_values = answer.reads_packed_values
                 if url in self._listed_urls:
-                    contact = Contact(url, connection.remote.host, answer.hello.public_key)
+                    contact = Contact(url, connection.remote.host, answer.public_key)
                     self._local.address_book.note(self.peer.id, contact, self._local.peers)
                 self._call_key = hello.call_key
-                bulk_key = hello.call_key if answer.hello.accepts_bulk_messages else None
-                await self._run_stream(stream, route, bulk_key)
-                stream.check()
+                questions.allow_large_answers()
+                await self._run_stream(stream, route, has_bulk_stream=answer.accepts_bulk_messages)
+                stream.call.check()
         except TimeoutError as error:
             failure = TimeoutError(str(error) or f"no answer within {self._connect_timeout_seconds:g} s")
             self._extend_connect_timeout()
@@ -344,6 +323,10 @@ class PeerLink:
         except (OSError, ValueError, DecodeError) as error:
             return error
         return ConnectionResetError("the peer ended the stream")
+
+    async def _dial_again(self, route: Route) -> ClientConnection:
+        """Opens another connection to the address at which the control connection has reached the peer."""
+        return await dial(route.url, self._tls, route.connection.remote.host)
 
     async def _recognise(self, hello: peer_pb2.Hello, connection: ClientConnection, url: str) -> None:
         """Checks the introduction in the peer's Hello. Raises Refused if the two members must not talk."""
@@ -360,17 +343,14 @@ class PeerLink:
     def _meet(self, peer: Introduction, url: str) -> Verdict | None:
         return self._local.meet(peer, is_listed=url in self._listed_urls, listed_id=self.peer.id)
 
-    async def _run_stream(self, stream: Call, route: Route, bulk_key: bytes | None) -> None:
-        """Sends messages on the control stream until it ends.
-
-        `bulk_key` is the secret with which to open a bulk stream too; None: the peer accepts none.
-        """
+    async def _run_stream(self, stream: OpenStream, route: Route, *, has_bulk_stream: bool) -> None:
+        """Sends messages on the control stream until it ends."""
         self._finder.stop()
-        stream.connection.allow_messages(MEMBER_MESSAGE_BYTES)
-        self._stream, self.refusal = stream, None
-        self._control.stream = OpenStream(stream, route.connection)
-        if bulk_key is None:
-            self._bulk.stream = self._control.stream
+        self._stream, self.refusal = stream.call, None
+        self._control.attach(stream)
+        if not has_bulk_stream:
+            self._bulk.attach(stream)
+        self.is_closed_by_peer = False
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
@@ -380,22 +360,25 @@ class PeerLink:
         self._log("info", "connected to peer", route.url, **found)
         self.flush()
         self._events.on_connected(self.peer.id)
-        tasks = [asyncio.create_task(self._measure(stream))]
-        if bulk_key is not None:
-            tasks.append(asyncio.create_task(self._keep_bulk_stream(route, bulk_key)))
+        self._request_echo(stream)
+        tasks = [asyncio.create_task(self._request_echoes(stream, _ECHO_SECONDS))]
+        if has_bulk_stream:
+            tasks.append(asyncio.create_task(self._keep_bulk_stream(route, stream)))
         try:
-            await stream.read_into(self._on_reply)
+            await stream.call.read_into(self._on_reply)
         finally:
             for task in tasks:
                 task.cancel()
 
-    async def _measure(self, stream: Call) -> None:
-        """Periodically requests an echo, to measure the round trip and to check that the peer is alive."""
+    async def _request_echoes(self, stream: OpenStream, interval_seconds: float) -> None:
         while True:
-            request = encode_echo_request(time.monotonic_ns())
-            stream.send_message(request)
-            self.statistics.sent_bytes += len(request)
-            await asyncio.sleep(_ECHO_SECONDS)
+            await asyncio.sleep(interval_seconds)
+            self._request_echo(stream)
+
+    def _request_echo(self, stream: OpenStream) -> None:
+        request = stream.protocol.encode_echo_request(time.monotonic_ns())
+        stream.call.send_message(request)
+        self.statistics.sent_bytes += len(request)
 
     def _on_reply(self, reply: bytes) -> None:
         with contextlib.suppress(DecodeError):
@@ -414,15 +397,15 @@ class PeerLink:
         self._wake.clear()
 
     # The bulk connection --------------------------------------------------------------------
-    async def _keep_bulk_stream(self, route: Route, call_key: bytes) -> None:
+    async def _keep_bulk_stream(self, route: Route, control: OpenStream) -> None:
         """Opens the bulk stream again whenever it breaks. Heartbeats go on meanwhile."""
         is_reopened = False
         while True:
             try:
-                await self._run_bulk_stream(route, call_key, is_reopened=is_reopened)
-            except (CallError, OSError, ValueError) as error:
+                await self._run_bulk_stream(route, control.protocol, is_reopened=is_reopened)
+            except (CallError, OSError, ValueError, DecodeError) as error:
                 self._extend_connect_timeout()
-                self._bulk.stream = self._control.stream
+                self._bulk.attach(control)
                 self.flush()
                 await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
                 cause = describe_tls_error(error) if str(error) else "timed out"
@@ -439,26 +422,27 @@ class PeerLink:
                 self._report_unreachable()
                 await asyncio.sleep(_MIN_PAUSE_SECONDS)
 
-    async def _run_bulk_stream(self, route: Route, call_key: bytes, *, is_reopened: bool) -> None:
+    async def _run_bulk_stream(self, route: Route, protocol: PeerProtocol, *, is_reopened: bool) -> None:
         """Opens the bulk stream, and returns when it has ended.
 
-        `call_key` is the control stream's secret. `is_reopened`: an earlier one broke, which is logged.
-        Raises CallError, OSError or ValueError if it does not open.
+        `is_reopened`: an earlier one broke, which is logged. Raises the errors of `dial` and `open_stream`.
         """
         async with asyncio.timeout(self._connect_timeout_seconds):
-            connection = await dial(route.url, self._tls, route.connection.remote.host)
+            connection = await self._dial_again(route)
         with contextlib.closing(connection):
-            call = Call(connection.http, SERVICE + BULK)
-            hello = peer_pb2.Hello(member_id=self._local.member_id, call_key=call_key)
-            call.send_message(hello.SerializeToString())
+            hello = peer_pb2.Hello(member_id=self._local.member_id, call_key=self._call_key)
             async with asyncio.timeout(self._connect_timeout_seconds):
-                await call.read()
+                stream, _ = await open_stream(connection, protocol, protocol.bulk_method, hello)
             if is_reopened:  # only now is it clear that the peer has not simply stopped
                 message = "the connection for entries to peer broke, while that for heartbeats worked"
                 self._warn("peer-bulk-connection-broke", message)
-            self._bulk.stream = OpenStream(call, connection)
+            self._bulk.attach(stream)
             self.flush()
-            await call.read_into(lambda _reply: None)
+            echoes = asyncio.create_task(self._request_echoes(stream, _BULK_ECHO_SECONDS))
+            try:
+                await stream.call.read_into(lambda _reply: None)
+            finally:
+                echoes.cancel()
 
     # Failures -------------------------------------------------------------------------------
     def _handle_disconnect(self, connection: ClientConnection | None, failure: Exception) -> None:
@@ -467,8 +451,8 @@ class PeerLink:
         self.statistics.disconnections += 1
         self._connect_timeout_seconds = CONNECT_TIMEOUT_SECONDS
         is_shutting_down = isinstance(failure, CallError) and failure.code is Code.UNAVAILABLE
-        if is_shutting_down or (connection is not None and connection.is_closed_by_peer):
-            self._events.on_disconnected(self.peer.id)
+        self.is_closed_by_peer = is_shutting_down or (connection is not None and connection.is_closed_by_peer)
+        self._transport.stream_ended(self.peer.id)
         self._report_unreachable()
 
     def _is_one_way(self, connection: ClientConnection | None, failure: Exception) -> bool:

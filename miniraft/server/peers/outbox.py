@@ -1,50 +1,62 @@
-"""The encoded messages that wait for one stream to a peer."""
+"""The messages that wait for one stream to a peer."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from miniraft.raft.message import Message
-    from miniraft.server.network.calls import Call, ClientConnection
     from miniraft.server.peers.codec import MessageEncoder
+    from miniraft.server.peers.protocols import OpenStream
 
 # A batch is delivered only when all of it has arrived, so a large message ends its batch.
 _FULL_BATCH_BYTES = 64 * 1024
 
 
-class OpenStream(NamedTuple):
-    """A stream that the peer has accepted."""
-
-    call: Call
-    connection: ClientConnection
-
-
 class Outbox:
     """Collects messages into batches. Without a stream, it keeps them until there is one."""
 
-    def __init__(self) -> None:
+    def __init__(self, encoder: MessageEncoder) -> None:
         self.stream: OpenStream | None = None
         self.size_bytes = 0
+        self._encoder = encoder
+        self._early: list[Message] = []  # not encoded, because only the stream tells the protocol
         self._batches: list[list[bytes]] = []  # the pieces of each
         self._last_batch_end = 0  # the value of `size_bytes` at which the last batch is full
 
-    def add(self, message: Message, encoder: MessageEncoder, limit_bytes: int) -> bool:
+    def add(self, message: Message, limit_bytes: int) -> bool:
         """Adds a message, unless `limit_bytes` are unsent already; returns whether it did."""
-        queued_bytes = 0 if self.stream is None else self.stream.call.waiting_bytes
+        stream = self.stream
+        queued_bytes = 0 if stream is None else stream.call.waiting_bytes
         if queued_bytes + self.size_bytes >= limit_bytes:
             return False
+        if stream is None:
+            self._early.append(message)
+            self.size_bytes += len(self._encoder.encode(message))
+        elif encoded := stream.protocol.encode(self._encoder, message):
+            self._add_encoded(encoded)
+        return True
+
+    def _add_encoded(self, encoded: bytes) -> None:
         if self.size_bytes >= self._last_batch_end:
             self._batches.append([])
             self._last_batch_end = self.size_bytes + _FULL_BATCH_BYTES
-        self.size_bytes += encoder.append(self._batches[-1], message)
-        return True
+        self._batches[-1].append(encoded)
+        self.size_bytes += len(encoded)
+
+    def attach(self, stream: OpenStream) -> None:
+        """Sets the stream, and encodes for it the messages that have waited."""
+        self.stream = stream
+        if early := self._early:
+            self.clear()
+            for message in early:
+                self._add_encoded(stream.protocol.encode(self._encoder, message))
 
     def flush(self) -> int:
         """Sends the batches immediately, in one write, if there is a stream. Returns the bytes sent."""
         if self.stream is None:
             return 0
-        call, connection = self.stream
+        call, connection, _ = self.stream
         connection.http.is_flush_scheduled = True  # written below, not in the loop's next flush
         for pieces in self._batches:
             call.send_message(*pieces)
@@ -52,8 +64,8 @@ class Outbox:
         return self.clear()
 
     def clear(self) -> int:
-        """Discards the batches; returns their size."""
+        """Discards the messages; returns their size."""
         size_bytes = self.size_bytes
-        self._batches = []
+        self._batches, self._early = [], []
         self.size_bytes = self._last_batch_end = 0
         return size_bytes

@@ -13,7 +13,8 @@ import asyncio
 import hmac
 import time
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, TypeVar, cast
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
@@ -26,7 +27,7 @@ from miniraft.raft.message import InstallSnapshot
 from miniraft.server.network.calls import CallError, ServedCall
 from miniraft.server.network.listener import Application
 from miniraft.server.peers.address_book import Claim
-from miniraft.server.peers.codec import decode_batch, snapshot_from_pb
+from miniraft.server.peers.codec import snapshot_from_pb
 from miniraft.server.peers.dialing import (
     BULK,
     CALL_KEY,
@@ -50,11 +51,12 @@ from miniraft.server.peers.handshake import (
     describe_member,
 )
 from miniraft.server.peers.pages import open_page
+from miniraft.server.peers.protocols import PROTOCOLS, PeerProtocol
 from miniraft.server.peers.snapshots import receive_snapshot_file
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterator, Sequence
+    from collections.abc import Callable, Container, Coroutine, Iterator, Sequence
 
     from miniraft.http.exchange import Exchange, RequestHead
     from miniraft.http.http2 import Http2Connection, Http2Stream
@@ -104,15 +106,17 @@ class PeerServer(Application):
         self._hellos: dict[ServedCall, peer_pb2.Hello] = {}  # of the open control streams
         self._incomplete_bytes: dict[tuple[str, int], int] = {}  # of those calls, at the last tick
         self._logged_at = 0.0
-        self._methods = {
-            SERVICE + MESSAGES: self._receive_messages,
-            SERVICE + BULK: self._receive_bulk_messages,
+        self._methods: dict[str, Callable[[ServedCall], Coroutine[Any, Any, None]]] = {
             SERVICE + INSTALL_SNAPSHOT: self._receive_snapshot,
             SERVICE + DESCRIBE: self._answer_describe,
             SERVICE + CONFIRM: self._answer_confirm,
             SERVICE + PROVE: self._answer_prove,
             SERVICE + CUT: self._answer_cut,
-        } | {SERVICE + question: self._answer_question for question in _QUESTIONS}
+            **{SERVICE + question: self._answer_question for question in _QUESTIONS},
+        }
+        for protocol in PROTOCOLS:
+            self._methods[SERVICE + protocol.control_method] = partial(self._receive_messages, protocol)
+            self._methods[SERVICE + protocol.bulk_method] = partial(self._receive_bulk_messages, protocol)
 
     # For the listener -----------------------------------------------------------------------
     def open_stream(self, connection: Http2Connection, stream_id: int, head: RequestHead) -> Http2Stream:
@@ -148,6 +152,10 @@ class PeerServer(Application):
                 call.connection.session = None
                 call.end(error.code, error.message, error.metadata)
 
+    def has_stream_from(self, member_id: int) -> bool:
+        """Returns whether a member has a control or bulk stream to this one."""
+        return (MESSAGES, member_id) in self._calls or (BULK, member_id) in self._calls
+
     def receiving_from(self) -> set[int]:
         """Returns the members from which more of an incomplete batch has arrived since the last call."""
         before = self._incomplete_bytes
@@ -158,13 +166,8 @@ class PeerServer(Application):
         return {key[1] for key, size_bytes in sizes.items() if size_bytes not in (0, before.get(key))}
 
     # Identification -------------------------------------------------------------------------
-    async def _admit(self, call: ServedCall, kind: type[_Opening]) -> tuple[PeerTransport, _Opening]:
-        """Checks the caller by a call's first message; returns the transport and that message.
-
-        Raises Refused, and EtcdError.
-        """
-        opening = await _read_opening(call, kind)
-        hello = cast("peer_pb2.Hello", getattr(opening, "hello", opening))
+    async def _admit(self, call: ServedCall, hello: peer_pb2.Hello) -> PeerTransport:
+        """Checks the caller by its Hello; returns the transport. Raises Refused."""
         if self.transport is None and self._on_early_call is not None:
             with suppress(Refused):  # it is refused below, as not ready
                 await self._check_certificate(call)
@@ -181,7 +184,7 @@ class PeerServer(Application):
             self._log_refusal(refusal, hello, call.connection.caller.host)
             raise
         call.connection.session = member_id
-        return transport, opening
+        return transport
 
     def _stream_with_key(self, call_key: bytes) -> peer_pb2.Hello | None:
         """Returns the Hello of the open control stream whose secret is `call_key`, or None."""
@@ -242,11 +245,14 @@ class PeerServer(Application):
         finally:
             if self._calls.get(key) is call:
                 del self._calls[key]
+                if self.transport is not None:
+                    self.transport.stream_ended(member_id)
 
     # Calls for members only -----------------------------------------------------------------
-    async def _receive_messages(self, call: ServedCall) -> None:
+    async def _receive_messages(self, protocol: PeerProtocol, call: ServedCall) -> None:
         """Receives the messages of one member until its stream ends."""
-        transport, hello = await self._admit(call, peer_pb2.Hello)
+        hello = await _read_opening(call, protocol.decode_hello)
+        transport = await self._admit(call, hello)
         sender = hello.member_id
         # Entries of an earlier process must not arrive after this one's introduction.
         if earlier := self._calls.get((BULK, sender)):
@@ -260,24 +266,25 @@ class PeerServer(Application):
         self._hellos[call] = hello
         try:
             with self._replacing_earlier(MESSAGES, sender, call):
-                await _receive_batches(call, transport, hello, reply)
+                await _receive_batches(call, protocol, transport, hello, reply)
         finally:
             del self._hellos[call]
 
-    async def _receive_bulk_messages(self, call: ServedCall) -> None:
+    async def _receive_bulk_messages(self, protocol: PeerProtocol, call: ServedCall) -> None:
         """Receives the entries of a member, which identifies itself by the secret of its control stream."""
-        claim = await _read_opening(call, peer_pb2.Hello)
+        claim = await _read_opening(call, protocol.decode_hello)
         transport = self._ready()
         hello = self._stream_with_key(claim.call_key)
         if hello is None or hello.member_id != claim.member_id:
             raise Refused(RefusalKind.UNCONFIRMED, "the call key is not that of an open stream of messages")
         call.connection.session = hello.member_id
         with self._replacing_earlier(BULK, hello.member_id, call):
-            await _receive_batches(call, transport, hello, peer_pb2.MessageStreamReply())
+            await _receive_batches(call, protocol, transport, hello, peer_pb2.MessageStreamReply())
 
     async def _receive_snapshot(self, call: ServedCall) -> None:
         """Receives a snapshot into a file, and reports the file with `on_snapshot_received`."""
-        transport, opening = await self._admit(call, peer_pb2.SnapshotChunk)
+        opening = await _read_opening(call, peer_pb2.SnapshotChunk.FromString)
+        transport = await self._admit(call, opening.hello)
         sender = opening.hello.member_id
         if not opening.HasField("snapshot"):
             raise EtcdError(Code.INVALID_ARGUMENT, "the first message of a snapshot must have its metadata")
@@ -379,11 +386,11 @@ class PeerServer(Application):
         call.send_message(b"")
 
 
-async def _read_opening(call: ServedCall, kind: type[_Opening]) -> _Opening:
+async def _read_opening(call: ServedCall, decode: Callable[[bytes], _Opening]) -> _Opening:
     """Returns the first message of a call. Raises EtcdError."""
     try:
         async with asyncio.timeout(_HELLO_SECONDS):
-            return kind.FromString(await call.read() or b"")
+            return decode(await call.read() or b"")
     except TimeoutError:
         raise EtcdError(Code.DEADLINE_EXCEEDED, "the call did not open with a Hello") from None
     except DecodeError as error:
@@ -391,7 +398,11 @@ async def _read_opening(call: ServedCall, kind: type[_Opening]) -> _Opening:
 
 
 async def _receive_batches(
-    call: ServedCall, transport: PeerTransport, hello: peer_pb2.Hello, reply: peer_pb2.MessageStreamReply
+    call: ServedCall,
+    protocol: PeerProtocol,
+    transport: PeerTransport,
+    hello: peer_pb2.Hello,
+    reply: peer_pb2.MessageStreamReply,
 ) -> None:
     """Accepts a member's stream with `reply`, and passes its messages on until it ends."""
     sender = hello.member_id
@@ -401,7 +412,7 @@ async def _receive_batches(
     def on_batch(batch: bytes) -> None:
         statistics.received_bytes += len(batch)
         try:
-            messages, sent_at_ns = decode_batch(batch, sender, receiver)
+            messages, sent_at_ns = protocol.decode_batch(batch, sender, receiver)
         except ValueError as error:
             statistics.received_failures += 1
             name = describe_member(sender, hello.member_name)

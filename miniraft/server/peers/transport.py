@@ -57,9 +57,9 @@ class PeerEvents:
         """Called when messages to a peer were lost: their buffer is full, or the stream broke."""
 
     def on_disconnected(self, member_id: int) -> None:
-        """Called when the peer closed the connection, most likely because its process has ended.
+        """Called when the peer has closed its connections, most likely because its process has ended.
 
-        A peer that is paused or cut off does not close it; only timeouts detect that.
+        A peer that is paused or cut off does not close them; only timeouts detect that.
         """
 
     def on_removed(self, member_id: int, text: str) -> None:
@@ -107,11 +107,11 @@ class PeerTransport:
         self.snapshot_directory = snapshot_directory
         self.statistics: dict[int, PeerStatistics] = {}  # of every peer seen so far
         self.missed_snapshot_bytes = 0  # the size of the last snapshot, if it could not be received
+        self.encoder = MessageEncoder()
         self._tls = tls
         self._server = server
         self._links: dict[int, PeerLink] = {}  # also to peers not in the member list: see `_use_claims`
         self._cut_off: frozenset[int] = frozenset()  # these have no link
-        self._encoder = MessageEncoder()
         self._notices = CommitNotices(asyncio.get_running_loop(), self._send)
         self._snapshots: dict[int, asyncio.Task[bool]] = {}
         local.on_turned_away = self._on_turned_away
@@ -189,8 +189,7 @@ class PeerTransport:
         return self.statistics.setdefault(member_id, PeerStatistics())
 
     def _open(self, peer: MemberInfo) -> PeerLink:
-        statistics = self.statistics_of(peer.id)
-        link = self._links[peer.id] = PeerLink(peer, self.local, self.events, self._tls, statistics)
+        link = self._links[peer.id] = PeerLink(peer, self, self._tls)
         return link
 
     def _drop(self, member_id: int) -> None:
@@ -213,7 +212,7 @@ class PeerTransport:
         for message in messages:
             link = links.get(message.receiver)
             if link is not None:
-                link.add(message, self._encoder)
+                link.add(message)
         for link in links.values():
             link.flush()
 
@@ -222,6 +221,16 @@ class PeerTransport:
         if sender in self.local.peers or self.events.trusts(sender):
             self._notices.received(messages)
             self.events.on_messages(messages)
+
+    def stream_ended(self, member_id: int) -> None:
+        """Reports a peer as disconnected once it has closed the streams in both directions.
+
+        Until then its last messages may still arrive, and Raft would take them for a sign of life.
+        """
+        link = self._links.get(member_id)
+        if link is not None and link.is_closed_by_peer and not self._server.has_stream_from(member_id):
+            link.is_closed_by_peer = False
+            self.events.on_disconnected(member_id)
 
     def receiving_from(self) -> set[int]:
         """Returns the peers from which more of an incomplete batch has arrived since the last call."""

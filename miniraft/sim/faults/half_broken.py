@@ -110,11 +110,7 @@ class HalfBroken:
                 self._world.network.break_connection(Direction(victim.member_id, other, is_bulk), fault)
             if "to" in way:
                 self._world.network.break_connection(Direction(other, victim.member_id, is_bulk), fault)
-        text = f"each {part} connection {way} {victim.name} {fault}"
-        if is_bulk and way == "to" and fault.max_bytes < 0:
-            # It can lead, but no write is forwarded to it. The real transport would use the other connection.
-            return text, [victim] if victim.leads else []
-        return text, healthy
+        return f"each {part} connection {way} {victim.name} {fault}", healthy
 
     def _transfer(self, leader: SimServer, victim: SimServer) -> None:
         if self._unserved:

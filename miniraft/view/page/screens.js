@@ -80,7 +80,9 @@ const putWithOnly = (count) => (now, _before, copies) =>
  * @param {Cluster} cluster
  */
 const silencing = ({ can }) => (can.includes("pause") ? "pause" : "kill");
-const NO_TIMER = "It did not even wait for its timer: a killed process closes its connections, which it saw at once. ";
+const NO_TIMER =
+  "It did not even wait for its timer: a killed process closes its connections, which it saw at once. " +
+  "The followers then ask in turn, the lowest id first. ";
 
 /** @type {Screen[]} */
 export const SCREENS = [

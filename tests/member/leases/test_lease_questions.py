@@ -74,7 +74,7 @@ def test_flags_and_answers_are_forwarded():
     assert ask(service.lease_time_to_live(8)) is None
     assert ask(service.renew_leases([7, 8])) == [times, None]
     assert ask(service.renew_leases_at_once([7, 8])) == [AWAITS_ENTRY, None]
-    assert network.flags == [set(), set(), {"renew"}, {"renew", "at_once"}]
+    assert network.flags == [set(), set(), {"renew", "skip_expired"}, {"renew", "at_once"}]
 
 
 @pytest.mark.parametrize("fails", [False, True])
@@ -109,10 +109,28 @@ def test_the_leader_drafts_at_once_but_answers_only_when_it_is_confirmed():
     assert outcomes == [([LeaseTimes(30, 30)], None)]
 
 
+def test_renewals_of_expired_leases_do_not_delay_a_live_one():
+    cluster, network, outcomes = MemoryCluster(1), Network(), {}
+    leader = cluster.elect()
+    leader.answers.take = lambda replies: [reply.deliver() for reply in replies]
+    network.leader = Service(leader.member, network)
+    for lease_id in range(1, 41):
+        network.leader.grant_lease(lease_id, 60 if lease_id == 40 else 2)
+    cluster.pump()
+    cluster.tick(21)  # they have expired, and are revoked in the next pass
+    for lease_id in range(1, 41):
+        renewing = network.follower.renew_leases([lease_id])
+        Task(renewing, lambda result, _error, lease_id=lease_id: outcomes.update({lease_id: result}))
+        cluster.pump()
+    assert outcomes == {40: [LeaseTimes(60, 60)]}
+    cluster.tick(6)
+    assert [outcomes[lease_id] for lease_id in range(1, 40)] == [[None]] * 39
+
+
 def test_only_a_renewal_that_may_wait_is_retried():
     network = Network()
     ask, service = network.ask, network.follower
-    network.answers = {7: [LeaderReplaced(), LeaderReplaced(), AWAITS_ENTRY, TimedOut()]}
+    network.answers = {7: [LeaderReplaced(), LeaderReplaced(), AWAITS_ENTRY, None, TimedOut()]}
     assert ask(service.renew_leases_at_once([7])) == LeaderReplaced.message
-    assert ask(service.renew_leases([7])) == [AWAITS_ENTRY]
+    assert ask(service.renew_leases([7])) == [None]
     assert ask(service.renew_leases([7])) == TimedOut.message

@@ -8,7 +8,7 @@ import pytest
 
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
-from miniraft.server.peers.codec import MessageEncoder, decode_batch, encode_echo_request
+from miniraft.server.peers.codec import decode_batch
 from tests.support.peer_ends import CLUSTER_ID, End, connected, member
 from tests.support.waiting import eventually
 
@@ -41,7 +41,7 @@ class GrpcioMember(grpc.GenericRpcHandler):
     async def receive_messages(self, batches, call):
         async for batch in batches:
             if not self.batches:
-                assert peer_pb2.Hello.FromString(batch).receiver_id == 2
+                assert peer_pb2.Batch.FromString(batch).hello.receiver_id == 2
                 await call.write(peer_pb2.MessageStreamReply(hello=hello()))
             self.batches.append(batch)
 
@@ -69,15 +69,15 @@ def test_grpcio_as_a_member(tmp_path):
             )
 
             stream = channel.stream_stream(
-                f"{PEER}Messages",
+                f"{PEER}Raft",
                 None,
                 peer_pb2.MessageStreamReply.FromString,
             )()
-            await stream.write(hello().SerializeToString())
+            await stream.write(peer_pb2.Batch(hello=hello()).SerializeToString())
             assert (await stream.read()).hello.member_id == 1
-            answer, pieces = HeartbeatReply(2, 1, 3), []
-            MessageEncoder().append(pieces, answer)
-            await stream.write(b"".join(pieces) + encode_echo_request(77))
+            answer = HeartbeatReply(2, 1, 3)
+            batch = peer_pb2.Batch(messages=[{"heartbeat_reply": {"term": 3}}], sent_at_ns=77)
+            await stream.write(batch.SerializeToString())
             assert (await stream.read()).echo_sent_at_ns == 77
             assert one.messages == [answer]
 

@@ -19,7 +19,7 @@ from miniraft.raft.message import (
 from miniraft.server.peers import link
 from miniraft.server.peers.dialing import BULK, CALL_KEY
 from miniraft.server.peers.handshake import LocalMember
-from miniraft.server.peers.questions import ask
+from miniraft.server.peers.questions import QuestionChannel
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, bulk_stream, member, pair
@@ -145,19 +145,20 @@ def test_a_question_on_another_connection_needs_the_key_of_an_open_stream(tmp_pa
             await bulk_stream(one, two)
             peer = one.transport._links[2]
             other = await peer.dial_another(peer.urls[0])
-            own, peer._connection = peer._connection, other
+            channel = QuestionChannel(other, None)
+            own, peer._questions = peer._questions, channel
             other.http.allow_messages(200_000)
             timeout_ms, large = int(PATIENCE_SECONDS * 1000), bytes(100_000)
             for _ in range(30):  # more than a stranger may make in a second
                 assert await one.transport.ask(2, ASK_LEASES, large, timeout_ms) == large
-            peer._connection = own
+            peer._questions = own
             key = peer._call_key.hex().encode()
             for metadata in ((), ((CALL_KEY, b"00" * 16),), ((CALL_KEY, b"\xff"),)):
                 with pytest.raises(PeerUnreachableError, match="only members"):
-                    await ask(other, ASK_LEASES, b"ab", timeout_ms, metadata)
+                    await channel.ask(ASK_LEASES, b"ab", timeout_ms, metadata)
             two.server.end_calls_except(())
             with pytest.raises(PeerUnreachableError, match="only members"):
-                await ask(other, ASK_LEASES, b"ab", timeout_ms, ((CALL_KEY, key),))
+                await channel.ask(ASK_LEASES, b"ab", timeout_ms, ((CALL_KEY, key),))
             other.close()
 
     asyncio.run(scenario())

@@ -1,13 +1,17 @@
 """Messages survive the wire, and entries are encoded once for all followers."""
 
-import struct
+import re
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniraft.raft import message
-from miniraft.raft.entry import Entry, encode_entries
+from miniraft.pb import raft_pb2
+from miniraft.pb.peer_pb2 import Batch
+from miniraft.raft import message as rpc
+from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.message import (
     AppendEntries,
     AppendEntriesRejection,
@@ -30,7 +34,6 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.peers.codec import (
-    LAYOUTS,
     MessageEncoder,
     decode_batch,
     encode_echo_request,
@@ -40,6 +43,8 @@ from miniraft.server.peers.codec import (
 
 U64 = st.integers(0, 2**64 - 1)
 REASONS = st.sampled_from(RejectReason)
+RESULTS = st.sampled_from([result for result in VoteResult if result != VoteResult.NOT_A_VOTER])
+PROPOSALS = st.lists(st.builds(Entry, st.just(0), st.just(0), st.integers(0, 1), st.binary()), max_size=4)
 HEADER = (st.just(1), st.just(2), U64)  # sender, receiver and term
 
 
@@ -71,23 +76,30 @@ MESSAGES = st.one_of(
     st.builds(CommitNotice, *HEADER, U64, U64),
     st.builds(Heartbeat, *HEADER, U64, U64, U64, U64),
     st.builds(HeartbeatReply, *HEADER, U64),
-    st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans(), U64, U64, U64),
-    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), st.sampled_from(VoteResult), U64, U64, U64),
+    st.builds(RequestVote, *HEADER, U64, U64, st.booleans(), st.booleans(), U64, U64, U64, st.booleans()),
+    st.builds(RequestVoteReply, *HEADER, U64, st.booleans(), RESULTS, U64, U64, U64),
     st.builds(TimeoutNow, *HEADER),
-    st.builds(ForwardProposals, *HEADER, U64, U64, U64, st.just([]) | entries(), U64),
+    st.builds(ForwardProposals, *HEADER, U64, U64, U64, PROPOSALS, U64),
     st.builds(ReadIndex, *HEADER, U64),
     st.builds(ReadIndexReply, *HEADER, U64, st.integers(-1, 2**63 - 1)),
     st.builds(ForwardRefusal, *HEADER, U64, U64, U64),
     st.builds(TransferLeadership, *HEADER, U64),
+    st.builds(rpc.ProgressQuery, *HEADER, U64),
+    st.builds(rpc.ProgressReport, *HEADER, st.sampled_from(rpc.Reception)),
+    st.builds(rpc.ForwardQuery, *HEADER),
+    st.builds(rpc.ForwardsMissing, *HEADER),
+    st.builds(rpc.Handover, *HEADER, U64),
+    st.builds(rpc.RecoveryRequest, *HEADER, U64),
+    st.builds(rpc.RecoveryReply, *HEADER, U64, U64),
 )
 
 
 def encode(messages):
-    encoder, pieces = MessageEncoder(), []
-    size = sum(encoder.append(pieces, message) for message in messages)
-    encoded = b"".join(pieces)
-    assert len(encoded) == size
-    return encoded
+    return b"".join(map(MessageEncoder().encode, messages))
+
+
+def decode(**kind):
+    return decode_batch(Batch(messages=[kind]).SerializeToString(), 1, 2)[0]
 
 
 @given(st.lists(MESSAGES, max_size=4))
@@ -95,12 +107,65 @@ def test_messages_round_trip(messages):
     assert decode_batch(encode(messages), 1, 2) == (messages, 0)
 
 
-def test_every_message_except_install_snapshot_has_a_layout():
-    messages = {
-        value for value in vars(message).values() if isinstance(value, type) and issubclass(value, Message)
-    }
-    assert messages - {Message} == {*LAYOUTS, InstallSnapshot}
-    assert len({number for number, _ in LAYOUTS.values()}) == len(LAYOUTS)
+def test_every_message_is_in_the_proto_file_with_a_comment_for_each_field():
+    declared = {field.message_type.name for field in raft_pb2.Message.DESCRIPTOR.fields}
+    assert {kind.__name__ for kind in Message.__subclasses__()} == {*declared, InstallSnapshot.__name__}
+    source = (Path(__file__).parents[3] / "proto/miniraft/pb/raft.proto").read_text()
+    assert re.findall(r"^  \w+ [\w ]+ = \d+;$", source, re.MULTILINE) == []
+
+
+@pytest.mark.parametrize(
+    ("declared", "own"),
+    [
+        (raft_pb2.RequestVoteReply.Refusal, VoteResult),
+        (raft_pb2.AppendEntriesRejection.Reason, RejectReason),
+        (raft_pb2.ProgressReport.Reception, rpc.Reception),
+        (raft_pb2.EntryKind, EntryKind),
+    ],
+)
+def test_enums_have_the_declared_numbers(declared, own):
+    assert all(own[name] == number for name, number in declared.items() if name != "UNSPECIFIED")
+
+
+@pytest.mark.parametrize(
+    ("declared", "message"),
+    [
+        (
+            {"request_vote": {"term": 9, "last_log_index": 8, "last_log_term": 7, "commit_index": 6}},
+            RequestVote(1, 2, term=9, last_index=8, last_term=7, commit=6),
+        ),
+        (
+            {
+                "request_vote_reply": {
+                    "term": 9,
+                    "campaign_term": 8,
+                    "commit_index": 7,
+                    "refusal": "LOG_BEHIND",
+                }
+            },
+            RequestVoteReply(
+                1, 2, term=9, campaign_term=8, pre_vote=False, result=VoteResult.LOG_BEHIND, commit=7
+            ),
+        ),
+        (
+            {"append_entries": {"term": 9, "prev_log_index": 8, "prev_log_term": 7, "leader_commit": 6}},
+            AppendEntries(1, 2, term=9, previous_index=8, previous_term=7, commit=6, entries=[]),
+        ),
+        (
+            {"forward_proposals": {"term": 9, "previous": 8, "number": 7, "last_applied": 6, "start_id": 5}},
+            ForwardProposals(1, 2, term=9, previous=8, number=7, applied=6, entries=[], start_id=5),
+        ),
+    ],
+)
+def test_fields_mean_what_their_names_say(declared, message):
+    assert decode(**declared) == [message]
+    assert Batch.FromString(encode([message])) == Batch(messages=[declared])
+
+
+@pytest.mark.parametrize("refusal", [0, 7, 99, -1])
+def test_a_refusal_without_a_known_reason_is_no_vote(refusal):
+    (reply,) = decode(request_vote_reply={"refusal": refusal, "is_recovering": True})
+    assert reply.result == VoteResult.REFUSED
 
 
 @given(st.builds(SnapshotMetadata, U64, U64, st.builds(ConfigState, st.tuples(U64, U64), st.tuples(U64))))
@@ -113,10 +178,11 @@ def test_large_entries_keep_their_length():
     assert decode_batch(encode([message]), 1, 2)[0] == [message]
 
 
-def test_entries_with_a_gap_are_refused():
-    message = AppendEntries(1, 2, 1, 5, 1, 0, [Entry(1, 7, 0, b"")])
-    with pytest.raises(ValueError, match="entry 7 of term 1 cannot follow entry 5 of term 1"):
-        decode_batch(encode([message]), 1, 2)
+@pytest.mark.parametrize("runs", [[(1, 0)], [(4, 0)], [(3, 0), (2, 0)], [(2, 2)], [(2, -1)]])
+def test_entries_of_an_impossible_term_or_kind_are_refused(runs):
+    entries = [{"term": term, "kind": kind, "data": [b""]} for term, kind in runs]
+    with pytest.raises(ValueError, match="entries of"):
+        decode(append_entries={"term": 3, "prev_log_term": 2, "entries": entries})
 
 
 def test_a_batch_may_include_an_echo_request():
@@ -125,15 +191,9 @@ def test_a_batch_may_include_an_echo_request():
     assert decode_batch(batch, 1, 2) == ([heartbeat], 123)
 
 
-def test_added_fields_come_before_the_layout_that_earlier_releases_know():
-    as_before = struct.pack("<BIQQQ", 5, 24, 3, 4, 0)
-    assert encode([Heartbeat(1, 2, 3, 4, 0, 7, 3)]) == struct.pack("<BIQQ", 19, 16, 7, 3) + as_before
-    assert decode_batch(as_before, 1, 2) == ([Heartbeat(1, 2, 3, 4)], 0)
-
-
 def test_an_unknown_message_kind_is_skipped():
     heartbeat = Heartbeat(1, 2, 3, 4)
-    newer = struct.pack("<BI", 99, 3) + b"new"
+    newer = bytes.fromhex("1203 9a0600")  # a message with the field 99
     assert decode_batch(newer + encode([heartbeat]), 1, 2) == ([heartbeat], 0)
 
 
@@ -142,31 +202,14 @@ def test_a_truncated_batch_is_an_error(messages, data):
     encoded = encode(messages)
     boundaries = {len(encode(messages[:count])) for count in range(len(messages))}
     end = data.draw(st.integers(1, len(encoded) - 1).filter(lambda end: end not in boundaries))
-    with pytest.raises(ValueError, match="cut off"):
+    with pytest.raises(ValueError, match=r"Error parsing|Truncated"):
         decode_batch(encoded[:end], 1, 2)
 
 
-@pytest.mark.parametrize("count", [0, 2, 1000, 2**32 - 1])
-def test_a_wrong_entry_count_is_an_error(count):
-    """The decoder must not allocate memory for the claimed count."""
-    run = struct.pack("<QQBII", 1, 1, 0, count, 3) + b"abc"
-    batch = struct.pack("<BIQQQQ", 1, 32 + len(run), 1, 0, 0, 0) + run
-    with pytest.raises(ValueError, match="cut off"):
-        decode_batch(batch, 1, 2)
-
-
-def test_the_same_entries_are_encoded_once():
+def test_an_append_is_encoded_once_for_all_followers_and_again_if_it_differs():
     log = [Entry(1, index, 0, b"data") for index in range(1, 6)]
-    encoder = MessageEncoder()
-    first = encoder.encode_entries(log[1:4])
-    assert encoder.encode_entries(log[1:4]) is first
-    assert first == encode_entries(log[1:4])
-
-
-def test_different_entries_are_not_served_from_the_cache():
-    log = [Entry(1, index, 0, b"data") for index in range(1, 6)]
-    encoder = MessageEncoder()
-    encoder.encode_entries(log[1:4])
-    assert encoder.encode_entries(log[1:5]) == encode_entries(log[1:5])
-    replaced = [*log[1:3], Entry(2, 4, 0, b"other")]
-    assert encoder.encode_entries(replaced) == encode_entries(replaced)
+    encoder, append = MessageEncoder(), AppendEntries(1, 2, 1, 0, 0, 0, log)
+    numbers = [{name: 7} for name in ("term", "previous_index", "previous_term", "commit")]
+    for change in (*numbers, {"entries": log[:4]}, {"entries": [*log[:4], Entry(2, 5, 0, b"other")]}):
+        assert encoder.encode(append) is encoder.encode(replace(append, receiver=3, entries=log[:]))
+        assert encoder.encode(replace(append, **change)) == encode([replace(append, **change)])

@@ -1,0 +1,51 @@
+"""Who campaigns when the leader's process has ended. Our addition; `election.py` acts on these rules.
+
+All followers see the leader's connections close at the same moment, and would split the vote. So:
+
+1. They take turns in the order of their ids: the first at once, each further one two ticks later.
+2. A member that grants a pre-vote gives up its turn. If it is asking for pre-votes itself, it does so only
+   for a rival that outranks it, by a longer log or else by a lower id.
+3. A request that arrives before the voter has seen the connections close waits for that, for up to one turn.
+
+Example: A led A to E, and is killed.
+
+    B is healthy                B asks at once. C, D and E give up their turns, and elect B.
+    B is dead, or behind all    Nobody grants B a pre-vote. After two ticks C asks, and wins.
+    B is slow                   B and C ask each other at the same time. B outranks C, so only B goes on.
+    B sends but cannot receive  C, D and E give up their turns in vain, and wait for their random timeouts.
+
+A member gives way only once, so B's next requests hold up nobody. These rules only delay campaigns and
+messages, which Raft allows at any time. Who may get a vote is unchanged.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from miniraft.raft.state import Role
+
+if TYPE_CHECKING:
+    from miniraft.raft.message import RequestVote
+    from miniraft.raft.raft import Raft
+
+TURN_TICKS = 2  # at least one whole heartbeat interval, because the first tick may come at once
+
+
+def ticks_until_turn(raft: Raft) -> int:
+    """Returns how long this follower waits before it campaigns to replace its disconnected leader."""
+    voters = raft.config.voters
+    if raft.recovery is not None:  # it would need the leader's vote too
+        return TURN_TICKS * len(voters)
+    turn = sum(voter < raft.member_id and voter != raft.leader for voter in voters)
+    # Without a pre-vote, a campaign would depose a leader that is only reconnecting.
+    return TURN_TICKS * (turn if raft.settings.pre_vote else turn + 1)
+
+
+def gives_way(raft: Raft, granted: RequestVote) -> bool:
+    """Returns whether this member gives up its turn for the rival whose pre-vote it has just granted."""
+    if not raft.timer.leader_gone:
+        return False
+    if raft.role == Role.PRE_CANDIDATE:
+        own_rank = (raft.log.last_term, raft.log.last_index, -raft.member_id)
+        return (granted.last_term, granted.last_index, -granted.sender) > own_rank
+    return raft.role == Role.FOLLOWER
