@@ -2,7 +2,8 @@
 
 The files at the top are the path of a request. It enters by `service.py`, is checked (`validation.py`),
 waits (`requests.py`, `writes.py`, `reads.py`) and becomes a log entry (`proposals.py`, `commands.py`).
-Once committed, it is applied (`committed.py`, `apply.py`). `member.py` holds these parts together.
+Once committed, it is applied (`committed.py`, `apply.py`). `member.py` holds these parts together, and
+`driver.py` carries out its effects.
 
     auth/         users, roles and tokens
     leases/       the leader renews leases and lets them expire

@@ -26,7 +26,8 @@ from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.errors import ServerStopped
 from miniraft.member.backpressure import Backpressure
-from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE, Host
+from miniraft.member.driver import Driver
+from miniraft.member.host import ASK_SPACE, SEND_KEYSPACE
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.member.service import Service
 from miniraft.raft.message import InstallSnapshot
@@ -46,7 +47,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.datadir.directory import DataDirectory
-    from miniraft.member.effects import Effects, Reply
+    from miniraft.member.effects import Effects, Persist, Reply
     from miniraft.member.member import Member
     from miniraft.member.monitoring.counters import StorageMetrics
     from miniraft.raft.message import Message
@@ -70,8 +71,8 @@ class StopCause(Enum):
     DISOWNED = auto()  # another member says that the cluster has continued without it
 
 
-class Node(Host, PeerEvents):
-    """The `Host` of one member, which also handles the events of its transport (`PeerEvents`).
+class Node(Driver, PeerEvents):
+    """The `Driver` of one member, which also handles the events of its transport (`PeerEvents`).
 
     Everything runs on one event loop. `stopped` is resolved with the reason when the member cannot continue,
     because of a disk failure, its removal or a violated invariant; the process must end then.
@@ -202,7 +203,7 @@ class Node(Host, PeerEvents):
         self._compactor.stop()
         self._snapshots.cancel()
         self.member.stop()
-        _reply(self.member.drain().replies)
+        self._reply(self.member.drain().replies)
 
     async def next_events(self, timeout_seconds: float) -> None:
         """Waits until the member has handled more events, or has stopped. For one caller at a time.
@@ -349,57 +350,52 @@ class Node(Host, PeerEvents):
         self._flush_scheduled = False
         self._drain_and_carry_out()
 
-    def _drain_and_carry_out(self) -> None:
-        effects = self.member.drain()
+    def _begin(self, effects: Effects) -> bool:
         if self._drained is not None:
             self._drained.set_result(None)
             self._drained = None
         if effects.install_snapshot is not None and not self._failed:
             self._snapshots.install(effects.install_snapshot)  # may fail
         if self._failed:
-            _reply(effects.replies)
-            return
-        if effects.persist is None and effects.replies:
-            # There is nothing to replicate, so clients are answered before followers learn of the commit.
-            _reply(effects.replies)
-            effects.replies = ()
-        if effects.observations or effects.notes:
-            self.service.history.record(effects, self.member.raft.term)
-            # Before the messages are sent, so that no other member logs the consequences first.
-            self._reporter.observations(effects.observations)
-        if effects.messages:
-            self._send(effects.messages)
-        if effects.persist is not None and not self._snapshots.postpone(effects.persist):
-            self._log_writer.submit(effects.persist)  # after `_send`: the followers write concurrently
-        if effects.replies:
-            _reply(effects.replies)
-        if effects.notes or effects.compacted_snapshot or effects.membership_changed:
-            self._carry_out_rare_effects(effects)
+            self._reply(effects.replies)
+        return not self._failed
+
+    def _reply(self, replies: Sequence[Reply]) -> None:
+        for reply in replies:
+            try:
+                reply.deliver()
+            except Exception as bug:  # noqa: BLE001 (must not prevent the other replies)
+                log.event("error", "answering a request failed", cause="unexpected-error", error=repr(bug))
+
+    def _report(self, effects: Effects) -> None:
+        self._reporter.observations(effects.observations)
+        for note in effects.notes:
+            self._reporter.note(note)
+
+    def _write_log(self, persist: Persist) -> None:
+        if not self._snapshots.postpone(persist):
+            self._log_writer.submit(persist)
+
+    def _compact_log(self, snapshot: SnapshotMetadata) -> None:
+        self._log_writer.submit_snapshot(snapshot, narration.log_purged)
+
+    def _update_peers(self) -> None:
+        self.transport.set_members(self.member.cluster.members())
+
+    def _finish(self, effects: Effects) -> None:
         if effects.stop_reason:
             # Without a commit, because an entry may be partially applied.
             self.fail(effects.stop_reason, StopCause.REMOVED if effects.is_removed else StopCause.FAILURE)
         else:
             self._committer.schedule()
-        if effects.is_unfinished:
-            # Apply further entries immediately while the disk is writing.
-            proceed = self.wake if effects.persist is None else self._drain_and_carry_out
-            proceed()
 
-    def _carry_out_rare_effects(self, effects: Effects) -> None:
-        for note in effects.notes:
-            self._reporter.note(note)
-        if effects.compacted_snapshot is not None:
-            self._log_writer.submit_snapshot(effects.compacted_snapshot, narration.log_purged)
-        if effects.membership_changed:
-            self.transport.set_members(self.member.cluster.members())
-
-    def _send(self, messages: list[Message]) -> None:
+    def _transmit(self, messages: list[Message]) -> None:
         for message in messages:
             if isinstance(message, InstallSnapshot):
                 self._snapshots.send([m for m in messages if isinstance(m, InstallSnapshot)])
                 messages = [m for m in messages if not isinstance(m, InstallSnapshot)]
                 break
-        self.transport.send(self._backpressure.filter(messages))
+        self.transport.send(messages)
 
     # Clock and disk ------------------------------------------------------------------------
     def _on_tick(self) -> None:
@@ -407,18 +403,12 @@ class Node(Host, PeerEvents):
         if self._ticker is not None and self._ticker.missed and leads:
             member.metrics.heartbeats_late += len(member.cluster.members()) - 1
         self.delays.ticked()
-        for sender in self.transport.receiving_from():
-            member.report_receiving(sender)
-        member.tick(self.now_ms())
+        self._tick_member(self.transport.receiving_from())
         self._ticks += 1
         if self._ticks % _TICKS_BETWEEN_VERSIONS == 0 and leads:
             self._negotiate_version()
         self._compactor.resume()
         self._shortage.check()
-        self._backpressure.tick()
-        self._send([])  # releases an acknowledgement that has waited long enough
-        self.service.tick(self._config.election_ticks)
-        self.wake()
 
     def _negotiate_version(self) -> None:
         """Proposes the cluster version that all members support, once the versions of all are known."""
@@ -439,9 +429,7 @@ class Node(Host, PeerEvents):
         if self._failed:
             return
         self._shortage.log_written()
-        if messages := self.member.persisted(sequence):
-            self._send(messages)
-        self._drain_and_carry_out()
+        self.log_durable(sequence)
 
     def _on_log_failure(self, error: Exception) -> None:
         self.fail(narration.disk_failure("log", error))
@@ -449,22 +437,11 @@ class Node(Host, PeerEvents):
     def _on_store_committed(self, committed: SnapshotMetadata) -> None:
         if self._failed:
             return
-        self.member.store_committed(committed.index)
-        self._send([])  # releases an acknowledgement that has waited for this commit
+        self.store_committed(committed.index)
         self._reporter.check_quota()
-        self.wake()
 
     def _on_store_failure(self, error: OSError) -> None:
         if isinstance(error, StoreDamaged):
             self.fail(str(error))  # the message says what to do
             return
         self.fail(narration.disk_failure("keyspace", error))
-
-
-def _reply(replies: Sequence[Reply]) -> None:
-    """Resolves the futures of pending requests. An exception in one must not prevent the other replies."""
-    for reply in replies:
-        try:
-            reply.deliver()
-        except Exception as bug:  # noqa: BLE001 (logged)
-            log.event("error", "answering a request failed", cause="unexpected-error", error=repr(bug))

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
     from random import Random
 
-    from miniraft.member.effects import Effects
     from miniraft.member.identity.ids import DirectoryIdentity
     from miniraft.member.start.bootstrap import FirstState
     from miniraft.raft.state import SnapshotMetadata
@@ -198,17 +197,16 @@ class Persistence:
         return f"the store at revision {int.from_bytes(place[:8])}"
 
     # The log ----------------------------------------------------------------------------------
-    def submit(self, effects: Effects) -> None:
-        """Queues the log writes in `effects`."""
-        if effects.install_snapshot is not None:
-            self._jobs.append(_SnapshotRecord(effects.install_snapshot, is_received=True))
-        if effects.persist is not None:
-            self._jobs.append(effects.persist)
-        if effects.compacted_snapshot is not None:
-            self._jobs.append(_SnapshotRecord(effects.compacted_snapshot, is_received=False))
-        self._write()
+    def submit(self, persist: Persist) -> None:
+        """Queues a write to the log."""
+        self._jobs.append(persist)
 
-    def _write(self) -> None:
+    def submit_snapshot(self, snapshot: SnapshotMetadata, *, is_received: bool) -> None:
+        """Queues the record of a leader's snapshot, or of a compaction of the log."""
+        self._jobs.append(_SnapshotRecord(snapshot, is_received))
+
+    def start_writing(self) -> None:
+        """Writes what is queued, unless a write is in progress."""
         if self._is_writing or not self._jobs:
             return
         self._is_writing = True
@@ -247,7 +245,8 @@ class Persistence:
 
     def _write_next(self) -> None:
         self._is_writing = False
-        self._write()
+        if self._server.process is self._process:  # it may have exited on what the last write let it apply
+            self.start_writing()
 
     def _fail(self, component: str, error: OSError) -> None:
         """Stops the member after a disk error."""

@@ -1,6 +1,6 @@
 """One incarnation of a member's process. It drives a real member, as `server/` does.
 
-Clients call its API, and peers reach it over the simulated network. It is the member's `Host`, with
+Clients call its API, and peers reach it over the simulated network. It is the member's `Driver`, with
 simulated clocks, threads and disk. Its scheduled actions are dropped once it has ended.
 """
 
@@ -17,7 +17,8 @@ from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import Cancelled, Future, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.backpressure import Backpressure
-from miniraft.member.host import ASK_SPACE, Host
+from miniraft.member.driver import Driver
+from miniraft.member.host import ASK_SPACE
 from miniraft.member.maintenance.corruption_checks import check_before_serving
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.raft.narration import Narrator
@@ -32,9 +33,9 @@ from miniraft.storage.store import StoreDamaged
 from miniraft.storage.watch.pauses import PauseRule
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-    from miniraft.member.effects import Effects
+    from miniraft.member.effects import Effects, Persist, Reply
     from miniraft.member.member import Member
     from miniraft.pb.log_pb2 import ConfigChange
     from miniraft.raft.message import Message
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 TICK_MS = 100
-_ELECTION_TICKS = 10
 _DRAIN_DELAY_US = 300  # at most; events in between are handled as one batch
 _REPLAY_DELAY_US = (50, 1_000)  # between two steps of replaying history to watchers
 _MAX_WATCH_MESSAGES = (1, 2, 16, None)  # queue limit of a stream; low limits produce slow watchers
@@ -65,7 +65,7 @@ def _raise_error(_result: None, error: BaseException | None) -> None:
         raise error
 
 
-class Process(Host):
+class Process(Driver):
     """A member with its API and peer connections. Active only between `start` and `end`."""
 
     member: Member
@@ -95,7 +95,7 @@ class Process(Host):
         persistence.committed = member.applied_snapshot
         self._backpressure = Backpressure(member, persistence, self._world.options.max_unstored_bytes)
         credentials = credential_settings(self._world.options)
-        service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
+        service = self.service = Service(member, self, ServiceSettings(credentials, self._server.is_strict))
         member.requests.writes.check_change = self._check_change
         limits = admission_limits(self.random) if self._world.options.varies_members else None
         self.api = Context(service, OPERATIONS, _PROGRESS_INTERVAL_MS, scheduler=Scheduler(service, limits))
@@ -176,13 +176,8 @@ class Process(Host):
 
     def _tick(self) -> None:
         self._server.ticks += 1
-        for sender in self._world.network.receiving_from(self.member.member_id):
-            self.member.report_receiving(sender)
-        self.member.tick(self.now_ms())
-        self._backpressure.tick()
-        self.api.service.tick(_ELECTION_TICKS)
+        self._tick_member(self._world.network.receiving_from(self.member.member_id))
         self.later(self._tick_us, self._tick)
-        self.wake()
 
     def _schedule_replay(self) -> None:
         self.later(self.random.randint(*_REPLAY_DELAY_US), self._replay_step)
@@ -233,37 +228,54 @@ class Process(Host):
     # Effects ----------------------------------------------------------------------------------
     def _drain(self) -> None:
         self._is_drain_scheduled = False
-        server, effects = self._server, self.member.drain()
+        self._drain_and_carry_out()
+
+    def _begin(self, effects: Effects) -> bool:
+        if self._has_ended:
+            return False
+        server = self._server
         damage = server.persistence.store.failure
         if isinstance(damage, StoreDamaged):
             server.restart_after_damage(damage)
-            return
-        if effects.observations or effects.notes:
-            self.api.service.history.record(effects, self.member.raft.term)
-        for observation in effects.observations:
-            server.trace(self._narrator.describe(observation, self.now_ms()).message)
+            return False
         for observer in self._world.observers:
             observer.drained(server, self.member, effects)
         if server.is_damaged and effects.stop_reason:
             server.destroy(effects.stop_reason)
-            return
+            return False
         has_failed = bool(effects.stop_reason) and not effects.is_removed
         if has_failed and not (server.is_stand_in or server.may_be_turned_away):
             raise Violation(f"{server.name} stops: {effects.stop_reason}")
-        if effects.membership_changed:
-            self.connections.membership_changed()
-        self.connections.send(self._backpressure.filter(effects.messages))
-        self._reply(effects)
-        if effects.stop_reason:
-            server.exit_removed(effects.stop_reason)
-            return
-        server.persistence.submit(effects)
+        if effects.install_snapshot is not None:
+            server.persistence.submit_snapshot(effects.install_snapshot, is_received=True)
+        return True
+
+    def _report(self, effects: Effects) -> None:
+        for observation in effects.observations:
+            self._server.trace(self._narrator.describe(observation, self.now_ms()).message)
+
+    def _transmit(self, messages: list[Message]) -> None:
+        self.connections.send(messages)
+
+    def _write_log(self, persist: Persist) -> None:
+        self._server.persistence.submit(persist)
+
+    def _compact_log(self, snapshot: SnapshotMetadata) -> None:
+        self._server.persistence.submit_snapshot(snapshot, is_received=False)
+
+    def _update_peers(self) -> None:
+        self.connections.membership_changed()
+
+    def _finish(self, effects: Effects) -> None:
+        self._server.persistence.start_writing()  # last, because a disk error ends the process at once
         is_starting = self._world.options.quick_start and not self.member.recognition.directory.is_established
-        if (is_starting and self.member.advance_start(self.now_ms())) or effects.is_unfinished:
+        if effects.stop_reason:
+            self._server.exit_removed(effects.stop_reason)
+        elif is_starting and self.member.advance_start(self.now_ms()):
             self.wake()
 
-    def _reply(self, effects: Effects) -> None:
-        for reply in effects.replies:
+    def _reply(self, replies: Sequence[Reply]) -> None:
+        for reply in replies:
             if reply.future.is_done:
                 raise Violation(f"{self._server.name} answers twice: {reply.error or reply.result}")
             reply.deliver()
@@ -273,13 +285,7 @@ class Process(Host):
         """Tells the member and the observers that all log writes (Persists) up to `sequence` are durable."""
         for observer in self._world.observers:
             observer.persisted(self._server, sequence)
-        self.connections.send(self._backpressure.filter(self.member.persisted(sequence)))
-        self.wake()
-
-    def store_committed(self, applied_index: int) -> None:
-        """Reports that the store is durable up to `applied_index`."""
-        self.member.store_committed(applied_index)
-        self.wake()
+        super().log_durable(sequence)
 
     def installed(self, snapshot: SnapshotMetadata, store: MemoryStore) -> None:
         """Tells the member and the observers that a leader's snapshot has replaced the log and the store."""
