@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from miniraft.http.exchange import RemoteAddress, RequestHead
     from miniraft.http.http2 import Http2Connection
 
+_FRAME_OVERHEAD_BYTES: Final = 48  # of an object in a list
 _SPLIT_BYTES: Final = 4096  # of a stream's input at a time: a few hundred small requests
 
 
@@ -43,25 +44,43 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
     """One request, one response."""
 
     _has_begun = False
-    _refusal: EtcdError | None = None  # to send once the rest of the request has been discarded
-    _rest_bytes = 0
+    # Of a message of several frames
+    _rest_bytes = 0  # still to come
+    _frames: list[bytes]  # joined at the end: many buffers that grow in turn are copied again and again
+    _held_bytes = 0
+    _refusal: EtcdError | None = None  # to send once the rest has been discarded
 
     def _assemble(self, data: bytes, *, ended: bool) -> None:
-        if self._refusal is not None:
-            self._rest_bytes -= len(data)
-            if ended or self._rest_bytes <= 0:
-                self.message_rejected(self._refusal)
+        if self._has_begun:  # anything after the request is ignored
             return
-        if not self._has_begun:  # anything after the request is ignored
-            super()._assemble(data, ended=ended)
+        if ended or len(data) >= self._rest_bytes:
+            self._deliver(data, ended=ended)
+            return
+        self._rest_bytes -= len(data)
+        if self._refusal is None:
+            self._frames.append(data)
+            self._held_bytes += len(data) + _FRAME_OVERHEAD_BYTES
+            self.count_upload(self._held_bytes)
+
+    def _deliver(self, data: bytes, *, ended: bool) -> None:
+        """Handles the frames that begin or end the message."""
+        if self._refusal is not None:
+            self.message_rejected(self._refusal)
+            return
+        if self._rest_bytes:
+            data = b"".join((*self._frames, data))
+        self._frames = []
+        super()._assemble(data, ended=ended)
         if not self._has_begun:
-            self.count_upload(len(self._partial or b""))
+            self._held_bytes, message_bytes = self.incomplete_message
+            self._rest_bytes = message_bytes - self._held_bytes
+            self.count_upload(self._held_bytes)
 
     def refuse_upload(self, error: EtcdError) -> None:
         """Answers only after the request: an early response resets the stream, and HAProxy then drops it."""
-        received_bytes, message_bytes = self.incomplete_message
-        self._refusal, self._rest_bytes = error, message_bytes - received_bytes
+        self._refusal, self._frames = error, []
         self._partial = bytearray()  # not None, so that the rest goes to `_assemble`
+        self.end_upload()
 
     def message_received(self, message: bytes) -> None:
         """Serves the request at once, without waiting for the end of the client's stream."""

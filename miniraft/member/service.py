@@ -133,7 +133,10 @@ class Service:
         `header` is the serialized ProposalHeader that names the user, if any. Fails with the errors of
         `Requests.propose`.
         """
-        return self._ask(self.member.requests.propose, kind, request, header)
+        future: Future[Result] = Future()  # `_ask`, inlined for the two most frequent requests
+        self.member.requests.propose(future, kind, request, header, self.host.now_ms())
+        self.host.wake()
+        return future
 
     def propose_config_change(self, change: bytes) -> Future[Sequence[MemberInfo]]:
         """Replicates a membership change (serialized ConfigChange); resolves to the members."""
@@ -141,7 +144,10 @@ class Service:
 
     def read_index(self) -> Future[None]:
         """Resolves once the local keyspace is recent enough for a linearizable read that starts now."""
-        return self._ask(self.member.requests.read_index)
+        future: Future[None] = Future()
+        self.member.requests.read_index(future, self.host.now_ms())
+        self.host.wake()
+        return future
 
     def _ask(
         self, ask: Callable[[Future[Result], *Arguments, int], None], *arguments: *Arguments

@@ -41,6 +41,8 @@ _QUANTUM_SECONDS: Final = 0.0005
 _MIN_COST_SECONDS: Final = 0.000_002  # so that flows take turns without a clock too, as in the simulator
 # A client must not pay for a garbage collection, or for the time that another process had the CPU.
 _MAX_COST_SECONDS: Final = 4 * _QUANTUM_SECONDS
+# A turn sends half as much to each follower. Receiving much faster would only starve the earlier writes.
+_SLICE_INPUT_BYTES: Final = 1 << 20
 _AVERAGED_TICKETS: Final = 64
 _FIRST_STEPS: Final = 8
 _STEPS_IN_A_ROW: Final = 32
@@ -84,6 +86,7 @@ class Scheduler:
         self._windows = (self.urgent_writes, self.writes, self.passwords)
         self._clients: WeakValueDictionary[tuple[int, bool], Client] = WeakValueDictionary()
         self._has_had_burst = False  # since the event loop's last turn
+        self._input_bytes = 0  # parsed in this slice
         self._ticket_seconds = _QUANTUM_SECONDS  # what queued work has cost lately
         self._is_run_scheduled = False
         self._is_check_scheduled = False
@@ -162,11 +165,12 @@ class Scheduler:
         ticket.deadline_ms = deadline_ms
         return ticket
 
-    def start_calls_at_once(self, client: Client) -> None:
-        """Lets the calls in the input that is about to be parsed start without queueing, for one quantum.
+    def begin_input(self, client: Client, size_bytes: int) -> None:
+        """Counts queued input that is about to be parsed.
 
-        Does nothing if earlier calls of this client still wait to start.
+        Its calls start without queueing, for one quantum, unless earlier ones of this client still wait.
         """
+        self._input_bytes += size_bytes
         if Stage.START not in client.flows[self._cpu].lines:
             self._open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
 
@@ -202,13 +206,18 @@ class Scheduler:
     def _run(self) -> None:
         """Runs one step of a long operation, then serves the other queues in turn for one time slice."""
         self._has_had_burst = False
+        self._input_bytes = 0
         try:
             if self._steps.length:
                 self._steps.serve_next(self._serve_step, _never)
             # Otherwise clients that send their next request at once would keep the queue from emptying.
             is_burst = self._cpu.length * self._ticket_seconds < self.limits.burst_seconds
             slice_end = self.clock() + (self.limits.burst_seconds if is_burst else self.limits.slice_seconds)
-            while self._serve_each_queue() and self.clock() < slice_end:
+            while (
+                self._serve_each_queue()
+                and self.clock() < slice_end
+                and self._input_bytes < _SLICE_INPUT_BYTES
+            ):
                 pass
         finally:
             self._is_run_scheduled = False
@@ -241,7 +250,7 @@ class Scheduler:
 
     def _serve_cpu(self, ticket: Ticket) -> float:
         seconds = self._serve_timed(ticket, self._count_wait(ticket))
-        self._open_until = _CLOSED  # see `start_calls_at_once`
+        self._open_until = _CLOSED  # see `begin_input`
         return seconds
 
     def _serve_window(self, window: Window, ticket: Ticket) -> float:

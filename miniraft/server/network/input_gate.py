@@ -68,5 +68,5 @@ class InputGate:
         self._ticket = None
         if self._held:
             self._wait()
-        self._scheduler.start_calls_at_once(self._client)
+        self._scheduler.begin_input(self._client, len(piece))
         self._process(piece)

@@ -110,6 +110,20 @@ def test_any_mix_of_sizes_and_cancellations_ends_and_leaks_nothing(member, seed)
     member.assert_idle()
 
 
+@pytest.mark.parametrize("seed", range(20))
+def test_a_request_arrives_intact_however_it_is_cut_into_frames(member, seed):
+    random, call = Random(seed), Call(Connection(member).client, "KV/Put")
+    value = random.randbytes(random.choice((1, 30, 40_000)))
+    unsent = framed(rpc.PutRequest(key=b"k", value=value))
+    while unsent:
+        size_bytes = random.choice((1, 2, 5, 9, 9000))
+        call.send_data(unsent[:size_bytes])
+        unsent = unsent[size_bytes:]
+    member.finish(call)
+    assert member.keyspace.get(b"k").endswith(value)
+    member.assert_idle()
+
+
 def test_renewals_and_urgent_calls_pass_on_a_connection_at_its_limit(member):
     connection = flooding(member)
     member.keyspace.leases.grant(7, 60)

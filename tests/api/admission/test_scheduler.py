@@ -102,6 +102,17 @@ def test_parsing_input_is_scheduled_and_a_full_gate_stops_reading():
     assert member.longest_turn_ms <= MAX_TURN_MS
 
 
+def test_a_turn_parses_a_bounded_amount_of_queued_input_however_cheap_it_is():
+    member, parsed = Member(burst_seconds=0), []
+    gates = [
+        InputGate(member.scheduler, RemoteAddress("10.0.0.1", port, False), parsed.append)
+        for port in range(100)
+    ]
+    assert all(gate.holds(bytes(64 * KIB)) for gate in gates)
+    member.turn()
+    assert 1024 * KIB <= sum(map(len, parsed)) <= 1088 * KIB
+
+
 def test_clients_share_by_cost_not_by_requests_or_by_calls_in_flight():
     member = Member()
     costs_us = {Connection(member).flood(get(cost, serializable=True), count): cost for cost, count in
