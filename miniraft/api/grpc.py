@@ -88,7 +88,7 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
             self._has_begun = True
             self.begin(message)
 
-    def requests_ended(self) -> None:
+    def messages_ended(self) -> None:
         """Rejects the call if the client has closed its sending side without a request."""
         if not self._has_begun:
             text = "the request has no message: a unary call sends exactly one"

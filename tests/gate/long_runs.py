@@ -59,6 +59,11 @@ TESTERS = (
         ("-m tests.embed --first {seed} --seeds 1 --deployments",),
         needs.programs("unshare", "nsenter", "ip"),
     ),
+    Tester(
+        "backpressure",
+        ("-m pytest -q tests/foreign/backpressure/whole_table.py",),
+        (needs.etcd, *needs.programs("haproxy", "nginx")),
+    ),
     Tester("bloat", ("-m benchmarks.bloat --only {seed}",), (needs.etcd,)),
     Tester("soak", ("-m benchmarks.soak --minutes 5 --scale 0.2 --seed {seed}",)),
 )

@@ -7,6 +7,8 @@ import pytest
 from miniraft.api.admission.memory import STALL_MS
 from miniraft.errors import Code
 from miniraft.pb import rpc_pb2 as rpc
+from miniraft.server.config.assembly import admission_limits
+from miniraft.server.config.settings import ServerConfig
 from tests.api.admission.rig import KIB, MIB, Call, Connection, Http1Call, JsonCall, Member, put
 
 LIMIT_BYTES = 4 * MIB
@@ -212,3 +214,11 @@ def test_a_lost_connection_frees_its_uploads(member):
     member.connections.clear()
     connection.server.lost()
     member.assert_idle()
+
+
+def test_the_largest_request_fits_however_low_the_flag_is():
+    config = ServerConfig(max_request_memory_bytes=1)
+    member = Member(request_bytes=admission_limits(config).request_bytes)
+    call = Connection(member).send_json(*put(size_bytes=config.max_request_bytes - 100))
+    member.finish(call)
+    assert call.is_ok

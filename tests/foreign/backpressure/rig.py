@@ -70,7 +70,7 @@ def _front(path, address, directory):
         with proxies.running_haproxy(directory, proxies.haproxy_balancer(port, [address]), port) as proxy:
             yield proxy.address
     else:
-        # By default, nginx closes a connection after 1,000 calls, and fails some of those on their way.
+        # By default, nginx closes a connection after 1,000 calls.
         config = "keepalive_requests 1000000;" + proxies.nginx_balancer(port, [address])
         with proxies.running_nginx(directory, config, port) as proxy:
             yield proxy.address
