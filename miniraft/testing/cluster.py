@@ -9,10 +9,10 @@ import shutil
 import socket
 import time
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.certs import client_certificate
-from miniraft.client import Client, CompactedError, prefix, rpcs
+from miniraft.client import Client, CompactedError, prefix
 from miniraft.client.rpcs import Rpc
 from miniraft.client.runtime.threads import Threads
 from miniraft.errors import EtcdError
@@ -24,6 +24,7 @@ from miniraft.local.layout import make_certificates, plan
 from miniraft.local.logs import parse_line
 from miniraft.local.state import MAX_NODES, ClusterError, ProcessState
 from miniraft.testing.etcd import read_flags
+from miniraft.testing.opinions import Opinion, ask_etcd
 from miniraft.testing.resources import HeldPorts, ServerError
 
 if TYPE_CHECKING:
@@ -63,14 +64,6 @@ def _cut_response() -> type[observer_pb2.CutResponse]:
 # The peer API needs no user, so it keeps working if a test enables authentication.
 _DESCRIBE = Rpc("/miniraft.peer.Peer/Describe", _description, repeatable=True, needs_leader=False)
 _CUT = Rpc("/miniraft.peer.Peer/Cut", _cut_response, repeatable=True, needs_leader=False)
-
-
-class _Opinion(NamedTuple):
-    """A member's id, and the leader and term that it reports."""
-
-    member_id: int
-    leader_id: int
-    term: int
 
 
 @contextlib.contextmanager
@@ -356,16 +349,14 @@ class EtcdCluster:
             self._wait(partial(self._ask, name, _CUT, request), what)
         return {}
 
-    def _opinion(self, name: str) -> _Opinion | None:
+    def _opinion(self, name: str) -> Opinion | None:
         """Asks a member for its leader and term. Returns None if it does not respond or is still starting."""
-        from miniraft.pb.rpc_pb2 import StatusRequest
-
         opinion = None
         if self._program != MINIRAFT:
-            if status := self._call(self._status_client.at(self.url(name)), rpcs.STATUS, StatusRequest()):
-                opinion = _Opinion(status.header.member_id, status.leader, status.raftTerm)
+            member = self._status_client.at(self.url(name))
+            opinion = ask_etcd(member, self._tls_files(), _ANSWER_TIMEOUT_SECONDS)
         elif answer := self._ask(name, _DESCRIBE, _description()()):
-            opinion = _Opinion(answer.member_id, answer.leader_id, answer.term)
+            opinion = Opinion.of(answer.member_id, answer.leader_id, answer.term)
         if opinion is None or not opinion.member_id:
             return None
         self._ids[name] = opinion.member_id
@@ -373,11 +364,7 @@ class EtcdCluster:
 
     def _ask(self, name: str, rpc: Rpc[_Response], request: Message) -> _Response | None:
         """Calls a member's peer API; returns None if it does not respond."""
-        return self._call(
-            self._peer_client.at(self._layout.peer_url(self._layout.member(name))), rpc, request
-        )
-
-    def _call(self, member: Client, rpc: Rpc[_Response], request: Message) -> _Response | None:
+        member = self._peer_client.at(self._layout.peer_url(self._layout.member(name)))
         with contextlib.suppress(EtcdError):
             return member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
@@ -387,10 +374,9 @@ class EtcdCluster:
         opinions = {
             name: found for name in self._names_in(ProcessState.RUNNING) if (found := self._opinion(name))
         }
+        terms = [opinion.term for opinion in opinions.values() if opinion.has_leader]
         for name, own in opinions.items():
-            if [(opinion.leader_id, opinion.term) for opinion in opinions.values()].count(
-                (own.member_id, own.term)
-            ) >= count:
+            if own.is_leader and terms.count(own.term) >= count:  # a term has at most one leader
                 return name
         return None
 

@@ -206,7 +206,7 @@ def test_members_that_are_still_starting_have_no_leader(etcd_cluster, monkeypatc
 # Another program ----------------------------------------------------------------------------
 @pytest.mark.programs
 @pytest.mark.slow
-@pytest.mark.parametrize(("version", "tls"), [("3.5", True), ("3.4", False)])
+@pytest.mark.parametrize(("version", "tls"), [("3.5", True), ("3.5", False), ("3.4", False)])
 def test_the_real_etcd_is_killed_paused_restarted_and_reset(version, tls):
     with EtcdCluster(program=real_binary("etcd", old=version == "3.4"), tls=tls) as cluster:
         client = cluster.client.within(PATIENCE_SECONDS)
