@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from miniraft.cli.command import command
@@ -97,7 +98,8 @@ def watch(call: Invocation) -> None:
     """Show changes to keys as they happen.
 
     A command after '--' is run for each event, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
-    ETCD_WATCH_KEY and ETCD_WATCH_VALUE (quoted) in its environment.
+    ETCD_WATCH_KEY and ETCD_WATCH_VALUE (quoted) in its environment. After Ctrl-C, a running command may
+    clean up; a second Ctrl-C kills it.
 
     Without a key, the keys are taken from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END.
 
@@ -241,7 +243,8 @@ def _run_for(call: Invocation, words: list[str], revision: int, event: pb.Event)
         "ETCD_WATCH_VALUE": quote(event.kv.value).encode(),
     }
     try:
-        code = call.console.run(words, variables)
+        with _deferring_interrupt(call):
+            code = call.console.run(words, variables)
         problem = f"exit status {code}" if code else ""
     except CommandError as error:
         problem = error.message
@@ -249,6 +252,23 @@ def _run_for(call: Invocation, words: list[str], revision: int, event: pb.Event)
         shown = " ".join(quote(to_bytes(word)) for word in words)
         call.console.error_line(f"command [{shown}] error ({problem})")
         raise SilentExit(1)
+
+
+@contextmanager
+def _deferring_interrupt(call: Invocation) -> Iterator[None]:
+    """Lets a command clean up after Ctrl-C, which it gets from the terminal too. A second one kills it."""
+    import signal
+
+    if not call.console.uses_process_streams or not callable(handler := signal.getsignal(signal.SIGINT)):
+        yield
+        return
+    signal.signal(signal.SIGINT, lambda *_: signal.signal(signal.SIGINT, handler))
+    try:
+        yield
+    finally:
+        was_interrupted = signal.signal(signal.SIGINT, handler) is handler
+    if was_interrupted:
+        handler(signal.SIGINT, None)
 
 
 # --interactive --------------------------------------------------------------------------------

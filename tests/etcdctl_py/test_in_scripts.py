@@ -74,6 +74,25 @@ def test_a_signal_ends_a_command_in_the_background_of_a_script(address, tmp_path
         run.process.wait()
 
 
+def test_ctrl_c_lets_the_command_of_a_watch_clean_up(address, tmp_path):
+    assert run_ours("--endpoints", address, "put", "reloaded", "1").code == 0
+    script = "trap 'sleep 0.5; echo cleaned; exit' INT; echo busy; for n in $(seq 600); do sleep 0.1; done"
+    as_in_a_terminal = (
+        "import os, signal, sys; os.setsid(); signal.signal(signal.SIGINT, signal.SIG_DFL);"
+        " os.execv(sys.argv[1], sys.argv[1:])"
+    )
+    words = ("--endpoints", address, "watch", "--rev=1", "reloaded", "--", "sh", "-c", script)
+    run = Running(tmp_path, [sys.executable, "-c", as_in_a_terminal, *OURS, *words])
+    try:
+        run.wait_for(b"busy")
+        os.killpg(run.process.pid, signal.SIGINT)
+        assert run.process.wait(PATIENCE_SECONDS) == -signal.SIGINT
+        assert (run.out.splitlines()[-1], run.err) == (b"cleaned", b"")
+    finally:
+        run.process.kill()
+        run.process.wait()
+
+
 @pytest.mark.slow
 def test_keep_alive_and_the_mirror_outlast_a_restart(address, tmp_path):
     member = RestartableMember(tmp_path, MINIRAFT)
