@@ -58,7 +58,7 @@ class EtcdError(Exception):
         return type(self).__new__, (type(self), *self.args), self.__dict__
 
     def __repr__(self) -> str:
-        return f"EtcdError({self.code.name}, {self.message!r})"
+        return f"{type(self).__name__}({self.code.name}, {self.message!r})"
 
 
 _KNOWN: dict[tuple[int, str], type[KnownError]] = {}

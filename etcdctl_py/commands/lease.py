@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any
 
 from miniraft.cli.command import Group
@@ -13,9 +13,10 @@ from miniraft.cli.output import Output, plain, unsupported
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.common.gotext import NumberError, parse_int
+from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from google.protobuf.message import Message
 
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
     from miniraft.client.connection import Answer
     from miniraft.client.rpcs import Rpc
 
-
-_LAST_ATTEMPT_SECONDS = 0.1  # the client gives up slightly before a deadline
 
 LEASE = Group("lease", "grant, renew, inspect and revoke leases")
 
@@ -135,33 +134,37 @@ def keep_alive(call: Invocation) -> None:
         json=lambda output, answer: _json(output, answer, ID=answer.ID, TTL=answer.TTL),
         protobuf=Output.header_as_protobuf,
     )
-    answer: pb.LeaseKeepAliveResponse | None = _send(call, rpcs.LEASE_KEEP_ALIVE, request)
-    while answer is not None and answer.TTL > 0:
+    answer = _send(call, rpcs.LEASE_KEEP_ALIVE, request)
+    if answer.TTL > 0:
         show(answer)
         call.console.flush()
         if call.flags["once"]:
             return
-        call.cluster.sleep(answer.TTL / 3)
-        answer = _renew(call, request, answer.TTL * 2 / 3)
+        _keep_renewing(call, answer, show)
     if call.flags["once"]:
         raise CommandError("etcdserver: requested lease not found", ExitCode.BAD_CONNECTION)
     if call.output.form == "simple":
         call.output.line(f"lease {request.ID:016x} expired or revoked.")
 
 
-def _renew(
-    call: Invocation, request: pb.LeaseKeepAliveRequest, left_seconds: float
-) -> pb.LeaseKeepAliveResponse | None:
-    """Renews a lease, retrying for `left_seconds`. Returns None if that runs out, which counts as expiry."""
-    deadline = call.cluster.now() + left_seconds
+def _keep_renewing(
+    call: Invocation, first: pb.LeaseKeepAliveResponse, show: Callable[[pb.LeaseKeepAliveResponse], None]
+) -> None:
+    """Shows each renewal after `first`, until the lease has ended or was not renewed within its TTL."""
+    from miniraft.client.leases.adopted import renewals
+
     try:
-        return call.cluster.send_patiently(rpcs.LEASE_KEEP_ALIVE, request, call.console, left_seconds)
-    except CommandError as error:
-        if call.cluster.now() < deadline - _LAST_ATTEMPT_SECONDS:
-            error.code = ExitCode.BAD_CONNECTION
-            raise
-        call.console.error_line(f"The lease was not renewed within its TTL: {error.message}")
-        return None
+        with closing(renewals(call.cluster.client, first)) as outcomes:
+            for outcome in outcomes:
+                if isinstance(outcome, str):
+                    call.console.error_line(f"{outcome}; retrying.")
+                else:
+                    show(outcome)
+                    call.console.flush()
+    except TimeoutError as error:
+        call.console.error_line(f"The lease was not renewed within its TTL: {error}")
+    except EtcdError as error:
+        raise CommandError(f"lease {first.ID:016x}: {error}", ExitCode.BAD_CONNECTION) from None
 
 
 def _only_lease(call: Invocation, complaint: str) -> int:

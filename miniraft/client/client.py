@@ -12,7 +12,7 @@ from miniraft.client.keyspace import Keep, Keys, PutResult, Text, to_bytes, to_k
 from miniraft.client.rpcs import COMPACT
 from miniraft.client.runtime.sync_or_async import Async, Handle, Mode, OperationMethod, Sync, sync_or_async
 from miniraft.client.runtime.waiting import CleanUps, Flag
-from miniraft.client.transport.endpoints import Endpoints, address, uses_tls
+from miniraft.client.transport.endpoints import Endpoints, address, parse_endpoints, uses_tls
 
 if TYPE_CHECKING:
     import os
@@ -53,6 +53,7 @@ class AnyClient(Handle[Mode]):
         key: str | bytes | os.PathLike[str] | None = None,
         ssl_context: ssl.SSLContext | None = None,
         timeout: float = 10.0,
+        auto_sync_interval: float | None = None,
         transport: Transport | Literal["grpcio"] | None = None,
         runtime: Runtime | None = None,
     ) -> None:
@@ -60,6 +61,7 @@ class AnyClient(Handle[Mode]):
 
         Addresses are like `10.0.0.1:2379` or `https://etcd-0:2379`. List all members: the client uses one
         until it fails, then the next. `timeout` is in seconds, for all attempts of a request together.
+        With `auto_sync_interval`, it calls `sync_endpoints` at that interval in seconds, until it is closed.
 
         With `user` and `password` the client logs in, and again when its token expires; a `token` from
         elsewhere is sent unchanged. `cacert`, `cert` and `key` are PEM files, reloaded when they change, or
@@ -69,10 +71,11 @@ class AnyClient(Handle[Mode]):
         Raises ValueError for addresses or certificates that cannot be used.
         """
         tls = bool(cacert or cert or key or ssl_context)
-        names = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-        addresses = [address(name, tls=tls) for name in names]
-        if not addresses:
-            raise ValueError("a client needs at least one endpoint, such as 127.0.0.1:2379")
+        addresses = parse_endpoints(endpoints, tls=tls)
+        if auto_sync_interval is not None and not auto_sync_interval > 0:
+            raise ValueError(
+                f"auto_sync_interval must be above 0 seconds or None, not {auto_sync_interval!r}"
+            )
         if runtime is None:
             runtime = self._make_runtime()
         if transport is None or isinstance(transport, str):
@@ -89,6 +92,10 @@ class AnyClient(Handle[Mode]):
                 timeout=timeout,
             )
         )
+        if auto_sync_interval is not None:
+            from miniraft.client.endpoint_sync import SyncedEndpoints
+
+            self._connection = SyncedEndpoints(self._connection, auto_sync_interval).connection
 
     @classmethod
     def from_env(cls, **arguments: Any) -> Self:
@@ -333,6 +340,34 @@ class AnyClient(Handle[Mode]):
         from miniraft.client.administration import Auth
 
         return Auth(self._connection)
+
+    # Endpoints ---------------------------------------------------------------------------------
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The URLs that the client sends requests to."""
+        return self._connection.endpoints.addresses
+
+    def set_endpoints(self, endpoints: str | Sequence[str]) -> None:
+        """Replaces the endpoints with others of the same cluster. Raises ValueError.
+
+        Watches and leases stay with their member until it fails, and then use the new endpoints.
+        """
+        from miniraft.client.endpoint_sync import set_endpoints
+
+        tls = any(map(uses_tls, self.endpoints))
+        set_endpoints(self._connection, parse_endpoints(endpoints, tls=tls))
+
+    @sync_or_async
+    async def sync_endpoints(self) -> tuple[str, ...]:
+        """Updates the endpoints from the member list, and returns them.
+
+        A voting member's client URL is added if the cluster answers there. An endpoint is removed if no
+        member advertises it, and the cluster no longer answers there.
+        """
+        from miniraft.client.endpoint_sync import sync_endpoints
+
+        await sync_endpoints(self._connection)
+        return self.endpoints
 
     # Any request ------------------------------------------------------------------------------
     def at(self: _Self, endpoint: str) -> _Self:

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.errors import RefusedError, UnavailableError, client_closed, from_status
-from miniraft.client.retry import HedgedCalls, Retry, Verdict
+from miniraft.client.retry import MAX_ATTEMPTS_AT_ONCE, HedgedCalls, Retry, Verdict
 from miniraft.client.rpcs import AUTHENTICATE
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode
 from miniraft.client.runtime.waiting import Flag
-from miniraft.client.transport.interfaces import ResumableTransport, RpcFailure
+from miniraft.client.transport.interfaces import PoolingTransport, ResumableTransport, RpcFailure
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -78,8 +78,11 @@ class Connection(NamedTuple):
     timeout: float  # seconds, for all attempts together
     idempotent: bool = False  # whether the caller has declared that repeats are safe
     wait_for_ready: bool = True  # whether to wait for a member that can be reached
-    in_background: bool = False  # whether to wait even for somebody to fix a certificate
+    in_background: bool = False  # whether to retry all but the permanent errors, even a refused certificate
     deadline: float = math.inf  # on the runtime's clock, for all requests together
+    # The seconds of silence after which a repeatable request is sent again, even to the same endpoint.
+    patience: float = math.inf
+    log: Callable[..., None] = log
 
     @property
     def left(self) -> float:
@@ -92,6 +95,16 @@ class Connection(NamedTuple):
 
     def _until(self, deadline: float) -> Connection:
         return self._replace(deadline=deadline) if deadline < self.deadline else self
+
+    def for_background(self) -> Connection:
+        """Returns a copy for work that goes on until it is closed, or meets a permanent error."""
+        patience = self.timeout / MAX_ATTEMPTS_AT_ONCE
+        return self._replace(in_background=True, wait_for_ready=True, patience=patience)
+
+    def reconnect(self, endpoint: str) -> None:
+        """Makes later requests to an endpoint use a new connection, if the transport has connections."""
+        if isinstance(self.transport, PoolingTransport):
+            self.transport.reconnect(endpoint)
 
     def flag(self) -> Flag:
         """Returns a new `Flag` to wait on. The wait raises ClosedError when the client is closed."""
@@ -134,7 +147,13 @@ class Connection(NamedTuple):
         retry = self.retry(min(self.timeout, self.left), repeatable=repeatable or self.idempotent)
         hedged = None
         if retry.shares_timeout and isinstance(self.transport, ResumableTransport):
-            hedged = HedgedCalls(self.transport, self.endpoints, self.runtime.now, retry.deadline)
+            hedged = HedgedCalls(
+                self.transport,
+                self.endpoints,
+                self.runtime.now,
+                retry.deadline,
+                reconnects=self.patience != math.inf,
+            )
         try:
             while True:
                 self.check_open()
@@ -147,7 +166,7 @@ class Connection(NamedTuple):
                         rpc.path,
                         payload,
                         _metadata(token, needs_leader),
-                        retry.attempt_timeout(self.runtime.now()),
+                        retry.attempt_timeout(self.runtime.now(), is_hedged=hedged is not None),
                     )
                 except RpcFailure as failure:
                     await self.recover(retry, failure, hedged.endpoint if hedged else endpoint, token)
@@ -183,6 +202,7 @@ class Connection(NamedTuple):
             has_password=self.has_password,
             wait_for_ready=self.wait_for_ready,
             in_background=self.in_background,
+            patience=self.patience,
             now=self.runtime.now(),
             timeout=timeout,
             random=self.runtime.random,
@@ -201,10 +221,10 @@ class Connection(NamedTuple):
         finally:
             if was_current and endpoint != self.endpoints.current:
                 self._log_failover(endpoint, failure)
+        if delay:
+            await self.sleep(delay)
         if verdict is Verdict.LOG_IN:
             await self._until(retry.deadline)._log_in(token)
-        elif delay:
-            await self.sleep(delay)
 
     def _log_failover(self, endpoint: str, failure: RpcFailure) -> None:
         now, warned_at = self.runtime.now(), self.endpoints.warned_at
@@ -212,7 +232,7 @@ class Connection(NamedTuple):
         if is_news:
             warned_at[endpoint] = now
         text = "failing over from %s to %s: %s"
-        log("warning" if is_news else "debug", text, endpoint, self.endpoints.current, failure.message)
+        self.log("warning" if is_news else "debug", text, endpoint, self.endpoints.current, failure.message)
 
     async def open(self, rpc: Rpc[Answer], request: Message | None = None) -> tuple[Stream, str, str]:
         """Opens a stream and sends its first message, if any. Returns the stream, its endpoint and token."""

@@ -28,6 +28,7 @@ from __future__ import annotations
 from typing import TypeVar
 
 from miniraft import errors as server
+from miniraft.client.statuses import NOT_ACCEPTED, http_status, is_interruption
 from miniraft.errors import Code, EtcdError
 
 
@@ -144,7 +145,6 @@ _BY_MESSAGE: dict[str, type[EtcdError]] = {
 }
 _BY_CODE: dict[Code, type[EtcdError]] = {
     Code.INVALID_ARGUMENT: InvalidRequestError,
-    Code.DEADLINE_EXCEEDED: UnavailableError,
     Code.NOT_FOUND: NotFoundError,
     Code.ALREADY_EXISTS: AlreadyExistsError,
     Code.PERMISSION_DENIED: PermissionDeniedError,
@@ -152,7 +152,6 @@ _BY_CODE: dict[Code, type[EtcdError]] = {
     Code.FAILED_PRECONDITION: RefusedError,
     Code.OUT_OF_RANGE: InvalidRequestError,
     Code.UNIMPLEMENTED: UnsupportedError,
-    Code.UNAVAILABLE: UnavailableError,
     Code.DATA_LOSS: CorruptError,
     Code.UNAUTHENTICATED: UnauthenticatedError,
 }
@@ -186,4 +185,8 @@ def from_status(code: Code, message: str) -> EtcdError:
     """Returns the error for a server's status, in the class that matches it."""
     if message.startswith(server.OUT_OF_SPACE):
         return NoSpaceError(code, message)
+    if is_interruption(code, message) or message in NOT_ACCEPTED:
+        return UnavailableError(code, message)
+    if http_status(message) == "413":
+        return RequestTooLargeError(code, message)
     return _BY_MESSAGE.get(message, _BY_CODE.get(code, EtcdError))(code, message)

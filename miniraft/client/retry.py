@@ -3,27 +3,30 @@
 | failure | request is safe to repeat | any other request |
 |---|---|---|
 | no connection: the request was not sent | next member | next member |
-| refused without any effect: no leader, too many requests, a learner | next member | next member |
+| refused without any effect: no leader, a dropped proposal, a learner | next member | next member |
 | the member's disk is full | each other member, once | each other member, once |
 | the token is missing, unknown or outdated | new token | new token |
 | no response in time, connection lost, member stopped, leader changed | next member | outcome unknown |
-| anything else | reported | reported |
+| a known permanent error, such as a missing permission | reported | reported |
+| anything else | reported; in the background, next member | reported |
 
 If no member can be reached until somebody changes a certificate or an address, retrying does not help. That
 is reported immediately, except for requests made in the background.
 
-`rpcs.py` defines which requests are safe to repeat. The official Go client makes the same distinction, but
-retries fewer requests of the second column, because it cannot tell whether a member refused them.
+`statuses.py` sorts the failures, and `rpcs.py` defines which requests are safe to repeat. The official Go
+client retries fewer requests of the second column, because it cannot tell whether a member refused them.
 """
 
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from miniraft import errors
 from miniraft.client.errors import OutcomeUnknownError, UnavailableError, explain, from_status
+from miniraft.client.statuses import NOT_ACCEPTED, is_interruption, is_permanent
 from miniraft.client.transport.interfaces import RpcFailure, timeout_failure
 from miniraft.errors import Code
 
@@ -33,19 +36,15 @@ if TYPE_CHECKING:
     from miniraft.client.transport.endpoints import Endpoints
     from miniraft.client.transport.interfaces import Metadata, PendingCall, ResumableTransport
 
-_REFUSED = {
-    error.message
-    for error in (errors.NoLeader, errors.TooManyRequests, errors.NotCapable, errors.LearnerUnsupported)
-}
 STALE_TOKEN = {
     error.message for error in (errors.InvalidAuthToken, errors.AuthRevisionOld, errors.UserNameEmpty)
 }
-_LOST = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED}
 _LOGIN_LIMIT = 3  # a new token may be outdated immediately while users are being changed
 
 _FIRST_DELAY_SECONDS = 0.05
 _LONGEST_DELAY_SECONDS = 1.0
 _POLL_SECONDS = 0.05  # a `Client` has no thread for each call, so it looks at them in turn
+MAX_ATTEMPTS_AT_ONCE = 3  # at one endpoint, which may be a load balancer
 _CONCLUSIVE = 2  # failures to connect; one by timeout counts 1, any other 2
 _MIN_ATTEMPT_SECONDS = 0.02  # with less time left there is no further attempt
 _MIN_WRITE_ATTEMPT_SHARE = 0.1  # of the timeout: a shorter attempt could end with its outcome unknown
@@ -60,7 +59,9 @@ class Verdict(Enum):
     REPORT = auto()
 
 
-def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdict:
+def judge(
+    failure: RpcFailure, *, repeatable: bool, has_password: bool, in_background: bool = False
+) -> Verdict:
     """Returns what to do after a failure, by the table in the module's docstring.
 
     `repeatable`: the request is safe to send twice. `has_password`: the client can log in again.
@@ -71,19 +72,21 @@ def judge(failure: RpcFailure, *, repeatable: bool, has_password: bool) -> Verdi
         # A user authenticated by certificate has no token to renew.
         old = failure.message == errors.AuthRevisionOld.message
         return Verdict.REPEAT if old else Verdict.REPORT
-    if not failure.sent or failure.message in _REFUSED or failure.message.startswith(errors.OUT_OF_SPACE):
+    if not failure.sent or failure.message in NOT_ACCEPTED or failure.message.startswith(errors.OUT_OF_SPACE):
         return Verdict.REPEAT
     if failure.message == errors.UnhealthyCluster.message:  # refused, although its code is UNAVAILABLE
         return Verdict.REPORT
-    if failure.code in _LOST or failure.message == errors.DeadlineExceeded.message:
+    if is_interruption(failure.code, failure.message):
         return Verdict.REPEAT if repeatable else Verdict.OUTCOME_UNKNOWN
+    if in_background and repeatable and not is_permanent(failure.code, failure.message):
+        return Verdict.REPEAT
     return Verdict.REPORT
 
 
 class Retry:
     """The attempts of one request: how long to wait for each, and when to give up.
 
-    Times are in seconds; `timeout` is for all attempts together.
+    Times are in seconds; `timeout` is for all attempts together. For `patience`, see `Connection`.
     """
 
     def __init__(
@@ -94,6 +97,7 @@ class Retry:
         has_password: bool,
         wait_for_ready: bool = True,
         in_background: bool = False,
+        patience: float = math.inf,
         now: float,
         timeout: float,
         random: Callable[[], float],
@@ -103,6 +107,7 @@ class Retry:
         self._has_password = has_password
         self._wait_for_ready = wait_for_ready
         self._in_background = in_background
+        self._patience = patience
         self._timeout = timeout
         self.deadline = now + timeout
         self._random = random
@@ -116,28 +121,39 @@ class Retry:
     @property
     def shares_timeout(self) -> bool:
         """Whether an attempt may end before the deadline, to leave time for another member."""
-        return self._repeatable and len(self._endpoints) > 1 and self._timeout != math.inf
+        has_alternative = len(self._endpoints) > 1 or self._patience != math.inf
+        return self._repeatable and has_alternative and self._timeout != math.inf
 
-    def attempt_timeout(self, now: float) -> float:
+    def attempt_timeout(self, now: float, *, is_hedged: bool = False) -> float:
         """Returns how long to wait for the next response.
 
         A repeatable request asks the next member after an equal share of the timeout (`HedgedCalls`). Any
         other waits for all the time left, because it cannot be repeated at another member.
         """
         left = max(self.deadline - now, 0.0)
-        return min(left, self._timeout / len(self._endpoints)) if self._repeatable else left
+        if not self._repeatable:
+            return left
+        # Unless it is hedged, an attempt is cancelled when its time is up. So a slow member needs longer.
+        patience = self._patience if is_hedged else max(self._patience, self._timeout / MAX_ATTEMPTS_AT_ONCE)
+        return min(left, self._timeout / len(self._endpoints), patience)
 
     def failed(self, failure: RpcFailure, endpoint: str, now: float) -> tuple[Verdict, float]:
         """Records a failed attempt. Returns REPEAT or LOG_IN, and the delay before the next attempt.
 
         Raises EtcdError if the failure has to be reported, or if the time is up.
         """
-        verdict = judge(failure, repeatable=self._repeatable, has_password=self._has_password)
+        verdict = judge(
+            failure,
+            repeatable=self._repeatable,
+            has_password=self._has_password,
+            in_background=self._in_background,
+        )
         self._logins += verdict is Verdict.LOG_IN
-        if verdict is Verdict.REPORT or self._logins > _LOGIN_LIMIT or self._are_all_full(failure, endpoint):
-            raise from_status(failure.code, failure.message) from None
-        if verdict is Verdict.LOG_IN:
+        if verdict is Verdict.LOG_IN and self._logins <= _LOGIN_LIMIT:
             return verdict, 0.0
+        is_exhausted = verdict is Verdict.LOG_IN or self._are_all_full(failure, endpoint)
+        if verdict is Verdict.REPORT or (is_exhausted and not self._in_background):
+            raise from_status(failure.code, failure.message) from None
         self._endpoints.failed(endpoint)
         if verdict is Verdict.OUTCOME_UNKNOWN:
             text = f"{failure.message} ({endpoint}); the request may have been carried out"
@@ -158,7 +174,7 @@ class Retry:
                 # Report the cause, whichever member happened to be tried last.
                 raise explain(UnavailableError(Code.UNAVAILABLE, errors.NoLeader.message), text) from None
             raise explain(UnavailableError(failure.code, failure.message), text) from None
-        return verdict, min(self._delay(), left / 2)
+        return verdict, min(self._delay(), left / 2, self._patience / 2)
 
     def _are_all_full(self, failure: RpcFailure, endpoint: str) -> bool:
         """Records a "disk full" failure, and returns whether to give up because no member has space.
@@ -203,23 +219,33 @@ class Retry:
 
 
 class HedgedCalls:
-    """The calls of one request, at most one to each member. An earlier one may still answer.
+    """The calls of one request to several members. An earlier one may still answer.
 
     A client cannot tell a dead member from a slow one. Take three endpoints, a timeout of 9 s, and a read
     that takes 4 s. Giving up on each member after its share of 3 s would fail three times. Instead, the
     second member is asked after 3 s of silence, and the first one's answer is accepted a second later. Once a
     response is arriving, the other calls are cancelled, and no further member is asked while it progresses.
+
+    An endpoint gets one call, unless `reconnects`: then a silent one is asked again on another connection,
+    which a load balancer may lead to another member.
     """
 
     def __init__(
-        self, transport: ResumableTransport, endpoints: Endpoints, now: Callable[[], float], deadline: float
+        self,
+        transport: ResumableTransport,
+        endpoints: Endpoints,
+        now: Callable[[], float],
+        deadline: float,
+        *,
+        reconnects: bool = False,
     ) -> None:
         self.endpoint = ""  # the member that it waits for, and that a failure comes from
         self._transport = transport
         self._endpoints = endpoints
         self._now = now
         self._deadline = deadline
-        self._calls: dict[str, PendingCall] = {}
+        self._reconnects = reconnects
+        self._calls: dict[PendingCall, str] = {}  # with their endpoints, oldest first
         self._seen_bytes: dict[PendingCall, int] = {}
 
     async def call(
@@ -232,59 +258,67 @@ class HedgedCalls:
         began = self._now()
         give_up_at = began + timeout
         self.endpoint = endpoint
-        if endpoint not in self._calls:
-            left = self._deadline - began
-            self._calls[endpoint] = self._transport.begin(endpoint, path, request, metadata, left)
+        earlier = [call for call, called in self._calls.items() if called == endpoint]
+        if earlier and not self._reconnects:
+            awaited = earlier[0]
+        else:
+            if len(earlier) == MAX_ATTEMPTS_AT_ONCE:
+                self._drop(earlier[1])  # if all members are slow, the oldest is answered first
+            if earlier:
+                self._transport.reconnect(endpoint)
+            awaited = self._transport.begin(endpoint, path, request, metadata, self._deadline - began)
+            self._calls[awaited] = endpoint
         while True:
-            answer = await self._poll(self.endpoint, min(give_up_at - self._now(), _POLL_SECONDS))
+            answer = await self._poll(awaited, min(give_up_at - self._now(), _POLL_SECONDS))
             if answer is None:
-                answer = await self._poll_others()
+                answer = await self._poll_others(awaited)
             if answer is not None:
                 return answer
-            if self._follow_progress():
+            if progressing := self._follow_progress():
+                awaited = progressing
                 give_up_at = min(self._now() + timeout, self._deadline)
             if self._now() >= give_up_at:
-                raise timeout_failure(self._calls[self.endpoint], give_up_at - began)
+                raise timeout_failure(awaited, give_up_at - began)
 
     def close(self) -> None:
         """Cancels the calls that are left."""
-        for call in self._calls.values():
+        for call in self._calls:
             call.close()
 
-    async def _poll(self, endpoint: str, timeout: float) -> bytes | None:
-        """Waits up to `timeout` for the response of the call to `endpoint`; returns None if there is none.
-
-        A failed call is dropped. Its RpcFailure is raised only if it is the call to `self.endpoint`.
-        """
+    async def _poll(self, call: PendingCall, timeout: float) -> bytes | None:
+        """Waits up to `timeout` for a response, or returns None. Drops a call that raises RpcFailure."""
         try:
-            return await self._calls[endpoint].answer(max(timeout, 0.0))
+            return await call.answer(max(timeout, 0.0))
         except TimeoutError:
             return None
         except RpcFailure:
-            self._calls.pop(endpoint).close()
-            if endpoint == self.endpoint:
-                raise
-            return None
+            self._drop(call)
+            raise
 
-    async def _poll_others(self) -> bytes | None:
-        for endpoint in [*self._calls]:
-            if endpoint != self.endpoint and (answer := await self._poll(endpoint, 0.0)) is not None:
-                self._choose(endpoint)
-                return answer
+    async def _poll_others(self, awaited: PendingCall) -> bytes | None:
+        for call in [*self._calls]:
+            with suppress(RpcFailure):
+                if call is not awaited and (answer := await self._poll(call, 0.0)) is not None:
+                    self._choose(call)
+                    return answer
         return None
 
-    def _follow_progress(self) -> bool:
-        """Keeps only the call whose response has begun to arrive or grown; returns whether there is one."""
-        for endpoint, call in self._calls.items():
+    def _follow_progress(self) -> PendingCall | None:
+        """Keeps only the call whose response has begun to arrive or grown, if any, and returns it."""
+        for call in self._calls:
             if call.received_bytes > self._seen_bytes.get(call, 0):
                 self._seen_bytes[call] = call.received_bytes
-                self._choose(endpoint)
-                return True
-        return False
+                self._choose(call)
+                return call
+        return None
 
-    def _choose(self, endpoint: str) -> None:
-        for other in self._calls.keys() - {endpoint}:
-            self._calls.pop(other).close()
-        if endpoint != self.endpoint:
-            self.endpoint = endpoint
-            self._endpoints.prefer(endpoint)
+    def _choose(self, call: PendingCall) -> None:
+        for other in self._calls.keys() - {call}:
+            self._drop(other)
+        if self._calls[call] != self.endpoint:
+            self.endpoint = self._calls[call]
+            self._endpoints.prefer(self.endpoint)
+
+    def _drop(self, call: PendingCall) -> None:
+        del self._calls[call]
+        call.close()

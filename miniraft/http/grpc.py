@@ -352,7 +352,9 @@ class GrpcClientCall(GrpcStream):
         if not self.headers:
             self.headers = fields
             values = dict(fields)
-            if values[b":status"] != b"200":
+            if ended and b"grpc-status" in values:  # it overrides the HTTP status: nginx sends it with 204
+                self._end(_read_status(fields))
+            elif values[b":status"] != b"200":
                 self._abort(_status_of_http(values[b":status"]))
             elif not is_grpc(values.get(b"content-type")):
                 self._abort(GrpcStatus(Code.UNKNOWN, "the response is not gRPC"))
@@ -364,8 +366,8 @@ class GrpcClientCall(GrpcStream):
             self._end(_read_status(fields))
 
     def messages_ended(self) -> None:
-        """Ends the call with status UNKNOWN, because the response ended without trailers."""
-        self._end(_read_status(()))
+        """Ends the call with status INTERNAL, as grpc-go does for a response without trailers."""
+        self._end(GrpcStatus(Code.INTERNAL, "the server closed the stream without sending trailers"))
 
     def _check_prefix(self, flags: int, length: int) -> None:
         if self.max_message_bytes is not None and length > self.max_message_bytes:

@@ -20,7 +20,7 @@ from miniraft.client.undo.revert import RevertPlan, Step
 TTL = 100_000  # seconds: what is left behind does not expire, and stays to be found
 _PROTOCOLS = {Handle: ("enter", "exit"), Feed: ("iterate",)}
 # Bases, whose calls are tested in their subclasses. The two clients are tested as AnyClient.
-_NOT_MADE = {"Part", "Handle", "Feed", "ResumingFeed", "Place", "Client", "AsyncClient"}
+_NOT_MADE = {"Part", "Handle", "Feed", "ResumingFeed", "Place", "Ticket", "Client", "AsyncClient"}
 
 
 def public_calls():
@@ -65,7 +65,7 @@ NEVER_WAIT = {
                 "lease",
                 "lock",
             ),
-            *("election", "stream", "scan", "list_folder", "history"),
+            *("election", "stream", "scan", "list_folder", "history", "set_endpoints"),
         )
     ),
     *("Election.campaign", "Election.observe", "Maintenance.snapshot"),
@@ -170,6 +170,7 @@ CALLS = {
         put=("a", "1"),
         delete=("a",),
         compact=(2**60,),
+        sync_endpoints=(),
         plan_revert=("never", 1),
         revert=("never", 1),
         call=(rpcs.HASH, pb.HashRequest()),

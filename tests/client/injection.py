@@ -32,10 +32,13 @@ from miniraft.client import (
     OutcomeUnknownError,
     UnavailableError,
     prefix,
+    retry,
 )
+from miniraft.client.leases import key_watcher, upkeep
 from miniraft.client.runtime import threads
 from miniraft.client.runtime.sync_or_async import Feed, Handle
 from miniraft.client.transport import async_sockets, socket_link, sockets
+from miniraft.client.watches import liveness
 from tests.client.calls import CALLS, OF_MANY_REQUESTS, SUBJECTS
 from tests.client.relay import Relay
 from tests.support.patience import PATIENCE_SECONDS
@@ -356,6 +359,8 @@ def _install_hooks():
     time.clock_gettime = lambda clock: clock_gettime(clock) + _skipped_seconds
     sockets.SETTINGS = sockets.SETTINGS._replace(ping_interval_ms=0, ping_timeout_ms=4000 * FOREVER)
     async_sockets.CONNECT_TIMEOUT_SECONDS = FOREVER
+    liveness.PROBE_INTERVAL_SECONDS = key_watcher.PROBE_INTERVAL_SECONDS = FOREVER
+    upkeep._MAX_PATIENCE_SECONDS = retry._POLL_SECONDS = FOREVER
     sockets.SocketGrpc.__init__.__defaults__ = (4 * FOREVER,)
     sockets.SocketGrpc.__init__.__kwdefaults__["settings"] = sockets.SETTINGS
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job inherits it as ignored

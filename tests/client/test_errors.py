@@ -27,3 +27,16 @@ def test_another_members_error_is_caught_by_its_class():
         raise error_from(int(NotLeader.code), NotLeader.message)
     other = error_from(2, "something new")
     assert (type(other), other.code, other.message) == (EtcdError, Code.UNKNOWN, "something new")
+
+
+@pytest.mark.parametrize(
+    ("message", "name"),
+    [
+        ("raft: stopped", "UnavailableError"),
+        ("raft proposal dropped", "UnavailableError"),
+        ("answered with HTTP status 413 instead of gRPC", "RequestTooLargeError"),
+        ("something new", "EtcdError"),
+    ],
+)
+def test_repr_names_the_class(message, name):
+    assert repr(from_status(Code.UNKNOWN, message)) == f"{name}(UNKNOWN, {message!r})"

@@ -66,6 +66,16 @@ class TimedCall:
         self.is_closed = True
 
 
+@pytest.mark.parametrize("timings", [(DEAD, DEAD, QUICK), (SLOW_TO_BEGIN, DEAD, DEAD)])
+def test_background_work_asks_a_single_endpoint_again_on_new_connections(timings):
+    members, reconnected = Members(timings), []
+    members.reconnect = reconnected.append
+    with Client("a.test:1", timeout=9, transport=members, runtime=members) as client:
+        client._connection = client._connection.for_background()
+        assert client.get("a") is None
+    assert reconnected == ["http://a.test:1"] * 2
+
+
 def client_of(members):
     return Client("a.test:1,b.test:1,c.test:1", timeout=9, transport=members, runtime=members)
 

@@ -77,7 +77,7 @@ def test_a_restore(member, flags):
             until(lambda: mirror.revision == watch.revision)
             # Its watch begins a moment later. Of a restore before that, only the next renewal would tell.
             ticket = before._ticket
-            until(lambda: ticket._watch and ticket._watch._created, "the holder watches its key")
+            until(lambda: getattr(ticket._checker._watcher, "_watched", None), "the holder watches its key")
             seen = mirror.revision
             member.restore(*flags)
             assert before.wait_lost(PATIENCE_SECONDS)

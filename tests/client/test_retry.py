@@ -43,6 +43,14 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
         (errors.LeaderReplaced, REPEAT, UNKNOWN),
         (errors.DeadlineExceeded, REPEAT, UNKNOWN),
         (RpcFailure(Code.UNKNOWN, "context deadline exceeded"), REPEAT, UNKNOWN),  # from etcd 3.4
+        (RpcFailure(Code.UNKNOWN, "raft proposal dropped"), REPEAT, REPEAT),
+        (errors.NotPrimaryLessor, REPEAT, REPEAT),
+        (RpcFailure(Code.UNKNOWN, "raft: stopped"), REPEAT, UNKNOWN),
+        (RpcFailure(Code.UNKNOWN, "etcdserver: request cancelled"), REPEAT, UNKNOWN),
+        (errors.TransferTimedOut, REPEAT, UNKNOWN),
+        (RpcFailure(Code.UNKNOWN, "answered with HTTP status 500 instead of gRPC"), REPEAT, UNKNOWN),
+        (RpcFailure(Code.RESOURCE_EXHAUSTED, "the other end reset the stream"), REPEAT, UNKNOWN),
+        (RpcFailure(Code.UNIMPLEMENTED, "answered with HTTP status 404 instead of gRPC"), REPORT, REPORT),
         (errors.UnhealthyCluster, REPORT, REPORT),
         (errors.Compacted, REPORT, REPORT),
         (errors.NoSpace, REPORT, REPORT),
@@ -66,6 +74,14 @@ def retry(addresses="abc", timeout=9.0, repeatable=True):
     endpoints = Endpoints(addresses)
     options = {"has_password": False, "now": 0.0, "timeout": timeout, "random": lambda: 1.0}
     return endpoints, Retry(endpoints, repeatable=repeatable, **options)
+
+
+def test_background_work_logs_in_again_and_again_with_backoff():
+    options = {"has_password": True, "in_background": True, "random": lambda: 1.0}
+    attempts = Retry(Endpoints("a"), repeatable=True, now=0.0, timeout=100.0, **options)
+    stale = RpcFailure(errors.InvalidAuthToken.code, errors.InvalidAuthToken.message)
+    verdicts = [attempts.failed(stale, "a", 0.0) for _ in range(5)]
+    assert verdicts == [(LOG_IN, delay) for delay in (0, 0, 0, 0.05, 0.1)]
 
 
 def test_every_member_gets_its_share_of_the_time():

@@ -29,6 +29,32 @@ def unavailable(message="Socket closed", *, sent=True):
     return RpcFailure(Code.UNAVAILABLE, message, sent=sent)
 
 
+class StreamOfCalls:
+    """A stream whose messages are each answered, in order, by the coroutine `answer(message)`."""
+
+    def __init__(self, answer):
+        self._requests, self._answers = asyncio.Queue(), asyncio.Queue()
+        self.cancel = asyncio.ensure_future(self._serve(answer)).cancel
+        self.send = self._requests.put
+
+    async def finish(self):
+        self._answers.put_nowait(None)
+
+    async def receive(self, timeout):
+        async with asyncio.timeout(timeout):
+            answer = await self._answers.get()
+        if isinstance(answer, RpcFailure):
+            raise answer
+        return answer
+
+    async def _serve(self, answer):
+        try:
+            while True:
+                self._answers.put_nowait(await answer(await self._requests.get()))
+        except RpcFailure as failure:
+            self._answers.put_nowait(failure)
+
+
 class VirtualCluster:
     """A history of changes, and members that have each applied it up to some revision.
 
@@ -138,7 +164,12 @@ class VirtualStream:
     async def send(self, message):
         request = pb.WatchRequest.FromString(message)
         applied = self.cluster.applied[self.member]
-        if request.HasField("create_request"):
+        if self.cluster.down.get(self.member) == "silent" and self.task:
+            return
+        if request.HasField("create_request") and self.task:
+            assert request.create_request.key == request.create_request.range_end
+            self._respond(applied, watch_id=-1, created=True, canceled=True)
+        elif request.HasField("create_request"):
             self.task = asyncio.ensure_future(self._serve(request.create_request))
         elif self.cluster.version != "3.5.13" or self.sent == applied:
             self._respond(applied, watch_id=-1)

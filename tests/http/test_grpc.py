@@ -480,7 +480,7 @@ def test_a_server_that_drains():
         ),
         (
             [(b":status", b"200"), (b"content-type", b"application/grpc")],
-            GrpcStatus(Code.UNKNOWN, "the call ended without a status"),
+            GrpcStatus(Code.INTERNAL, "the server closed the stream without sending trailers"),
         ),
     ],
 )
@@ -489,6 +489,14 @@ def test_responses_that_are_not_grpc(fields, status):
     call = Call(client, "/t/unary")
     client.receive(frame(4) + headers(1, fields, END_HEADERS) + data(1, b"", END_STREAM))
     assert call.ended_with == status
+
+
+def test_a_grpc_status_overrides_the_http_status():
+    client = Http2Client(lambda _: None, RemoteAddress("", 0, False), Http2Settings(), LIMIT, "there")
+    call = Call(client, "/t/unary")
+    fields = [(b":status", b"204"), (b"grpc-status", b"14"), (b"grpc-message", b"unavailable")]
+    client.receive(frame(4) + headers(1, fields, END_HEADERS | END_STREAM))
+    assert call.ended_with == GrpcStatus(Code.UNAVAILABLE, "unavailable")
 
 
 def test_8_1_an_early_response_cancels_the_request():

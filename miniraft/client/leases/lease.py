@@ -7,12 +7,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple, SupportsInt
 
 from miniraft.client import messages as pb
-from miniraft.client.connection import log
 from miniraft.client.errors import ClosedError, LeaseExpiredError, UnavailableError, inherited, lease_expired
+from miniraft.client.leases.renewer import Renewer
 from miniraft.client.leases.states import IN_USE, RENEWED, LeaseStates, Occurrence, State
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.runtime.sync_or_async import Handle, Mode, Part, sync_or_async
-from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
@@ -57,7 +56,8 @@ class Lease(Handle[Mode]):
         self.id: int = lease_id  # unless given, assigned by the server on opening
         self.ttl: int = ttl  # seconds; servers have a minimum, usually 2
         self._states = LeaseStates()
-        self._term = LeaseTerm(0.0, 0.0)
+        self._renewal = LeaseTerm(0.0, 0.0)  # the last one that was answered
+        self._renewer: Renewer | None = None
         self._over = connection.flag()  # wakes what waits for the end; only `_state` tells whether it came
         self._process_id = os.getpid()
         self._cluster_id = 0
@@ -85,6 +85,11 @@ class Lease(Handle[Mode]):
         """Whether the lease may have ended, which deletes its keys. Once true, it stays true."""
         return self._state is not State.HELD
 
+    @property
+    def trouble(self) -> str:
+        """Why the lease cannot be renewed at the moment, or why it is lost; empty if all is well."""
+        return self._states.reason if self.lost else self._obstacle
+
     def check(self) -> None:
         """Raises LeaseExpiredError if the lease is lost."""
         if self.lost:
@@ -101,6 +106,14 @@ class Lease(Handle[Mode]):
         await self._close()
 
     @property
+    def _term(self) -> LeaseTerm:
+        return self._renewal
+
+    @property
+    def _obstacle(self) -> str:
+        return self._renewer.trouble if self._renewer else ""
+
+    @property
     def _state(self) -> State:
         """The lease's current state, after checking for a fork, a closed client and an expired TTL."""
         if self._process_id != os.getpid():
@@ -109,7 +122,7 @@ class Lease(Handle[Mode]):
             return self._states.report(Occurrence.RENEWAL_END, "the client was closed")
         state = self._states.state
         if state in RENEWED and self._connection.runtime.now() >= self._term.ends_at:
-            return self._states.report(Occurrence.TERM_END)
+            return self._states.report(Occurrence.TERM_END, self._obstacle)
         return state
 
     def _end(self, event: Occurrence, detail: str = "") -> None:
@@ -119,6 +132,8 @@ class Lease(Handle[Mode]):
         """
         self._states.report(event, detail)
         self._over.set()
+        if self._renewer and self._renewer.discard(self) and self._states.was_lost:
+            self._renewer.log("warning", "%s is lost: %s", self._describe(), self._states.reason)
 
     async def _wait_lost(self, timeout: float | None) -> bool:
         connection = self._connection.limited(timeout)
@@ -173,45 +188,25 @@ class Lease(Handle[Mode]):
             if term.ttl > 0:
                 break
         self.id, self.ttl, self._cluster_id = granted.ID, granted.TTL, granted.header.cluster_id
-        self._term = term
+        self._renewal = term
         if self._state is State.RELEASED or self._states.report(Occurrence.GRANT) is State.RELEASED:
             self._connection.finish_later(self._revoke)  # it was closed before it had an id
         self._check_alive()
-        connection.runtime.start(self._keep_alive(), f"lease {self.id:x}")
+        self._renewer = Renewer.of(self._connection)
+        self._renewer.keep_alive(self)
 
-    async def _keep_alive(self) -> None:
-        """Renews the lease until it is released or lost."""
-        now = self._connection.runtime.now
-        try:
-            while not await self._over.wait(self._term.renew_at - now()) and self._state in RENEWED:
-                sent_at = now()
-                left = self._term.ends_at - sent_at
-                connection = self._connection._replace(timeout=left, in_background=True).limited(left)
-                answer = await connection.call(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=self.id))
-                if answer.header.cluster_id != self._cluster_id and answer.TTL > 0:
-                    self._is_stranger = True
-                    self._end(Occurrence.RENEWAL_END, "another cluster answers at these addresses")
-                elif answer.TTL <= 0:
-                    self._end(Occurrence.REVOCATION)
-                else:
-                    await self._confirm(connection)
-                    if self._state in RENEWED:
-                        self._term = LeaseTerm(sent_at, answer.TTL)
-        except EtcdError as error:
-            self._end(Occurrence.RENEWAL_END, str(error))
-        finally:
-            self._end(Occurrence.RENEWAL_END)
-            if self._states.was_lost:  # every loss ends the renewals, so this logs each once
-                log("warning", "%s is lost: %s", self._describe(), self._states.reason)
+    def _renewed(self, sent_at: float, answer: pb.LeaseKeepAliveResponse) -> None:
+        """Takes the answer to the renewal that was sent at `sent_at`."""
+        if answer.TTL <= 0:
+            self._end(Occurrence.REVOCATION)
+        elif answer.header.cluster_id != self._cluster_id:
+            self._is_stranger = True
+            self._end(Occurrence.RENEWAL_END, "another cluster answers at these addresses")
+        elif self._state in RENEWED:
+            self._renewal = LeaseTerm(sent_at, answer.TTL)
 
     def _describe(self) -> str:
         return f"lease {self.id:x}"
-
-    async def _confirm(self, connection: Connection) -> None:
-        """Does nothing here. After each renewal, a subclass can check here that the lease is still valid.
-
-        If it ends the lease, the renewal does not count.
-        """
 
     def _release(self) -> bool:
         """Ends the renewals, without waiting for anything. Returns whether the lease has to be revoked."""

@@ -8,16 +8,14 @@ member when the first does not answer: anything that the first still writes late
 from __future__ import annotations
 
 import math
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
-from miniraft.client.errors import CompactedError, LeaseExpiredError, UnavailableError, lease_expired
+from miniraft.client.errors import LeaseExpiredError, UnavailableError, lease_expired
 from miniraft.client.keyspace import (
     KEEP,
     Condition,
     KeyValue,
     Text,
-    get,
     get_range,
     key,
     prefix,
@@ -25,127 +23,14 @@ from miniraft.client.keyspace import (
     to_bytes,
     transaction,
 )
-from miniraft.client.leases.lease import Lease
-from miniraft.client.leases.states import IN_USE, RENEWED, Occurrence, State
+from miniraft.client.leases.states import IN_USE, Occurrence, State
+from miniraft.client.leases.ticket import Ticket
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, within
 from miniraft.client.runtime.sync_or_async import Feed, Handle, Mode, Part, sync_or_async
 from miniraft.client.watches.mirror import Copy
-from miniraft.client.watches.watch import Watch
-from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
-
-_GUARD_DELAY_SECONDS: Final = 0.1  # most locks are released sooner, and need no watch
-
-
-class _Ticket(Lease[Any]):
-    """A lease with its key in a queue. It is lost when either of them is.
-
-    A renewal counts only if the key is still there, so a deletion is reported within the TTL whatever fails.
-    While it is held, a watch reports it at once.
-    """
-
-    def __init__(self, connection: Connection, name: bytes, ttl: int) -> None:
-        super().__init__(connection, ttl)
-        self.key = b""
-        self.created = 0  # the revision at which the key was put
-        self.was_first = False
-        self._name = name
-        self._watch: Watch[Any] | None = None
-
-    @property
-    def exists(self) -> Condition:
-        return key(self.key).create_revision == self.created
-
-    async def enqueue(self, connection: Connection, value: bytes) -> None:
-        """Gets the lease and puts its key into the queue. A retry after a lost response puts it only once."""
-        await self._grant(connection)
-        self.key = self._name + b"/%x" % (self.id % 2**64)
-        put_once = transaction(
-            if_=[key(self.key).missing], then=[put(self.key, value, lease=self)], else_=[get(self.key)]
-        )
-        answer = await connection.perform(put_once, repeatable=True)
-        self.created = answer.revision if answer else answer.results[0].create_revision
-
-    async def wait_until_first(self, connection: Connection, deadline: float) -> bool:
-        """Waits until this key is the oldest in the queue; returns False if the deadline comes first.
-
-        It watches only the key just before its own, so that each deletion wakes only one client. Raises
-        LeaseExpiredError if the ticket is lost meanwhile.
-        """
-        queue = prefix(self._name + b"/")
-        before = get_range(
-            queue, max_create_revision=self.created - 1, sort_by="create", descending=True, limit=1
-        )
-        while True:
-            self._check_alive()
-            found = await connection.perform(transaction(if_=[self.exists], then=[before]))
-            if not found:
-                self._end(Occurrence.KEY_DELETION)
-            elif not found.results[0]:
-                self.was_first = True
-                self._enter()
-                connection.runtime.start(self._guard(found.revision), f"guard {self.id:x}")
-                return True
-            elif (left := deadline - connection.runtime.now()) > 0:
-                await self._wait_for_deletion(found.results[0][0].key, found.revision, min(left, self.ttl))
-            else:
-                return False
-
-    async def give_up(self, connection: Connection) -> None:
-        """Leaves the queue. What cannot be done by the connection's deadline is done in the background."""
-        with suppress(EtcdError):  # the caller has a better error to raise
-            if self._release() and not await connection.finish(self._revoke):
-                connection.finish_later(self._revoke)
-
-    def _end(self, event: Occurrence, detail: str = "") -> None:
-        super()._end(event, detail)
-        if watch := self._watch:
-            watch._stop()
-
-    def _describe(self) -> str:
-        return f"lease {self.id:x} for {self._name!r}"
-
-    async def _confirm(self, connection: Connection) -> None:
-        if self.created:
-            await self._look_up(connection)
-
-    async def _look_up(self, connection: Connection) -> int:
-        """Reads the ticket's key, and marks the ticket as lost if it is gone. Returns the revision read."""
-        found = await connection.perform(get_range(self.key, keys_only=True))
-        if not found or found[0].create_revision != self.created:
-            self._end(Occurrence.KEY_DELETION)
-        return found.revision
-
-    async def _guard(self, revision: int) -> None:
-        """Watches the ticket's key, and marks the lock as lost once the key is deleted after `revision`.
-
-        If that fails, renewals still check.
-        """
-        is_current = True
-        with suppress(EtcdError):
-            while not await self._over.wait(_GUARD_DELAY_SECONDS) and self._state in RENEWED:
-                with suppress(UnavailableError):
-                    if not is_current:
-                        revision = await self._look_up(self._connection)
-                    is_current = False
-                    if await self._wait_for_deletion(self.key, revision, None):
-                        self._end(Occurrence.KEY_DELETION)
-
-    async def _wait_for_deletion(self, name: bytes, revision: int, timeout: float | None) -> bool:
-        """Waits for the key `name` to be deleted after `revision`; returns whether that was seen.
-
-        Returns early if the ticket ends, and after an interruption: a restore removes keys without an event.
-        """
-        watch: Watch[Any] = Watch(self._connection, key(name), start=revision + 1, puts=False)
-        self._watch, watch._on_resumed = watch, watch._stop
-        try:
-            return self._state in RENEWED and bool(await watch._read(timeout))
-        except (TimeoutError, CompactedError):
-            return False
-        finally:
-            watch._stop()
 
 
 class Place(Handle[Mode]):
@@ -164,7 +49,7 @@ class Place(Handle[Mode]):
         self.token: int = 0  # fencing token, which grows with each holder: a store can reject smaller ones
         self._ttl = ttl
         self._timeout = timeout
-        self._ticket = _Ticket(connection, self.name, ttl)
+        self._ticket = Ticket(connection, self.name, ttl)
 
     @property
     def held(self) -> Condition:
@@ -186,6 +71,11 @@ class Place(Handle[Mode]):
     def lost(self) -> bool:
         """Whether another client may have the lock or the leadership by now."""
         return self._ticket.lost
+
+    @property
+    def trouble(self) -> str:
+        """Why it cannot be renewed at the moment, or why it is not held; empty if all is well."""
+        return self._ticket.trouble
 
     def check(self) -> None:
         """Raises LeaseExpiredError if another client may have the lock or the leadership by now."""
@@ -227,15 +117,20 @@ class Place(Handle[Mode]):
     async def _queue_up(self, connection: Connection, deadline: float) -> None:
         """Joins the queue and waits until it is first, rejoining if its lease is lost.
 
-        Raises TimeoutError.
+        Once it has had to wait, it outlasts any outage, as a watch does. Raises TimeoutError.
         """
+        has_waited = False
         while True:
-            ticket = self._ticket = _Ticket(self._connection, self.name, self._ttl)
+            ticket = self._ticket = Ticket(self._connection, self.name, self._ttl)
             try:
                 await ticket.enqueue(connection, self.value)
                 self.key = ticket.key
                 if not await ticket.wait_until_first(connection, deadline):
                     raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
+            except UnavailableError:
+                if not has_waited or ticket._state is State.RELEASED or connection.runtime.now() >= deadline:
+                    raise
+                ticket._abandon()
             except LeaseExpiredError:
                 if ticket._state is State.RELEASED:
                     raise lease_expired(f"{self.name!r} was given up while it was waited for") from None
@@ -243,6 +138,9 @@ class Place(Handle[Mode]):
             else:
                 self.token = ticket.created
                 return
+            if ticket.has_waited:
+                has_waited = True
+                connection = connection.for_background()
 
     async def _close(self) -> None:
         await self._ticket._close()

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from miniraft.client.errors import ClosedError
 from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.client.transport.grpcio_channels import check_process
-from miniraft.client.transport.interfaces import CONNECT_TIMEOUT_SECONDS, RpcFailure
+from miniraft.client.transport.interfaces import CONNECT_TIMEOUT_SECONDS, PoolingTransport, RpcFailure
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -36,7 +36,7 @@ def _loop() -> asyncio.AbstractEventLoop:
     return _loops[os.getpid()]
 
 
-class LoopThread:
+class LoopThread(PoolingTransport):
     """A blocking transport in front of one for asyncio."""
 
     def __init__(self, transport: Transport) -> None:
@@ -51,6 +51,10 @@ class LoopThread:
     def open(self, endpoint: str, path: str, metadata: Metadata) -> Stream:
         """Returns a blocking stream for the gRPC method `path`, which is opened on first use."""
         return _Stream(self, lambda: self._transport.open(endpoint, path, metadata))
+
+    def reconnect(self, endpoint: str) -> None:
+        if isinstance(self._transport, PoolingTransport) and (loop := _loops.get(os.getpid())):
+            loop.call_soon_threadsafe(self._transport.reconnect, endpoint)
 
     async def close(self) -> None:
         """Ends every call and stream."""

@@ -100,6 +100,12 @@ class AsyncSocketGrpc(ResumableTransport):
                 if link.received_at <= silent_since and not link.http.streams:
                     link.close()
 
+    def reconnect(self, endpoint: str) -> None:
+        for loop, pool in self._pools.copy().items():
+            if pool.process_id == os.getpid():
+                for link in list(pool.links.get(endpoint, ())):
+                    call_in(loop, link.retire)
+
     def _check_open(self) -> None:
         if self._closed:
             raise closed_failure()
@@ -128,7 +134,7 @@ class AsyncSocketGrpc(ResumableTransport):
         context = self._tls.to(endpoint)
         for link in self._pool().links.get(endpoint, ()):
             if link.context is not context:  # the certificate has changed
-                link.http.drain()
+                link.retire()
             elif not link.http.streams and clock() - link.received_at >= MAX_IDLE_SECONDS:
                 link.close()
             elif link.is_greeted.is_set() and link.http.can_open_stream:
@@ -279,6 +285,12 @@ class _Link(asyncio.Protocol):
         """Ends the calls and closes the socket."""
         self.http.end("the client was closed")
         self._write()
+
+    def retire(self) -> None:
+        """Takes no further calls, and closes after the last. A GOAWAY could make a proxy end them early."""
+        if self.is_greeted.is_set() and not self.http.is_closing:
+            self.http.is_closing = True
+            self._schedule_write()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -465,6 +477,10 @@ class _Stream(LimitedStream):
         for message in self._early:
             self._put(message)
         self._early.clear()
+
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._call is None else self._call.received_bytes
 
     def _put(self, message: bytes | None) -> None:
         if self._call is None:

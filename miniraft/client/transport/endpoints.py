@@ -52,6 +52,15 @@ def address(endpoint: str, *, tls: bool) -> str:
     return f"{scheme}://{host}:{number}"
 
 
+def parse_endpoints(endpoints: str | Sequence[str], *, tls: bool) -> list[str]:
+    """Returns the `address` of each endpoint in a list or a comma-separated text. Raises ValueError."""
+    names = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    addresses = [address(name, tls=tls) for name in names]
+    if not addresses:
+        raise ValueError("a client needs at least one endpoint, such as 127.0.0.1:2379")
+    return addresses
+
+
 def _port_number(port: str) -> int | None:
     digits = port.removeprefix("+")
     if digits.isdecimal():
@@ -165,7 +174,8 @@ class Endpoints:
     @property
     def current(self) -> str:
         """The endpoint for the next request."""
-        return self.addresses[self._index]
+        addresses = self.addresses  # another thread may replace them
+        return addresses[self._index % len(addresses)]
 
     def cause(self) -> str:
         """Returns further detail on why requests fail, to append to an error. Empty, except in subclasses."""
@@ -178,5 +188,14 @@ class Endpoints:
 
     def prefer(self, endpoint: str) -> None:
         """Switches back to an endpoint that has answered after all."""
-        if endpoint in self.addresses:
-            self._index = self.addresses.index(endpoint)
+        addresses = self.addresses
+        if endpoint in addresses:
+            self._index = addresses.index(endpoint)
+
+    def replace(self, addresses: Sequence[str], first: int) -> None:
+        """Sets the addresses. The current one stays in use if it is among them, or else that at `first`."""
+        current = self.current
+        self.addresses = tuple(addresses)
+        self._index = addresses.index(current) if current in addresses else first
+        for removed in self.warned_at.keys() - set(addresses):
+            self.warned_at.pop(removed, None)

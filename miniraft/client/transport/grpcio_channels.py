@@ -28,6 +28,7 @@ from miniraft.client.transport.interfaces import (
     PING_TIMEOUT_MS,
     RENEWAL_PATH,
     ConnectionFailure,
+    PoolingTransport,
     RpcFailure,
     closed_failure,
 )
@@ -86,7 +87,7 @@ def _read(file: File | None) -> bytes | None:
     return read_named_file(file) if file else None
 
 
-class Grpcio:
+class Grpcio(PoolingTransport):
     """Transport over grpc.aio, for one event loop."""
 
     def __init__(self, files: Files) -> None:
@@ -134,6 +135,9 @@ class Grpcio:
     def open(self, endpoint: str, path: str, metadata: Metadata) -> _Stream:
         """Opens a stream for the gRPC method `path`, without waiting for a connection."""
         return _Stream(self, endpoint, path, metadata)
+
+    def reconnect(self, endpoint: str) -> None:
+        self._channels.pop(endpoint, None)
 
     async def close(self) -> None:
         """Ends every call and stream."""

@@ -82,6 +82,11 @@ class LimitedStream:
 
     max_message_bytes: int | None = None  # to be set before anything is awaited
 
+    @property
+    def received_bytes(self) -> int:
+        """How much has arrived, including the beginning of a message."""
+        raise NotImplementedError
+
 
 class Transport(Protocol):
     """Sends encoded requests to a member and receives its responses."""
@@ -119,7 +124,14 @@ class PendingCall(Protocol):
         """Cancels the call unless it is over. Must be called in any case."""
 
 
-class ResumableTransport:
+class PoolingTransport:
+    """A transport that keeps connections for later calls."""
+
+    def reconnect(self, endpoint: str) -> None:
+        """Makes later calls to an endpoint use a new connection. Calls in progress go on."""
+
+
+class ResumableTransport(PoolingTransport):
     """A transport whose calls can be waited for in several steps (`PendingCall`). Not all transports can."""
 
     def begin(

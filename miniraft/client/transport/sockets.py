@@ -81,7 +81,7 @@ class SocketGrpc(ResumableTransport):
             connect_timeout * first_attempt_share if first_attempt_share < 1 else math.inf
         )
         # Keyed by process too, since after a fork both processes would write to the same connection.
-        self._pools: dict[tuple[int, str, ssl.SSLContext | None], Pool] = {}
+        self._pools: dict[tuple[int, str], Pool] = {}
         self._links: WeakValueDictionary[int, SocketLink] = WeakValueDictionary()  # also those in use
         self.connecting: set[ThreadEvent] = set()  # wakes each stream that waits for a connection
         self.is_closed = False
@@ -112,19 +112,24 @@ class SocketGrpc(ResumableTransport):
         Called when one connection has gone silent: whatever dropped it has probably dropped these too.
         """
         for pool in self._pools.copy().values():
-            for link in pool.idle.copy():
-                if link.used_at <= unused_since:
-                    with suppress(ValueError):  # another thread has taken it
-                        pool.idle.remove(link)
-                        link.close()
+            pool.close_idle(unused_since)
+
+    def reconnect(self, endpoint: str) -> None:
+        if pool := self._pools.get((os.getpid(), endpoint)):
+            pool.close_idle(math.inf)
 
     def pool(self, endpoint: str) -> Pool:
         """Returns the connections to a member that have the current certificate."""
         context = self._tls.to(endpoint)
-        name = os.getpid(), endpoint, context
-        return self._pools.get(name) or self._pools.setdefault(
-            name, Pool(endpoint, context, self._first_wait_seconds)
-        )
+        name = os.getpid(), endpoint
+        pool = self._pools.get(name)
+        if pool is not None and pool.context is context:
+            return pool
+        self.close_idle(clock() - MAX_IDLE_SECONDS)  # such as those to members that were replaced
+        for other_name, other in self._pools.copy().items():
+            if context is not None and other.context not in (None, context):
+                self._pools.pop(other_name, other).retire()
+        return self._pools.setdefault(name, Pool(endpoint, context, self._first_wait_seconds))
 
     def connect(self, pool: Pool) -> SocketLink:
         """Returns a new connection. Raises RpcFailure with `sent=False`."""
@@ -176,6 +181,27 @@ class Pool:
         self.idle: list[SocketLink] = []
         # An attempt outlives its call, so that short timeouts neither prevent them all nor pile up threads.
         self.abandoned: list[_Attempt] = []
+        self._is_retired = False
+
+    def put(self, link: SocketLink) -> None:
+        """Takes back a connection that can carry another call."""
+        self.idle.append(link)
+        if self._is_retired:
+            self.close_idle(math.inf)
+
+    def retire(self) -> None:
+        """Closes each connection as soon as it is idle, because the certificate has changed."""
+        self._is_retired = True
+        self.abandoned.clear()
+        self.close_idle(math.inf)
+
+    def close_idle(self, unused_since: float) -> None:
+        """Closes the idle connections that were not used since `unused_since`."""
+        for link in self.idle.copy():
+            if link.used_at <= unused_since:
+                with suppress(ValueError):  # another thread has taken it
+                    self.idle.remove(link)
+                    link.close()
 
     def take(self, transport: SocketGrpc) -> SocketLink | _Attempt:
         """Returns a connection that the server has not closed, or else an attempt to make one."""
@@ -259,6 +285,10 @@ class _Stream(LimitedStream):
         """Whether the server may have received the request."""
         return self._call is not None
 
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._call is None else self._call.received_bytes
+
     async def send(self, message: bytes) -> None:
         self.unsent.append(message)
         self._flush()
@@ -317,7 +347,7 @@ class _Stream(LimitedStream):
         link = found if isinstance(found, SocketLink) else await self._wait_for(found, deadline)
         left = self._deadline - clock()
         if left <= 0:  # the next call can use the connection
-            link.pool.idle.append(link)
+            link.pool.put(link)
             raise TimeoutError
         with link, link.lock:
             self._link = link
@@ -360,7 +390,7 @@ class _Stream(LimitedStream):
         link, self._link = self._link, None
         if link is not None and link.is_usable:
             link.used_at = clock()
-            link.pool.idle.append(link)
+            link.pool.put(link)
         elif link is not None:
             link.close()
         if call.was_lost:
@@ -384,10 +414,6 @@ class _Unary(_Stream):
     """A call with one request and one response, which can be waited for in steps: a `PendingCall`."""
 
     _answer: bytes | None = None
-
-    @property
-    def received_bytes(self) -> int:
-        return 0 if self._call is None else self._call.received_bytes
 
     async def answer(self, timeout: float) -> bytes:
         deadline = clock() + timeout

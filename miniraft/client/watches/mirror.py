@@ -103,7 +103,7 @@ class Copy:
         found = await connection.call(RANGE, get_range(self._keys).request)
         continuity = _WholeContinuity(self._keys, {pair.key: pair for pair in map(to_pair, found.kvs)})
         continuity.begin(found.header)
-        self._connection = self._connection._replace(in_background=True, wait_for_ready=True)  # from now on
+        self._connection = self._connection.for_background()  # from now on
         watch: Watch[Any] = Watch(self._connection, self._keys, start=continuity.revision + 1)
         watch._continue(continuity, self._changed)
         self.watch = watch

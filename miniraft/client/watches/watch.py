@@ -15,8 +15,10 @@ from miniraft.client.retry import STALE_TOKEN
 from miniraft.client.rpcs import WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode, sync_or_async
+from miniraft.client.statuses import is_interruption
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.client.watches.continuity import Continuity, reports_progress
+from miniraft.client.watches.liveness import Liveness
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
@@ -85,7 +87,7 @@ def cancellation(reason: str) -> RpcFailure:
     """
     head, _, message = reason.partition(" desc = ")
     if message:
-        codes = {code.name.replace("_", "").lower(): code for code in Code}
+        codes = {code.go_name.lower(): code for code in Code}
         return RpcFailure(codes.get(head.rpartition(" ")[2].lower(), Code.UNKNOWN), message)
     if reason:  # etcd's gRPC proxy gives only the message
         known = RpcFailure(Code.UNKNOWN, reason)
@@ -108,6 +110,7 @@ class ResumingFeed(Feed[Mode, Item]):
         self._created = False  # whether the server has confirmed the watch on this stream
         self._patience = 0.0  # the seconds that are left to wait for that
         self._endpoint = self._token = ""
+        self._liveness = Liveness(create.key, connection.runtime.now)
         self._retry: Retry | None = None  # set while the watch is interrupted
         self._problem = ""  # the last one, while the watch is interrupted
         self._on_resumed: Callable[[], None] | None = None  # called when an interruption is over
@@ -138,7 +141,7 @@ class ResumingFeed(Feed[Mode, Item]):
         while not self._created and not self._closed:
             await self._advance(connection, math.inf)
         self._opened = True
-        self._connection = self._connection._replace(wait_for_ready=True, in_background=True)
+        self._connection = self._connection.for_background()
         if self._retry is not None:  # it has yet to be checked, and from now on it never gives up
             self._problem, self._retry = self.trouble, None
 
@@ -185,6 +188,8 @@ class ResumingFeed(Feed[Mode, Item]):
             self._problem = f"{self._endpoint}: {failure.message}"
             self._drop_stream()
             if not self._closed:
+                if failure.code is Code.DEADLINE_EXCEEDED:
+                    connection.reconnect(self._endpoint)
                 self._retry = self._retry or self._connection.retry(math.inf, repeatable=True)
                 await connection.recover(self._retry, failure, self._endpoint, self._token)
             return False
@@ -221,10 +226,12 @@ class ResumingFeed(Feed[Mode, Item]):
             stream, self._patience = opened[0], _CREATION_TIMEOUT_SECONDS
             if self._closed:  # by another thread or task, which found no stream to cancel
                 raise RpcFailure(Code.CANCELLED, "the watch was closed")
-        patience = math.inf if self._created else max(min(self._patience, connection.left), 0.0)
-        limit, began = min(timeout, patience), now()
+        if self._created:
+            return await self._liveness.receive(stream, timeout)
+        patience = max(min(self._patience, connection.left), 0.0)
+        began = now()
         try:
-            message = await stream.receive(None if limit == math.inf else limit)
+            message = await stream.receive(min(timeout, patience))
         except TimeoutError:
             if timeout < patience:
                 raise
@@ -234,6 +241,7 @@ class ResumingFeed(Feed[Mode, Item]):
         if message is None:
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
         self._created = True
+        self._liveness.heard()
         return pb.WatchResponse.FromString(message)
 
     def _drop_stream(self) -> None:
@@ -430,6 +438,8 @@ class WatchResponses(ResumingFeed[Mode, "pb.WatchResponse"]):
         if response.canceled:
             failure = cancellation(response.cancel_reason)
             if self._connection.has_password and failure.message in STALE_TOKEN:
+                raise failure
+            if response.cancel_reason and is_interruption(failure.code, failure.message):
                 raise failure
             self._closed = True
         elif response.events:

@@ -7,10 +7,10 @@ import pytest
 
 from miniraft.client import LeaseExpiredError
 from miniraft.client import messages as pb
-from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE
+from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, MEMBER_LIST
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
-from tests.client.virtual import ADDRESSES, client, run, unavailable
+from tests.client.virtual import ADDRESSES, StreamOfCalls, client, run, unavailable
 
 TTL = 6
 
@@ -35,7 +35,12 @@ class LeaseServer:
         except TimeoutError:
             raise RpcFailure(Code.DEADLINE_EXCEEDED, "Deadline Exceeded") from None
 
+    def open(self, endpoint, path, metadata):
+        return StreamOfCalls(lambda _: self._serve(endpoint, path))
+
     async def _serve(self, endpoint, path):
+        if path == MEMBER_LIST.path:
+            return pb.MemberListResponse(header={"cluster_id": 1}).SerializeToString()
         await asyncio.sleep(self.random.random() * 0.3)
         if endpoint in self.silent:
             await asyncio.sleep(1000)

@@ -12,6 +12,7 @@ from miniraft.client.leases.states import TRANSITIONS, LeaseStates, Occurrence, 
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from miniraft.testing import SimulatedEtcd, simulate
+from tests.client.virtual import StreamOfCalls
 
 TTL = 6
 
@@ -62,6 +63,8 @@ class Network:
         return self.change(path, await self.inner.call(endpoint, path, request, metadata, timeout))
 
     def open(self, endpoint, path, metadata):
+        if path == rpcs.LEASE_KEEP_ALIVE.path:
+            return StreamOfCalls(lambda request: self.call(endpoint, path, request, metadata, 1000))
         return self.inner.open(endpoint if self.has_watches else "http://nobody:2379", path, metadata)
 
 

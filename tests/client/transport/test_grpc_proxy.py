@@ -94,6 +94,13 @@ def test_a_lock_is_renewed_and_excludes_others(client):
     assert not client.get_range(prefix("lock/"))
 
 
+def test_the_keep_alive_stream_is_not_left_open(client):
+    """The proxy would go on renewing the lease of a paused program, and answer only on its own schedule."""
+    with client.lease(9) as lease:
+        renewer = lease._renewer
+        until(lambda: renewer._is_behind_grpc_proxy and not renewer._streams, lambda: lease.trouble)
+
+
 def test_history_ends_or_names_the_proxy(client, monkeypatch):
     client.put("past", "1")
     client.put("past", "2")

@@ -14,12 +14,14 @@ from pathlib import Path
 import pytest
 
 from miniraft.client import AsyncClient, Client, PermissionDeniedError, UnavailableError, prefix
-from miniraft.client.transport import async_sockets, diagnosis, sockets
+from miniraft.client.transport import async_sockets, certificates, diagnosis, sockets
 from miniraft.testing.etcd import Etcd
 from tests.client.clusters import BlockingAsyncClient
+from tests.client.relay import Relay
 from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import PROGRAMS, Tls, running_server
+from tests.support.waiting import until
 
 
 @pytest.fixture(scope="module", params=["miniraft", "etcd"])
@@ -213,3 +215,16 @@ def test_invalid_certificate_files_are_refused_immediately(tmp_path):
         Client("https://localhost", cert=one.cert_file, key=other.key_file)
     with pytest.raises(FileNotFoundError):
         Client("https://localhost", cacert=Path("missing.pem"))
+
+
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_the_connections_of_an_old_certificate_are_closed(server, kind, monkeypatch):
+    address, ca = server
+    monkeypatch.setattr(certificates, "_CHECK_INTERVAL_SECONDS", 0)
+    options = files(ca, ca.issue("rotated"))
+    with Relay(address) as relay, kind(relay.address, timeout=PATIENCE_SECONDS, **options) as client:
+        with client.watch("rotated") as watch:
+            for _ in range(4):
+                ca.issue("rotated")
+                assert client.put("rotated", "").revision == watch.next(PATIENCE_SECONDS).revision
+        until(lambda: relay.connections <= 2, lambda: f"{relay.connections} connections")

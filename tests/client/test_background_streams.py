@@ -1,0 +1,100 @@
+"""The streams behind locks, leases and watches, with real members."""
+
+import contextlib
+import logging
+import threading
+
+import pytest
+
+from miniraft.client import Client
+from miniraft.client import messages as pb
+from miniraft.client.watches import liveness
+from miniraft.testing import Etcd
+from tests.client.clusters import BlockingAsyncClient
+from tests.client.relay import Relay
+from tests.support.grpc_proxy import running_proxy
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
+from tests.support.waiting import until
+
+
+@pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+def test_many_locks_need_few_threads_and_connections(kind):
+    with (
+        Etcd() as etcd,
+        Relay(etcd.endpoint) as relay,
+        kind(relay.address, timeout=PATIENCE_SECONDS) as client,
+    ):
+        earlier = set(threading.enumerate())
+        locks = [client.lock(f"L{number}", ttl=150) for number in range(200)]
+        for lock in locks:
+            lock.acquire()
+        etcd.client.delete(locks[-1].key)
+        assert locks[-1].wait_lost(30), "the watch did not report it"
+        assert sum(thread.name.startswith("etcd") for thread in set(threading.enumerate()) - earlier) <= 10
+        assert relay.connections <= 10
+        assert not any(lock.lost for lock in locks[:-1])
+
+
+def test_a_blocked_log_handler_delays_no_report_of_a_loss(etcd, monkeypatch):
+    is_blocked, may_go_on = threading.Event(), threading.Event()
+
+    def block(_record):
+        is_blocked.set()
+        may_go_on.wait()
+
+    monkeypatch.setattr(logging.getLogger("miniraft.client"), "handle", block)
+    with contextlib.ExitStack() as stack:
+        elections = [etcd.client.election(name) for name in "ab"]
+        leaderships = [stack.enter_context(election.campaign("", ttl=600)) for election in elections]
+        stack.callback(may_go_on.set)
+        for leadership in leaderships:
+            etcd.client.delete(leadership.key)
+            assert leadership.wait_lost(PATIENCE_SECONDS)
+            assert is_blocked.wait(PATIENCE_SECONDS)
+
+
+@pytest.mark.parametrize("program", ["miniraft", "etcd"])
+def test_a_lease_that_the_user_may_not_renew_ends_alone(program, tmp_path):
+    with (
+        running_server(tmp_path, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS[program]()) as address,
+        Client(address, user="root", password="x", timeout=PATIENCE_SECONDS) as root,
+        Client(address, user="ann", password="x", timeout=PATIENCE_SECONDS) as ann,
+    ):
+        for user in ("root", "ann"):
+            root.auth.add_user(user, "x")
+        root.auth.grant_role("root", "root")
+        root.auth.enable()
+        before, forbidden, after = leases = [ann.lease(300).__enter__() for _ in range(3)]
+        root.put("secret", "", lease=forbidden)
+        for lease in leases:  # makes them due
+            lease._renewal = lease._renewal._replace(sent_at=lease._renewal.sent_at - 100)
+        forbidden._renewer.wake()
+        until(lambda: forbidden.lost and min(before.remaining, after.remaining) > 200, lambda: str(leases))
+        assert "permission denied" in forbidden.trouble
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("program", ["miniraft", "etcd", "etcd-3.4"])
+def test_members_and_the_grpc_proxy_answer_probes(program, tmp_path):
+    def check(client):
+        with client.watch("key") as watch:
+            run, stream = client._connection.runtime.run, watch._stream
+            for _ in range(2):
+                run(stream.send(liveness.probe(b"key")))
+                answer = pb.WatchResponse.FromString(run(stream.receive(PATIENCE_SECONDS)))
+                assert (answer.created, answer.canceled) == (True, True)
+            assert client.put("key", "").revision == watch.next(PATIENCE_SECONDS).revision
+
+    with running_server(tmp_path, *FAST_ELECTION, "--bcrypt-cost=4", program=PROGRAMS[program]()) as address:
+        with running_proxy(address, tmp_path) as proxy, Client(proxy, timeout=PATIENCE_SECONDS) as client:
+            check(client)
+        with Client(address, user="ann", password="x", timeout=PATIENCE_SECONDS) as client:
+            check(client)
+            for name in ("root", "ann"):
+                client.auth.add_user(name, "x")
+                client.auth.add_role(name)
+                client.auth.grant_role(name, name)
+            client.auth.permit("ann", "key", "READWRITE")
+            client.auth.enable()
+            check(client)
