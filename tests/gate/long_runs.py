@@ -64,6 +64,7 @@ TESTERS = (
         ("-m pytest -q tests/foreign/backpressure/whole_table.py",),
         (needs.etcd, *needs.programs("haproxy", "nginx")),
     ),
+    Tester("operations", ("-m tests.operations",), (needs.etcd, *needs.programs("nginx", "haproxy"))),
     Tester("bloat", ("-m benchmarks.bloat --only {seed}",), (needs.etcd,)),
     Tester("soak", ("-m benchmarks.soak --minutes 5 --scale 0.2 --seed {seed}",)),
 )
