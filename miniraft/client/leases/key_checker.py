@@ -9,7 +9,7 @@ from miniraft.client.errors import UnavailableError
 from miniraft.client.keyspace import get_range, transaction
 from miniraft.client.leases.key_watcher import KeyWatcher
 from miniraft.client.leases.states import Occurrence
-from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, Upkeep, is_due
+from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, TIMER_SLACK_SECONDS, Upkeep, is_due
 from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
@@ -52,23 +52,24 @@ class KeyChecker(Upkeep["Ticket"]):
         try:
             self.watch_soon()
             while tickets := self._look():
-                due = [ticket for ticket in tickets if is_due(ticket.proof, now())]
-                if due or now() + STREAM_DELAY_SECONDS / 2 >= self._watch_at:
-                    await self._check(due)
+                due_at = min(self._watch_at, *(ticket.proof.renew_at for ticket in tickets))
+                if now() + TIMER_SLACK_SECONDS >= due_at:
+                    await self._check()
                 else:
-                    await self._sleep(min(self._watch_at, *(ticket.proof.renew_at for ticket in tickets)))
+                    await self._sleep(due_at)
         finally:
             if self._watcher:
                 self._watcher.close()
             self._reset()
 
-    async def _check(self, due: list[Ticket]) -> None:
+    async def _check(self) -> None:
         """Reads the keys that are due, and then watches those that are held."""
         self._watch_at = math.inf
         tickets = self._look()
         failed = self._watcher if self._watcher and self._watcher.is_over else None
-        if failed:
-            due = tickets  # a restore removes keys without an event, and a compaction removes events
+        now = self._connection.runtime.now()
+        # After a failed watch, all: a restore removes keys without an event, and a compaction removes events.
+        due = [ticket for ticket in tickets if failed or is_due(ticket.proof, now)]
         due.sort(key=lambda ticket: ticket.proof)
         try:
             for first in range(0, len(due), _MAX_KEYS_PER_READ):
@@ -85,7 +86,7 @@ class KeyChecker(Upkeep["Ticket"]):
             self._watch_delay_seconds = min(2 * self._watch_delay_seconds, _MAX_WATCH_DELAY_SECONDS)
         elif self._watcher and self._watcher.has_answered_probe:
             self._watch_delay_seconds = STREAM_DELAY_SECONDS
-        held = [ticket for ticket in tickets if not ticket.lost]
+        held = [ticket for ticket in tickets if ticket.was_first and ticket in self.items]
         if held and not self._watcher:
             self._watcher = KeyWatcher(self._connection, self.watch_soon)
         if self._watcher:

@@ -65,8 +65,9 @@ class KeyWatcher:
         except (EtcdError, RpcFailure):
             self._fail()
             return
+        ended = self._requested.difference(held)
         for watch_id, ticket in self._watched.copy().items():
-            if ticket.lost:
+            if ticket in ended:
                 del self._watched[watch_id]
                 self._requested.discard(ticket)
                 await stream.send(pb.WatchRequest(cancel_request={"watch_id": watch_id}).SerializeToString())

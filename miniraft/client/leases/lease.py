@@ -204,6 +204,8 @@ class Lease(Handle[Mode]):
             self._end(Occurrence.RENEWAL_END, "another cluster answers at these addresses")
         elif self._state in RENEWED:
             self._renewal = LeaseTerm(sent_at, answer.TTL)
+        else:
+            self._end(Occurrence.RENEWAL_END)
 
     def _describe(self) -> str:
         return f"lease {self.id:x}"

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from miniraft.client import messages as pb
 from miniraft.client.errors import PermissionDeniedError, UnavailableError
 from miniraft.client.leases.states import Occurrence
-from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, Upkeep, is_due
+from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, TIMER_SLACK_SECONDS, Upkeep, is_due
 from miniraft.client.retry import MAX_ATTEMPTS_AT_ONCE
 from miniraft.client.rpcs import LEASE_KEEP_ALIVE, MEMBER_LIST
 from miniraft.client.runtime.short_timeouts import BackgroundRequest
@@ -127,11 +127,9 @@ class Renewer(Upkeep["Lease[Any]"]):
         if not self._due:
             self._silent_since = now
             self._max_unanswered = _MAX_UNANSWERED
-        self._due = {
-            lease: None
-            for lease in leases
-            if is_due(lease._renewal, now) or now + _POLL_SECONDS >= self._renewal_time(lease)
-        }
+        urgent = {lease for lease in leases if now + TIMER_SLACK_SECONDS >= self._renewal_time(lease)}
+        if urgent or self._due:
+            self._due = {lease: None for lease in leases if lease in urgent or is_due(lease._renewal, now)}
         times = (lease._term.ends_at if lease in self._due else self._renewal_time(lease) for lease in leases)
         self._wake_at = min(times, default=math.inf)
 

@@ -67,6 +67,8 @@ class Ticket(Lease[Any]):
         if self._state in RENEWED:
             self.proof = LeaseTerm(max(asked_at, self.proof.sent_at), self.ttl)
             self.proof_revision = revision
+        else:
+            self._end(Occurrence.RENEWAL_END)
 
     async def wait_until_first(self, connection: Connection, deadline: float) -> bool:
         """Waits until this key is the oldest in the queue; returns False if the deadline comes first.
@@ -93,8 +95,8 @@ class Ticket(Lease[Any]):
             if not found:
                 self._end(Occurrence.KEY_DELETION)
             elif not found.results[0]:
-                self.was_first = True
                 self.seen(asked_at, found.revision)
+                self.was_first = True
                 self._enter()
                 checker.watch_soon()
                 return True

@@ -15,13 +15,14 @@ if TYPE_CHECKING:
 Kept = TypeVar("Kept", bound="Lease[Any]")
 
 STREAM_DELAY_SECONDS: Final = 0.1  # most locks are released sooner, and need no stream
+TIMER_SLACK_SECONDS: Final = 0.02  # a wait may end this much early
 _STEPS_PER_TTL: Final = 12  # a renewal is due after four, which leaves eight attempts
 _MIN_PATIENCE_SECONDS: Final = 0.5
 _MAX_PATIENCE_SECONDS: Final = 2.0
 
 
 def is_due(term: LeaseTerm, now: float) -> bool:
-    """Whether to extend a term now. Doing so a little early gathers many leases into few rounds."""
+    """Whether a round that begins now extends a term. Being a little early gathers leases into few rounds."""
     return now >= term.renew_at - term.ttl / _STEPS_PER_TTL
 
 
@@ -35,8 +36,10 @@ class Upkeep(Worker[Kept]):
     def _look(self) -> list[Kept]:
         """Returns the leases that are alive, and ends the others."""
         alive = []
+        now = self._connection.runtime.now()
         for lease in super()._look():
-            if lease._state in RENEWED:
+            # The first test is much faster, which matters with a thousand leases.
+            if (now < lease._term.ends_at and not lease._over.is_set()) or lease._state in RENEWED:
                 alive.append(lease)
             else:
                 lease._end(Occurrence.RENEWAL_END)
@@ -47,5 +50,6 @@ class Upkeep(Worker[Kept]):
         return alive
 
     def _give_up(self) -> None:
+        detail = "the client was closed" if self._connection.closed.is_set() else ""
         for lease in self._look():
-            lease._end(Occurrence.RENEWAL_END)
+            lease._end(Occurrence.RENEWAL_END, detail)
