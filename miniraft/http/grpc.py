@@ -261,7 +261,7 @@ class GrpcServerCall(GrpcStream):
 
     def finish_call(self, code: Code, message: str = "", metadata: Iterable[Field] = ()) -> None:
         """Ends the call with a status, after all messages."""
-        trailers = _OK if not (code or message or metadata) else _status_block(code, message, metadata)
+        trailers = _OK if not (code or message or metadata) else _status_block(code, message, (*metadata,))
         self.send_end(trailers=trailers if self.has_sent_headers else _HEADERS + trailers)
 
     def abort_call(self, code: Code, message: str) -> None:
@@ -436,7 +436,8 @@ def percent_encode(message: str) -> bytes:
     return _TO_ESCAPE.sub(lambda found: b"%%%02X" % found[0][0], message.encode("utf-8", "replace"))
 
 
-def _status_block(code: Code, message: str, metadata: Iterable[Field]) -> bytes:
+@lru_cache(maxsize=8)  # in an overload, thousands of calls end with the same error
+def _status_block(code: Code, message: str, metadata: Headers) -> bytes:
     fields = [(b"grpc-status", b"%d" % code)]
     if message:
         fields.append((b"grpc-message", percent_encode(message)))

@@ -165,13 +165,17 @@ class Scheduler:
         ticket.deadline_ms = deadline_ms
         return ticket
 
+    def has_unstarted_calls(self, client: Client) -> bool:
+        """Whether calls of this client wait for CPU time to start. Later ones must not overtake them."""
+        return Stage.START in client.flows[self._cpu].lines
+
     def begin_input(self, client: Client, size_bytes: int) -> None:
         """Counts queued input that is about to be parsed.
 
         Its calls start without queueing, for one quantum, unless earlier ones of this client still wait.
         """
         self._input_bytes += size_bytes
-        if Stage.START not in client.flows[self._cpu].lines:
+        if not self.has_unstarted_calls(client):
             self._open_until = self.clock() + min(_QUANTUM_SECONDS, self.limits.slice_seconds)
 
     # Windows ----------------------------------------------------------------------------------

@@ -68,9 +68,12 @@ class UnaryCall(Call):
         endpoint = route.endpoint
 
         async def serve() -> Any:
-            if needs_cpu:
+            # A turn in the window is a turn on the CPU too.
+            if needs_cpu and (
+                not self._is_behind_writes() or route.scheduler.has_unstarted_calls(route.client)
+            ):
                 await self._wait_to_start()
-            if endpoint.may_write and route.client.flows[route.writes.queue].lines:
+            if self._is_behind_writes():
                 await self._wait_for_window(route.writes)
             served = None if endpoint.quick is None else endpoint.quick(self, self.raw)
             return served or await endpoint.serve(self, parse(endpoint.operation.request, self.raw))
@@ -78,6 +81,10 @@ class UnaryCall(Call):
         task = ScheduledTask(self, serve(), self._done)
         if not task.is_done:
             self._wait(task)
+
+    def _is_behind_writes(self) -> bool:
+        route = self.route
+        return route.endpoint.may_write and bool(route.client.flows[route.writes.queue].lines)
 
     def _done(self, response: Any, error: BaseException | None) -> None:
         if error is None:

@@ -270,6 +270,21 @@ def test_writes_behind_those_of_their_connection_are_not_validated_early_and_kee
     member.assert_idle()
 
 
+def test_writes_keep_their_order_whether_or_not_they_also_wait_for_cpu_time():
+    member, writes = Member(write_window=2, max_write_window=2), []
+    member.service.delay_ms = 15
+    Connection(member).flood(SERIALIZABLE, 50)
+    connection = Connection(member)
+    for number in range(40):
+        for _ in range(8 * (number % 3 == 0)):
+            connection.send(*SERIALIZABLE)
+        writes += [connection.send(*put()) for _ in range(3)]
+        member.turn()
+    member.finish(*writes)
+    revisions = [rpc.PutResponse.FromString(call.responses[0]).header.revision for call in writes]
+    assert revisions == sorted(revisions)
+
+
 def test_the_window_grows_on_a_slow_link_but_not_behind_a_backlog():
     far = Member(write_window=16)
     far.service.delay_ms = 150
