@@ -166,6 +166,24 @@ def test_it_stays_if_one_follower_cannot_forward_and_only_that_one_reports_an_er
     assert (leader.member.raft.role, errors_of(cluster.nodes[1])) == ("leader", "")
 
 
+def test_a_stall_is_reported_after_two_election_timeouts():
+    cluster, leader = without_bulk_path()
+    cluster.tick(18)
+    assert errors_of(leader) == ""
+    cluster.tick(3)
+    assert "writes wait for a majority" in errors_of(leader)
+
+
+def test_data_in_each_election_timeout_keeps_a_follower_alive():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    cluster.lose = lambda message: message.receiver in ids(leader)
+    for _ in range(3):
+        leader.member.report_receiving(cluster.nodes[1].member.member_id)
+        cluster.tick(10, nodes=[leader])
+    assert leader.member.raft.role == "leader"
+
+
 def test_it_stays_while_forwarded_writes_arrive_slowly():
     cluster, leader = with_lost_forwards(2)
     for _ in range(2 * GIVE_WAY_TICKS):

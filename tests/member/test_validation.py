@@ -160,8 +160,7 @@ def test_success_and_failure_branches_may_overlap():
     assert txn_refusal(compare=[rpc.Compare(key=b"k")] * 2) is None
 
 
-def test_many_deletes_and_puts_are_checked_quickly():
-    # 8000 of each: comparing all with all would take half a minute.
+def test_one_overlap_among_many_deletes_and_puts_is_found():
     operations = [delete_operation(b"d%05d" % number) for number in range(8000)]
     operations += [put_operation(b"p%05d" % number) for number in range(8000)]
     assert txn_refusal(operations, limit=20000) is None

@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniraft.errors import NotPrimaryLessor
+from miniraft.errors import NotPrimaryLessor, TimedOut
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.leases import primary_lessor
@@ -557,3 +557,26 @@ def test_the_revocation_of_an_expired_lease_carries_the_leaders_term(cluster):
         revocation.request_id, RequestKind.LEASE_REVOKE, revocation.request, revocation.header
     )
     assert decode_proposal(Entry(1, 1, 0, again).data) == revocation
+
+
+def hang_followers_disks(cluster):
+    for follower in cluster.nodes[1:]:
+        follower.hold_log = True
+
+
+def test_the_clock_stops_while_the_leader_cannot_commit(cluster):
+    grant(cluster, 7, 60)
+    hang_followers_disks(cluster)
+    put(cluster, b"pending", 0)
+    cluster.tick(ticks(10_000))
+    assert time_left(cluster, 7).remaining_ttl_seconds == 57  # it ran for 2.5 election timeouts
+
+
+def test_a_renewal_that_waits_for_a_revocation_times_out_once(cluster):
+    grant(cluster, 7, 2)
+    cluster.tick(ticks(2000) + 1)
+    hang_followers_disks(cluster)
+    future = renew(cluster, 7)
+    cluster.tick(ticks(8000))
+    cluster.release(cluster.nodes[1])
+    assert cluster.nodes[0].answers.error(future) is TimedOut

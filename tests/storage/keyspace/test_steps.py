@@ -119,6 +119,17 @@ def test_a_step_of_a_range_is_bounded_and_the_answer_the_same(large, name):
     assert (pairs, result.count, result.more) == (list(plain.kvs), plain.count, plain.more)
 
 
+def test_the_keys_of_a_lease_are_deleted_in_bounded_steps(steps_of_two):
+    store, counts = CountingStore(), []
+    keyspace, names = Keyspace(store), [b"%d" % number for number in range(10)]
+    for name in names:
+        put(keyspace, name)
+    store.take_counts()
+    finish(keyspace.delete_keys_in_steps(names), lambda: counts.append(store.take_counts()[0]))
+    assert counts == [2] * 5
+    assert read(keyspace).count == 0
+
+
 def test_large_values_make_shorter_steps():
     store = CountingStore()
     keyspace = Keyspace(store)
