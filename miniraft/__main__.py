@@ -1,4 +1,4 @@
-"""The `miniraft` command: runs one of `commands.py`, or reads the configuration and runs one member.
+"""The `miniraft` command: runs a subcommand (`cli/overview.py`), or one member.
 
 Modules are imported where they are needed, so that --help and --version stay fast.
 """

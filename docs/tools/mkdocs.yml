@@ -53,6 +53,7 @@ nav:
       - Migrating from Bitnami's chart: operating/from-bitnami.md
       - Clustering and reconfiguration: operating/members.md
       - Migrating from etcd: operating/from-etcd.md
+      - Security: operating/security.md
       - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
       - Upgrading miniraft: operating/upgrade.md

@@ -114,7 +114,8 @@ class EtcdContext(ssl.SSLContext):
         Those handshakes import `cryptography`.
         """
         # Not through the property of ssl.SSLContext, which under eventlet calls itself without end.
-        vars(_ssl._SSLContext)["_msg_callback"].__set__(self, _on_message)
+        if callback := vars(_ssl._SSLContext).get("_msg_callback"):
+            callback.__set__(self, _on_message)
         self.examines_chains = True
 
     def wrap_bio(  # type: ignore[override]

@@ -6,6 +6,7 @@ import re
 import socket
 import ssl
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
@@ -148,6 +149,13 @@ def members_connect(files, version="TLS1.3"):
     with contextlib.suppress(OSError, ListenError):
         return run_with_timeout(connect())
     return False
+
+
+def test_a_python_without_the_undocumented_callback_accepts_fewer_certificates(made, monkeypatch):
+    monkeypatch.setattr("miniraft.certs.contexts._ssl", SimpleNamespace(_SSLContext=object))
+    accepted = {name for name, files in made.items() if members_connect(files)}
+    assert "ordinary" in accepted
+    assert accepted < WE_ACCEPT - {"any-usage-of-both", "common-name-outside-constraints"}
 
 
 @pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
