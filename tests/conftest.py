@@ -54,6 +54,9 @@ settings.load_profile("miniraft")
 # each other: of 1,872 requests, 334 were distinct. Under another name, its backend draws each one anew.
 AVAILABLE_PROVIDERS["independent"] = AVAILABLE_PROVIDERS["hypothesis"]
 
+_LISTED = (Path(__file__).parent / "gate" / "variations.txt").read_text().splitlines()
+_VARIATIONS = tuple(line for line in _LISTED if line.startswith("tests/"))
+
 
 def pytest_configure(config):
     config.pluginmanager.register(durations.Plugin(config))
@@ -82,7 +85,9 @@ def other_programs():
 
 
 def pytest_itemcollected(item):
-    """Adds the marker `programs` where a fixture or a parameter implies it."""
+    """Adds the marker `variation`, and `programs` where a fixture or a parameter implies it."""
+    if item.nodeid.startswith(_VARIATIONS):
+        item.add_marker(pytest.mark.variation)
     parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
     names = {value for value in parameters if isinstance(value, str)}
     if "other_programs" in item.fixturenames or not names.isdisjoint(requirements.REAL_PROGRAMS):

@@ -16,10 +16,11 @@ jobs:
       matrix:
         part: [gate, long-runs]
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     env:
       MINIRAFT_REQUIRE_ALL: "1"
       MINIRAFT_REAL_ETCD: ${{ github.workspace }}/build/etcd/bin
+      CONSTRAINTS: /dev/null # the newest versions, as users get them
     steps:
       - uses: actions/checkout@v7
         with:
@@ -28,30 +29,18 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
-      - name: Get etcd
-        shell: bash
-        run: |
-          for pair in v3.5.30:bin v3.4.23:old/bin; do
-            version=${pair%:*} folder=build/etcd/${pair#*:}
-            mkdir -p "$folder"
-            curl -fsSL "https://github.com/etcd-io/etcd/releases/download/$version/etcd-$version-linux-amd64.tar.gz" |
-              tar -xz --strip-components=1 -C "$folder"
-          done
-
-      - if: matrix.part == 'long-runs'
-        run: make test-long MINUTES=120
-
-      - if: matrix.part == 'gate'
-        uses: mamba-org/setup-micromamba@v2
-      - if: matrix.part == 'gate'
-        name: Get a browser, which Ubuntu has only as a snap
+      - run: make etcd
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Get a browser, which Ubuntu has only as a snap
         run: |
           make .venv/installed-dev
           PLAYWRIGHT_BROWSERS_PATH=build/browser .venv/bin/playwright install --with-deps --only-shell chromium
           sudo ln -s "$(find "$PWD/build/browser" -type f -name '*headless?shell')" /usr/local/bin/chromium-headless-shell
       - if: matrix.part == 'gate'
-        name: Run the gate, as root because some tests mount disks
+        name: Run the full suite, as root because some tests mount disks
         run: sudo --preserve-env env "PATH=$PATH" MINIRAFT_TEST_WITH_CLUSTER=.ci/with-kind .ci/run
+      - if: matrix.part == 'long-runs'
+        run: sudo --preserve-env env "PATH=$PATH" .ci/run long MINUTES=120
 
       - if: failure() && matrix.part == 'long-runs'
         uses: actions/upload-artifact@v6

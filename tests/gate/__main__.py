@@ -19,7 +19,7 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
     parser = argparse.ArgumentParser(
         "python -m tests.gate",
         description=__doc__,
-        epilog="stages:\n" + "\n".join(f"  {stage.name:<12}{stage.summary}" for stage in stages),
+        epilog="stages:\n" + "\n".join(f"  {stage.name:<16}{stage.summary}" for stage in stages),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("names", nargs="*", metavar="STAGE", help="the stages to run (default: all but wine)")

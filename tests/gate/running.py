@@ -117,5 +117,5 @@ def clock(seconds: float | None) -> str:
 def table(results: Sequence[Result], seconds: float) -> str:
     outcome = "passed" if all(result.has_passed for result in results) else "FAILED"
     total = Result("together", outcome, seconds)
-    rows = [f"{result.stage:<12}{clock(result.seconds):>7}  {result.outcome}" for result in (*results, total)]
-    return "\n".join([f"{'stage':<12}{'min:s':>7}  result", *rows])
+    rows = [f"{result.stage:<16}{clock(result.seconds):>7}  {result.outcome}" for result in (*results, total)]
+    return "\n".join([f"{'stage':<16}{'min:s':>7}  result", *rows])

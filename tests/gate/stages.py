@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tests.gate import needs
 from tests.gate.needs import Need
 
-LONG = "slow or programs"  # the markers of the tests that `make test` leaves out
+LONG = "slow or programs or variation"  # the markers of the tests that `make test` leaves out
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
 _WITH_BROWSER = ("tests/learn/cluster", "tests/learn/playground", "tests/view/test_keys.py")
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
@@ -36,11 +36,24 @@ class Stage(NamedTuple):
 
 
 def all_stages() -> list[Stage]:
-    long_tests = (PYTEST, "-m", LONG)
+    long_tests = (PYTEST, "-m", f"({LONG}) and not variation")
     apart = [f"--ignore={path}" for path in (_KUBERNETES, _CHART, *_WITH_BROWSER)]
-    tools = ("actionlint", "curl", "h2load", "openssl", "strace", "traefik", "unshare", "weed", "wrk", "zsh")
+    tools = (
+        "actionlint",
+        "curl",
+        "h2load",
+        "haproxy",
+        "nginx",
+        "openssl",
+        "strace",
+        "traefik",
+        "unshare",
+        "weed",
+        "wrk",
+        "zsh",
+    )
     servers = (needs.etcd, needs.old_etcd, needs.docker, needs.postgres)
-    return [
+    stages = [
         # It mostly waits for pods.
         Stage(
             "chart",
@@ -85,6 +98,15 @@ def all_stages() -> list[Stage]:
             is_default=False,
         ),
     ]
+    return stages + [
+        _variations_of(stage) for stage in stages if stage.name in ("slow", "browser", "kubernetes")
+    ]
+
+
+def _variations_of(stage: Stage) -> Stage:
+    summary = f"what variations.txt takes out of `{stage.name}`; only if it is named"
+    command = (*stage.command, "-m", "variation")  # the last -m counts
+    return Stage(f"more-{stage.name}", summary, command, stage.needs, is_default=False)
 
 
 def stages_of(whole: list[str], quick: list[str], *, has_javascript: bool) -> list[Stage]:

@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "80493d9a")
+LAST_RELEASES = ("ddc585ad", "9aec3d92")
 
 
 def put(member, key):

@@ -6,15 +6,16 @@ from pathlib import Path
 
 from tests.support.requirements import require
 
-_REMEDY = "install etcd, or set MINIRAFT_REAL_ETCD to the directory its programs are in"
+_DOWNLOADED = Path(__file__).parents[2] / "build" / "etcd" / "bin"
+_REMEDY = "run `make etcd`, or set MINIRAFT_REAL_ETCD to a directory of 3.5, with 3.4 in its ../old/bin"
 
 
 def real_binary(name: str, old: bool = False) -> Path:
     """Returns the path of etcd, etcdctl or etcdutl; skips (or fails, see `require`) without it.
 
-    Looked for in $MINIRAFT_REAL_ETCD (`old`: 3.4's, in `../old/bin` beside it), else on PATH.
+    Looks in $MINIRAFT_REAL_ETCD or where `make etcd` puts it (3.4: in `../old/bin`), else on PATH.
     """
-    if directory := os.environ.get("MINIRAFT_REAL_ETCD"):
+    if directory := os.environ.get("MINIRAFT_REAL_ETCD") or (_DOWNLOADED.exists() and _DOWNLOADED):
         path = (Path(directory, "..", "old", "bin", name) if old else Path(directory, name)).resolve()
     else:
         path = None if old else shutil.which(name)

@@ -37,4 +37,4 @@ def require(available: bool, what: str, remedy: str) -> None:
 
 def require_program(name: str) -> None:
     """Like `require`, for a program on the PATH."""
-    require(shutil.which(name) is not None, name, "install it")
+    require(shutil.which(name) is not None, name, "install it: CONTRIBUTING.md, 'Other programs', says how")
