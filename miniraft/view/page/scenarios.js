@@ -52,7 +52,7 @@ export const scenarios = [
         say: (c) => `Kill the leader, ${c.leader}.`,
         run: (c) => [kill(c.leader)],
         expect: "Another member leads in the next term, usually within half a second. One or two writes fail at most.",
-        why: "The operating system closes the leader's connections. The first member that notices requests pre-votes, "
+        why: "The operating system closes the leader's connections. The survivor with the lowest id requests pre-votes, "
           + "then votes, and becomes leader once a majority, including itself, has voted for it.",
         seen: anotherLeader,
       },

@@ -169,8 +169,8 @@ def test_requests_for_votes_that_are_let_go_together_split_the_vote(seed):
     first = tab.leader()
     term = tab.last("raft", first)["term"]
     tab.must("/hold", on=True)
-    tab.do("kill", first)
-    tab.advance(500 + 700 * seed)
+    tab.do("pause", first)
+    tab.advance(2200 + 400 * seed)
     assert (
         len([flight for flight in tab.page.run.cluster.network.flights.values() if flight.fate == "held"])
         == 4

@@ -24,8 +24,10 @@ const MEANINGS = {
   "timeout now": "The leader hands over: stand for election at once.",
   "progress query": "The follower has not acknowledged entries for a while, and the leader asks why.",
   "progress report": "The follower says whether entries are arriving, wait for its disk, or do not arrive.",
-  handover: "The leader steps down, because its heartbeats reach a majority but its entries do not.",
+  handover: "The leader steps down, because only heartbeats get through between it and a majority.",
   "forward proposals": "A follower passes a client's write on to the leader.",
+  "forward query": "A follower's write is still unanswered, so it asks whether its messages arrive.",
+  "forwards missing": "The leader has received none of this follower's writes for a while.",
   "read index": "A follower asks how far it must have applied the log before it answers a read.",
   "read index reply": "A majority has confirmed the leader. The read may be answered from this index on.",
 };

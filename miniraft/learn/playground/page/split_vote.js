@@ -23,7 +23,7 @@ export const splitVote = {
   title: "A split vote",
   needs: 3,
   size: 3,
-  uses: ["kill", "hold"],
+  uses: ["pause", "hold"],
   about: "Two members stand for election at the same moment. Who wins? Slow time down to follow the third step.",
   steps: [
     {
@@ -36,9 +36,10 @@ export const splitVote = {
         "all logs are equally long, so each member could win",
     },
     {
-      say: (c) => `Kill the leader, ${c.leader}.`,
-      run: (c) => [{ command: "kill", member: c.leader }],
+      say: (c) => `Pause the leader, ${c.leader}.`,
+      run: (c) => [{ command: "pause", member: c.leader }],
       expect: (c) => `${c.others.join(" and ")} both ask for pre-votes, and neither hears of the other.`,
+      why: "Their timers run out. After a kill, they would see its connections close, and let the lower id go first.",
       seen: ({ members }, c) =>
         members.every(({ name, role }) => name === c.leader || role === "pre-candidate") && "both are asking",
     },
