@@ -184,6 +184,20 @@ def test_data_in_each_election_timeout_keeps_a_follower_alive():
     assert leader.member.raft.role == "leader"
 
 
+def test_it_does_not_give_way_to_a_majority_with_a_recovering_member():
+    cluster, leader = without_bulk_path()
+    cluster.nodes[2].member.raft.recover()
+    cluster.tick(2 * GIVE_WAY_TICKS)
+    assert leader.member.raft.liveness.handover_count == 0
+
+
+def test_it_gives_way_if_its_own_disk_hangs_and_one_follower_is_starved():
+    cluster, leader = without_bulk_path(unreached=slice(2, None))
+    leader.hold_log = True
+    cluster.tick(GIVE_WAY_TICKS)
+    assert leader.member.raft.role == "follower"
+
+
 def test_it_stays_while_forwarded_writes_arrive_slowly():
     cluster, leader = with_lost_forwards(2)
     for _ in range(2 * GIVE_WAY_TICKS):

@@ -3,7 +3,11 @@
 import pytest
 
 from miniraft.member.commands import RequestKind
+from miniraft.member.leases.successors import revoked_ahead
+from miniraft.member.proposals import encode_proposal
 from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
+from miniraft.raft.entry import Entry, EntryKind
+from miniraft.raft.log import RaftLog
 from tests.member.harness import MemoryCluster
 from tests.member.leases.test_leases import grant, ticks
 
@@ -25,3 +29,14 @@ def test_the_successor_keeps_its_whole_time(ttl_seconds):
         cluster.release(follower)
     cluster.tick(ticks(1000))
     assert [(lease.id, lease.seconds_left) for lease in leader.member.keyspace.leases] == [(7, 600)]
+
+
+def test_unapplied_entries_that_are_no_requests_revoke_nothing():
+    log = RaftLog(0, 0)
+    revocation = encode_proposal(
+        1, RequestKind.LEASE_REVOKE, LeaseRevokeRequest(ID=7).SerializeToString(), b""
+    )
+    log.append([Entry(1, 1, EntryKind.NORMAL, b""), Entry(1, 2, EntryKind.CONFIG_CHANGE, revocation)])
+    assert not revoked_ahead(log)
+    log.append([Entry(1, 3, EntryKind.NORMAL, revocation)])
+    assert set(revoked_ahead(log)) == {7}
