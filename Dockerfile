@@ -3,13 +3,13 @@ FROM python:3.13-slim
 WORKDIR /var/lib/miniraft
 ENV PYTHONUNBUFFERED=1 PYTHONPATH=/source PIP_NO_CACHE_DIR=1 PIP_ROOT_USER_ACTION=ignore
 # Dependencies and entry points have their own layer, so a code change needs neither pip nor a network.
-COPY pyproject.toml /source/
+COPY pyproject.toml constraints.txt /source/
 RUN groupadd --gid 10001 miniraft \
     && useradd --uid 10001 --gid miniraft --no-create-home --home-dir /var/lib/miniraft miniraft \
     && install -d -o miniraft -g miniraft -m 0700 /ca-keys \
     && install -d -o miniraft -g miniraft -m 0755 /certs /cluster \
     && touch /source/README.md /source/LICENSE \
-    && pip install '/source[s3]'
+    && pip install --constraint /source/constraints.txt '/source[s3]'
 # etcd's names, so that manifests and `kubectl exec` lines written for etcd's image work with this one.
 RUN cd /usr/local/bin && ln -s miniraft etcd && ln -s etcdctl-py etcdctl && ln -s etcdutl-py etcdutl
 # The health checks, and the steps of docker-compose.yml

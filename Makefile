@@ -10,16 +10,19 @@
 # make test-changed  the tests that your changes affect; ARGS=--list names them
 # make test-all      also those that are slow, or need etcd, Docker or a browser
 #                    ARGS=--help lists its stages; ARGS=--resume continues
-# make test-long     fresh seeds for the simulator and others, for MINUTES=30
+# make test-long     further variations of tests, and fresh seeds for MINUTES=30
 # make test-drills   every drill with each of its causes
 # make test-lowest   the quick start with the lowest versions of dependencies
 # make test-chart    the Helm chart: see docs/internals/how-it-is-tested.md
 # make test-chart-situations  upgrade and repair Helm releases in trouble
+# make etcd          download the real etcd for Linux, to compare with
+# make lock          update constraints.txt; needs uv
 PYTHON ?= python3
+CONSTRAINTS ?= constraints.txt
 VENV := .venv
 BIN := $(VENV)/bin
 
-.PHONY: help install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image clean
+.PHONY: help install cluster check test test-changed test-all test-long test-drills test-chart test-chart-situations test-lowest lint lint-python proto docs playground bench image etcd lock clean
 
 help:
 	@sed -n '/^#/!q; s/^# //p' Makefile
@@ -30,8 +33,8 @@ unexport ARGS
 unexport PYTHONDONTWRITEBYTECODE
 # Nothing is written outside the checkout and the temporary directory.
 export PIP_NO_CACHE_DIR = 1
-# The markers of the tests that only `make test-all` runs
-LONG := slow or programs
+# The markers of the tests that `make test` leaves out
+LONG := slow or programs or variation
 # Tests of the packages that do no I/O
 WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member tests/http
 
@@ -57,8 +60,8 @@ endef
 $(VENV)/installed: pyproject.toml
 	$(call install_editable,.)
 
-$(VENV)/installed-dev: pyproject.toml
-	$(call install_editable,'.[dev]')
+$(VENV)/installed-dev: pyproject.toml constraints.txt
+	$(call install_editable,'.[dev]' --constraint $(CONSTRAINTS))
 
 $(VENV)/installed-playground: $(VENV)/installed
 	@$(call pip_install,'.[playground]')
@@ -92,7 +95,8 @@ test-all: $(VENV)/installed-dev
 
 MINUTES = 30
 test-long: $(VENV)/installed-dev
-	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS)
+	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-slow more-browser more-kubernetes); variations=$$?; \
+	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS) && exit $$variations
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
 test-drills: $(VENV)/installed-dev
@@ -114,6 +118,7 @@ LOWEST := build/lowest
 $(LOWEST)/installed: pyproject.toml
 	$(PYTHON) -m venv --clear $(LOWEST)
 	sed -n '/^dependencies/,/^]/s/^ *"\([A-Za-z0-9_-]*\)>=\([0-9.]*\).*/\1==\2/p' $< >$(LOWEST)/versions.txt
+	sed -n '/^hypothesis==/p; /^pytest/p' $(CONSTRAINTS) >>$(LOWEST)/versions.txt
 	$(LOWEST)/bin/pip install --quiet --disable-pip-version-check --no-compile \
 		--constraint $(LOWEST)/versions.txt --editable . hypothesis pytest pytest-timeout
 	touch $@
@@ -147,6 +152,21 @@ bench: $(VENV)/installed-dev
 
 image:
 	docker build --tag miniraft .
+
+ETCD_RELEASES ?= https://github.com/etcd-io/etcd/releases/download
+ARCHITECTURE = $(if $(filter aarch64 arm64,$(shell uname -m)),arm64,amd64)
+etcd: build/etcd/bin/etcd build/etcd/old/bin/etcd
+build/etcd/bin/etcd: RELEASE = v3.5.30
+build/etcd/old/bin/etcd: RELEASE = v3.4.23
+build/etcd/bin/etcd build/etcd/old/bin/etcd:
+	curl --fail --location --create-dirs --output build/etcd/$(RELEASE).tar.gz \
+		$(ETCD_RELEASES)/$(RELEASE)/etcd-$(RELEASE)-linux-$(ARCHITECTURE).tar.gz
+	mkdir -p $(@D)
+	tar --extract --gzip --strip-components=1 --directory $(@D) --file build/etcd/$(RELEASE).tar.gz
+
+lock:
+	uv pip compile --quiet --upgrade --universal --python-version 3.11 --extra dev --no-annotate \
+		--custom-compile-command 'make lock' --output-file constraints.txt pyproject.toml
 
 clean:
 	rm -rf $(VENV) build .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -41,7 +41,7 @@ def run(stages, *words):
 
 def outcomes(output):
     rows = output.partition("min:s  result\n")[2].splitlines()
-    return {row[:12].strip(): row[21:] for row in rows if not row.startswith("With --resume")}
+    return {row[:16].strip(): row[25:] for row in rows if not row.startswith("With --resume")}
 
 
 def test_a_failure_does_not_hide_the_later_stages(capsys):
