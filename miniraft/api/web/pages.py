@@ -98,7 +98,7 @@ class Monitoring:
         """Serves /metrics, /health, /livez and /readyz. Returns None for any other path."""
         if head.path == "/metrics":
             return self._metrics_page(head)
-        _, kind, *rest = head.path.split("/", 2)
+        kind, *rest = head.path.partition("/")[2].split("/", 1)  # the path `*` has no slash
         if head.path != "/health" and kind not in self._checks:
             return None
         if head.method != b"GET":

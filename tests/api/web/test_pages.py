@@ -129,6 +129,10 @@ def test_learner_is_not_ready(api):
     assert api.get("/livez").status == 200
 
 
+def test_a_path_without_a_slash_is_not_found(api):
+    assert api.get("*").status == 404
+
+
 def test_unknown_check(api):
     assert api.get("/readyz/nothing").status == 404
     assert api.get("/livez/non_learner").status == 404
