@@ -257,6 +257,17 @@ def test_each_limit_that_refuses_writes_is_logged(settings, text):
     assert text in " ".join(line.message for line in stalls.lines)
 
 
+def test_a_write_that_is_timed_out_early_is_answered_once():
+    cluster, leader = without_bulk_path()
+    leader.put("later", now_ms=cluster.now_ms)
+    cluster.pump()
+    leader.member.requests.writes.time_out({"stuck": 0}, leader.member.raft)
+    cluster.lose = lambda message: False
+    cluster.tick(5)
+    assert "timed out" in leader.answers.replies["stuck"].error.message
+    assert leader.answers.result("later")
+
+
 def test_a_cause_is_logged_once_a_minute_and_when_it_ends():
     stalls, lines = Stalls(), []
     for _ in range(700):

@@ -25,6 +25,7 @@ class StalledWrites:
 
     def __init__(self, service: Service, windows: Sequence[Window]) -> None:
         self._member = service.member
+        self._host = service.host
         self._windows = windows
         self._applied_index = -1
         self._progress_ms = 0
@@ -45,6 +46,5 @@ class StalledWrites:
         for ticket in window.queue.older_than(arrived_by_ms):
             ticket.leave()
             ticket.fail(writes.timeout_error(ticket.since_ms, raft) if raft.leader else NoLeader())
-        for proposed, arrived_ms in window.delayed_work(arrived_by_ms):
-            writes.withdraw(proposed)
-            proposed.fail(writes.timeout_error(arrived_ms, raft))
+        writes.time_out(dict(window.delayed_work(arrived_by_ms)), raft)
+        self._host.wake()

@@ -73,6 +73,13 @@ def stuck():
     member.service.hold_writes, member.service.member.pending = True, 1
     requests = member.service.member.requests
     requests.timeout_ms, requests.writes.timeout_error = 7000, lambda *_: TimedOutConnectionLost()
+
+    def time_out(futures, _raft):
+        for future in futures:
+            member.service.member.withdrawn.append(future)
+            future.fail(TimedOutConnectionLost())
+
+    requests.writes.time_out = time_out
     connection = Connection(member)
     calls = [connection.send(*put()) for _ in range(3)]
     member.run(3)
