@@ -43,7 +43,8 @@ _data_dir = click.option("--data-dir", help=_HELP)
     "--base-port",
     type=int,
     help="First of the consecutive ports, two for each member.  [default: 2379, 22379, 32379, ... as in "
-    "etcd's own example of a local cluster, each peer port one higher]",
+    "etcd's own example of a local cluster, each peer port one higher; n4 to n6 take others if theirs are "
+    "in use]",
 )
 @click.option(
     "--tls/--no-tls", default=None, help="Use TLS, with generated certificates, or not.  [default: --tls]"

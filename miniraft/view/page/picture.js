@@ -119,7 +119,7 @@ function link([one, other], places, cuts, voted, lesson) {
 }
 
 // Returns the longest of the texts that fits on an arrow beside the `taken` tags, with its box.
-function placeTag(start, end, texts, taken) {
+export function placeTag(start, end, texts, taken) {
   const choices = texts.flatMap((words) => [0.42, 0.3, 0.55, 0.18, 0.7].map((part) => (
     { ...along(start, end, part), width: words.length * 7.4 + 12, height: 20, words })));
   const covered = (box) => taken.reduce((total, other) => total + overlap(box, other), 0);

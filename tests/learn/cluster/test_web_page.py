@@ -584,3 +584,20 @@ def test_an_open_page_follows_a_cluster_that_is_started_again_with_another_size(
                 wait_for_text(page, "#way", "committed")
                 assert cluster.stop() == 0
             wait_for_text(page, "#mode", "not connected")
+
+
+_OVERLAPPING_TAGS = """async () => {
+    const [{ placeTag }, { between }] = await Promise.all([import("/picture.js"), import("/ring.js")]);
+    return Array.from({ length: 36 }, (_, step) => step * Math.PI / 18).filter((angle) => {
+        const one = { x: 0, y: 0, size: 40 };
+        const other = { x: 220 * Math.cos(angle), y: 220 * Math.sin(angle), size: 40 };
+        const there = placeTag(...between(one, other, 14), ["✓ pre-vote", "✓"], []);
+        const back = placeTag(...between(other, one, 14), ["✓ pre-vote", "✓"], [there]);
+        return Math.abs(there.x - back.x) < (there.width + back.width) / 2
+            && Math.abs(there.y - back.y) < there.height;
+    });
+}"""
+
+
+def test_the_labels_of_mutual_pre_votes_overlap_at_no_angle(page):
+    assert page.evaluate(_OVERLAPPING_TAGS) == []
