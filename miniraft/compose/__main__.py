@@ -43,10 +43,11 @@ def certs(clients: tuple[str, ...], renew: bool) -> None:
 
 
 @command.command()
-def check_size() -> None:
+@click.option("--endpoints", envvar="ETCDCTL_ENDPOINTS", required=True, help="The members to ask.")
+def check_size(endpoints: str) -> None:
     """Fail until the leader has removed the retired members."""
     retired = size.retired_names(_SHARED)
-    if retired and (reason := size.reason_to_wait(retired, size.read_member_lists())):
+    if retired and (reason := size.reason_to_wait(retired, size.read_member_lists(endpoints.split(",")))):
         raise click.ClickException(reason)
 
 

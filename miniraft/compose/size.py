@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import fcntl
-import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -42,8 +41,8 @@ def reason_to_wait(retired: set[str], member_lists: Sequence[set[str] | None]) -
     return ""
 
 
-def read_member_lists() -> list[set[str] | None]:
-    """Returns the peers' host names according to each of ETCDCTL_ENDPOINTS; None if it does not answer."""
+def read_member_lists(endpoints: Sequence[str]) -> list[set[str] | None]:
+    """Returns the peers' host names according to each endpoint; None if it does not answer."""
     from urllib.parse import urlsplit
 
     from miniraft.client import Client, EtcdError, rpcs
@@ -58,4 +57,4 @@ def read_member_lists() -> list[set[str] | None]:
 
     with Client.from_env() as client:
         impatient = client.within(_TIMEOUT_SECONDS, wait_for_ready=False)
-        return [read(impatient.at(url)) for url in os.environ["ETCDCTL_ENDPOINTS"].split(",")]
+        return [read(impatient.at(url)) for url in endpoints]

@@ -69,9 +69,8 @@ def test_the_size_is_confirmed_by_a_majority(lists, reason):
     assert size.reason_to_wait({"n4", "n5"}, lists) == reason
 
 
-def test_a_member_that_is_down_has_no_list(monkeypatch):
-    monkeypatch.setenv("ETCDCTL_ENDPOINTS", f"127.0.0.1:{free_port()}")
-    assert size.read_member_lists() == [None]
+def test_a_member_that_is_down_has_no_list():
+    assert size.read_member_lists([f"http://127.0.0.1:{free_port()}"]) == [None]
 
 
 def test_a_member_needs_a_leader_only_until_it_is_first_healthy(tmp_path, monkeypatch):
