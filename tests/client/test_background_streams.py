@@ -8,7 +8,9 @@ import pytest
 
 from miniraft.client import Client
 from miniraft.client import messages as pb
+from miniraft.client.connection import Connection
 from miniraft.client.watches import liveness
+from miniraft.member.validation import is_serializable
 from miniraft.testing import Etcd
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -34,6 +36,21 @@ def test_many_locks_need_few_threads_and_connections(kind):
         assert sum(thread.name.startswith("etcd") for thread in set(threading.enumerate()) - earlier) <= 10
         assert relay.connections <= 10
         assert not any(lock.lost for lock in locks[:-1])
+
+
+def test_the_keys_of_several_locks_are_checked_by_a_linearizable_read(etcd, monkeypatch):
+    checks = []
+
+    def perform(connection, operation, *arguments, original=Connection.perform, **options):
+        if len(getattr(operation.request, "compare", ())) == 2:
+            checks.append(operation.request)
+        return original(connection, operation, *arguments, **options)
+
+    monkeypatch.setattr(Connection, "perform", perform)
+    monkeypatch.setattr("miniraft.client.leases.key_checker.is_due", lambda *_: True)
+    with etcd.client.lock("a", ttl=60), etcd.client.lock("b", ttl=60):
+        until(lambda: checks, "a check of both keys")
+    assert not any(map(is_serializable, checks))
 
 
 def test_a_blocked_log_handler_delays_no_report_of_a_loss(etcd, monkeypatch):

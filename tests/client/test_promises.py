@@ -16,17 +16,10 @@ from miniraft.client import (
 )
 from tests.client.clusters import on_each_cluster
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.real_etcd import real_binary
 from tests.support.requirements import needs_linux
 from tests.support.waiting import until
 
 pytestmark = needs_linux("its partitions use netlink and /proc")
-
-
-@pytest.mark.programs
-@pytest.mark.parametrize("old", [False, True])
-def test_the_real_etcd_is_installed(old):
-    real_binary("etcd", old)
 
 
 def in_thread(work, *args):

@@ -13,7 +13,10 @@ from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, TIMER_SLACK_SECO
 from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from miniraft.client.connection import Connection
+    from miniraft.client.keyspace import Operation, TransactionResult
     from miniraft.client.leases.ticket import Ticket
 
 _MAX_KEYS_PER_READ: Final = 128  # the default of --max-txn-ops
@@ -124,5 +127,15 @@ class KeyChecker(Upkeep["Ticket"]):
         if len(tickets) == 1:  # etcd may refuse any transaction once its quota is used up
             found = await self._connection.perform(get_range(tickets[0].key, keys_only=True))
             return found.revision if found and found[0].create_revision == tickets[0].created else None
-        compared = await self._connection.perform(transaction(if_=[ticket.exists for ticket in tickets]))
+        compared = await self._connection.perform(all_exist(tickets))
         return compared.revision if compared else None
+
+
+def all_exist(tickets: Sequence[Ticket]) -> Operation[TransactionResult]:
+    """Returns a linearizable transaction that succeeds if the keys of all tickets exist.
+
+    One with only comparisons would count as serializable, and a member that lags would confirm a deleted key.
+    """
+    return transaction(
+        if_=[ticket.exists for ticket in tickets], then=[get_range(tickets[0].key, keys_only=True)]
+    )

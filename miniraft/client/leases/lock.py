@@ -23,6 +23,7 @@ from miniraft.client.keyspace import (
     to_bytes,
     transaction,
 )
+from miniraft.client.leases.key_checker import all_exist
 from miniraft.client.leases.states import IN_USE, Occurrence, State
 from miniraft.client.leases.ticket import Ticket
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, within
@@ -188,7 +189,7 @@ class Lock(Place[Mode]):
         if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
             return False
         try:
-            if await connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
+            if await connection.limited(ticket.ttl).perform(all_exist([ticket])):
                 return False
         except UnavailableError:
             return self.lost
