@@ -14,10 +14,10 @@ _FLAGS = (
 
 
 @contextlib.contextmanager
-def running_browser():
+def running_browser(provoked=()):
     """Prefers the headless shell: the same engine without the browser around it, for less CPU time.
 
-    Fails at the end if any page had an uncaught error.
+    Fails at the end if any page had an uncaught error, except one whose message is in `provoked`.
     """
     from playwright.sync_api import sync_playwright
 
@@ -33,7 +33,8 @@ def running_browser():
             browser.new_context, "weberror", lambda event: errors.append(event.error)
         )
         yield browser
-        assert not errors, [error.stack or error.message for error in errors]
+        unexpected = [error.stack or error.message for error in errors if error.message not in provoked]
+        assert not unexpected, unexpected
 
 
 def _listening(create, event, listener):

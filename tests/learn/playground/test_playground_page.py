@@ -55,7 +55,8 @@ def url(directory):
 
 @pytest.fixture(scope="module")
 def browser():
-    with running_browser() as browser:
+    # `page` aborts a download. The worker reports that by throwing, and the web UI retries.
+    with running_browser(provoked=["Failed to fetch"]) as browser:
         yield browser
 
 
