@@ -63,7 +63,7 @@ def _send_to_each(
             call.console.error_line(f"{failed.format(endpoint)} ({error.summary})")
             if error.notes != previous_notes:
                 for note in error.notes:
-                    call.console.error_line(f"  {call.options.words().say(note)}")
+                    call.console.error_line(f"  {call.options.words().render(note)}")
             previous_notes = error.notes
             yield endpoint, None, error
 

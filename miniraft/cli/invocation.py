@@ -57,7 +57,7 @@ class Invocation(Call):
         try:
             super().run()
         except CommandError as error:
-            error.notes = tuple(map(self.options.words().say, error.notes))
+            error.notes = tuple(map(self.options.words().render, error.notes))
             raise
         except UnicodeEncodeError:
             raise CommandError("names of users, roles and members must be UTF-8") from None

@@ -65,11 +65,11 @@ class Words(NamedTuple):
     settings: Mapping[str, str] | None = None  # by flag; those that it lacks cannot be changed
     tasks: Mapping[Task, str] = {}
 
-    def say(self, text: str) -> str:
+    def render(self, text: str) -> str:
         """Renders an `Advice` with this program's wording. Returns any other string unchanged."""
-        return "".join(map(self.say_part, text.parts)) if isinstance(text, Advice) else text
+        return "".join(map(self.render_part, text.parts)) if isinstance(text, Advice) else text
 
-    def say_part(self, part: Part) -> str:
+    def render_part(self, part: Part) -> str:
         """Renders one part of an `Advice` as text, with this program's names for settings and tasks."""
         if isinstance(part, Cause):
             return ""
@@ -80,7 +80,7 @@ class Words(NamedTuple):
         if isinstance(part, Setting):
             name = part.flag if self.settings is None else self.settings.get(part.flag)
             return part.clause.format(name) if name else ""
-        return self.say(part)
+        return self.render(part)
 
 
 class Advice(str):
@@ -93,7 +93,7 @@ class Advice(str):
 
     def __new__(cls, *parts: Part) -> Advice:
         """Joins the parts."""
-        advice = super().__new__(cls, "".join(map(Words().say_part, parts)))
+        advice = super().__new__(cls, "".join(map(Words().render_part, parts)))
         advice.parts = parts
         return advice
 

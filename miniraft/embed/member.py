@@ -56,9 +56,9 @@ def main() -> None:
             f"{directory.root} cannot hold a Unix socket, through which the program reaches its member: "
             "choose a directory on another file system; in WSL, one in the home directory"
         )
-    watchman = _Watchman(directory, settings, FileLock(directory.member_lock, descriptor))
-    watchman.end_if_directory_is_lost()  # its thread's first check could come too late
-    threading.Thread(target=watchman.run, daemon=True).start()
+    watchdog = _Watchdog(directory, settings, FileLock(directory.member_lock, descriptor))
+    watchdog.end_if_directory_is_lost()  # its thread's first check could come too late
+    threading.Thread(target=watchdog.run, daemon=True).start()
     for file, text in zip(directory.tls_files, settings.certificates, strict=False):
         directory.write(file, text)
     try:
@@ -66,7 +66,7 @@ def main() -> None:
     except ConfigError as error:
         sys.exit(f"{error.message} ({error.fix})")
     placement = Embedded(config, directory, settings, release="".join(sys.argv[3:4]))
-    logging.root.addHandler(_LastWords(placement))
+    logging.root.addHandler(_FatalHandler(placement))
     gc.freeze()
     os._exit(uvloop.run(run_server(config, placement)))  # at once: the last user may be waiting
 
@@ -139,7 +139,7 @@ def _free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-class _LastWords(logging.Handler):
+class _FatalHandler(logging.Handler):
     """A log handler that writes a fatal error to the status file, for the processes that use the member."""
 
     def __init__(self, placement: Embedded) -> None:
@@ -153,7 +153,7 @@ class _LastWords(logging.Handler):
             self._placement.report(Phase.FAILED, "; ".join(filter(None, parts)))
 
 
-class _Watchman:
+class _Watchdog:
     """Ends the member when its last user is gone or its settings change, and rotates its log.
 
     It runs in a thread, so that even a member that hangs does not outlive its users.

@@ -68,7 +68,7 @@ class StopCause(Enum):
 
     FAILURE = auto()
     REMOVED = auto()  # it has applied its own removal
-    DISOWNED = auto()  # another member says that the cluster has continued without it
+    REPORTED_REMOVED = auto()  # another member says that the cluster has continued without it
 
 
 class Node(Driver, PeerEvents):
@@ -323,8 +323,8 @@ class Node(Driver, PeerEvents):
     def on_removed(self, member_id: int, text: str) -> None:
         if not self.member.is_leaving and not self._failed:
             recognition = self.member.recognition  # it gives no verdict on the word of an earlier release
-            is_removed = recognition.is_removed or not recognition.is_turned_away
-            cause = StopCause.DISOWNED if is_removed else StopCause.FAILURE
+            is_removed = recognition.is_removed or not recognition.is_rejected
+            cause = StopCause.REPORTED_REMOVED if is_removed else StopCause.FAILURE
             self.fail(
                 Advice(
                     Cause("removed") if is_removed else "",
@@ -334,7 +334,7 @@ class Node(Driver, PeerEvents):
                 cause,
             )
 
-    def on_turned_away(self, text: str) -> None:
+    def on_rejected(self, text: str) -> None:
         self.fail(text)
 
     def cut(self, member_ids: Sequence[int]) -> None:

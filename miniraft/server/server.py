@@ -193,7 +193,7 @@ class RunningServer:
         started, member = await self._load_member(directory, damage)
         directory.keep()
         if not started.is_restart:
-            self._resources.callback(self._discard_if_turned_away, directory)
+            self._resources.callback(self._discard_if_rejected, directory)
 
         node = self.node = Node(member, started.wal, directory, config, metrics.storage)
         self._resources.push_async_callback(node.stop)
@@ -275,13 +275,13 @@ class RunningServer:
             raise
         return member
 
-    def _discard_if_turned_away(self, directory: DataDirectory) -> None:
+    def _discard_if_rejected(self, directory: DataDirectory) -> None:
         """Empties a newly created data directory if a peer stopped the member before it took any part.
 
         The remedies that the member prints need an empty directory.
         """
-        is_turned_away = self._has_node and self.node.member.recognition.is_turned_away
-        if is_turned_away and not self._has_served and not self.node.transport.local.met:
+        is_rejected = self._has_node and self.node.member.recognition.is_rejected
+        if is_rejected and not self._has_served and not self.node.transport.local.met:
             directory.discard()
 
     def _connect_to_peers(self, directory: DataDirectory) -> PeerTransport:

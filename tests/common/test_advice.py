@@ -35,8 +35,8 @@ def test_the_parts_survive_an_exception_a_sum_and_a_copy():
     error = ValueError("full: " + Advice("delete keys", Setting("--quota", ", or raise {}")) + ".")
     assert str(error) == "full: delete keys, or raise --quota."
     for text in (str(error), copy.deepcopy(str(error)), pickle.loads(pickle.dumps(str(error)))):
-        assert Words({"--quota": "quota="}).say(text) == "full: delete keys, or raise quota=."
-        assert Words({}).say(text) == "full: delete keys."
+        assert Words({"--quota": "quota="}).render(text) == "full: delete keys, or raise quota=."
+        assert Words({}).render(text) == "full: delete keys."
 
 
 def test_a_flag_in_a_path_is_not_taken_for_advice(tmp_path):
@@ -46,7 +46,7 @@ def test_a_flag_in_a_path_is_not_taken_for_advice(tmp_path):
         DataDirectory(directory)
     first.release()
     assert str(refused.value).endswith("of its own with --data-dir")
-    said = EMBEDDED.say(str(refused.value))
+    said = EMBEDDED.render(str(refused.value))
     assert said.startswith(f"{directory}: another process")
     assert said.endswith("of its own with folder=")
 
@@ -54,7 +54,7 @@ def test_a_flag_in_a_path_is_not_taken_for_advice(tmp_path):
 def test_nobody_is_told_of_a_flag_that_they_lack():
     text = with_remedy(OSError(errno.EROFS, "read-only"), "data")
     assert text.endswith("(mount the file system for writing, or correct --data-dir or --wal-dir)")
-    assert EMBEDDED.say(text).endswith("(mount the file system for writing, or correct folder=)")
+    assert EMBEDDED.render(text).endswith("(mount the file system for writing, or correct folder=)")
 
 
 @pytest.mark.parametrize("message", [stop_messages.replaced, stop_messages.outnumbered, stop_messages.forked])
@@ -62,11 +62,11 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
     text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
     assert "etcdctl member remove 2" in text
     chart = words_of(*POD)
-    assert "kubectl delete pvc/data-store-0" in chart.say(text)
+    assert "kubectl delete pvc/data-store-0" in chart.render(text)
     for words in (chart, EMBEDDED):
-        assert words.tasks[Task.REPLACE_MEMBER] in words.say(text)
-        assert "--" not in words.say(text)
-    assert "member remove" not in words_of("--self-heal").say(text)
+        assert words.tasks[Task.REPLACE_MEMBER] in words.render(text)
+        assert "--" not in words.render(text)
+    assert "member remove" not in words_of("--self-heal").render(text)
 
 
 def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):
@@ -76,7 +76,7 @@ def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp
         asyncio.run(bootstrap(config, directory, None, None))
     directory.release()
     for words in (words_of(*POD), EMBEDDED):
-        said = words.say(with_remedy(refused.value, "data"))
+        said = words.render(with_remedy(refused.value, "data"))
         assert said.startswith("the file force-new-cluster creates a cluster")
         assert "--" not in said
 
@@ -90,7 +90,7 @@ def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp
 )
 def test_a_printed_command_does_not_give_a_flag_beside_its_variable(variables, command):
     words = gather({}, SimpleNamespace(environment=variables)).words()
-    assert command in [words.say(note).strip() for note in server_error(NoSpace()).notes]
+    assert command in [words.render(note).strip() for note in server_error(NoSpace()).notes]
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from miniraft.client import NoSpaceError
 from tests.e2e.test_auto_defragment import AUTO, DONE, MINIRAFT, events
-from tests.support.doctor import Patient
+from tests.support.doctor import FaultyCluster
 from tests.support.values import incompressible
 
 QUOTA_BYTES = 16 << 20
@@ -55,7 +55,10 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10)
     seconds = 60 * parser.parse_args().minutes
-    with tempfile.TemporaryDirectory() as directory, Patient(Path(directory), MINIRAFT, 3, *FLAGS) as cluster:
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        FaultyCluster(Path(directory), MINIRAFT, 3, *FLAGS) as cluster,
+    ):
         written_bytes, refusals = rewrite(cluster.client, seconds)
         turns = sorted(
             (start["ts"], end["ts"])

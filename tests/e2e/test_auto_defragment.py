@@ -9,7 +9,7 @@ import pytest
 
 from miniraft.client import NoSpaceError, put
 from tests.promises.releases import export, launcher
-from tests.support.doctor import Patient, make_certificates
+from tests.support.doctor import FaultyCluster, make_certificates
 from tests.support.values import incompressible
 from tests.support.waiting import until
 
@@ -49,7 +49,7 @@ def fill_with_keys_that_stay(client):
 
 
 def test_the_steps_in_the_log_end_the_alarm(tmp_path):
-    with Patient(tmp_path, MINIRAFT, 1, *FLAGS) as cluster:
+    with FaultyCluster(tmp_path, MINIRAFT, 1, *FLAGS) as cluster:
         client, (member,) = cluster.client, cluster.members
         fill_with_keys_that_stay(client)
         advice = until(lambda: re.search("alarm NOSPACE: .*", member.log_file.read_text()), "the advice")[0]
@@ -62,7 +62,7 @@ def test_the_steps_in_the_log_end_the_alarm(tmp_path):
 
 
 def test_one_member_waits_for_space_and_then_ends_the_alarm(tmp_path):
-    with Patient(tmp_path, MINIRAFT, 1, *FLAGS, AUTO) as cluster:
+    with FaultyCluster(tmp_path, MINIRAFT, 1, *FLAGS, AUTO) as cluster:
         client, (member,) = cluster.client, cluster.members
         fill_with_keys_that_stay(client)
         wait_for_reason(member, "n1 is still at its quota")
@@ -80,7 +80,7 @@ def test_turns_with_tls_users_and_a_learner_only_once_the_cluster_is_whole(tmp_p
     directory = tmp_path / "certificates"
     make_certificates(f"--out={directory}", *(f"--member=n{number}" for number in range(1, 5)))
     flags = (*FLAGS, AUTO, "--bcrypt-cost=4", "--strict-reconfig-check=false", "--max-learners=2")
-    with Patient(tmp_path, MINIRAFT, 2, *flags, certificates=directory) as cluster:
+    with FaultyCluster(tmp_path, MINIRAFT, 2, *flags, certificates=directory) as cluster:
         client, (leader, follower) = cluster.client, cluster.by_role()
         learner = cluster.new_member("n3")
         added = cluster.run("member", "add", "n3", "--learner", f"--peer-urls={learner.peer_url}")
@@ -116,7 +116,7 @@ def test_turns_with_tls_users_and_a_learner_only_once_the_cluster_is_whole(tmp_p
 
 @pytest.mark.parametrize("other", ["without the flag", pytest.param("old", marks=pytest.mark.programs)])
 def test_beside_a_leader_that_does_not_take_part(tmp_path, other):
-    cluster = Patient(tmp_path, MINIRAFT, 2, *FLAGS)
+    cluster = FaultyCluster(tmp_path, MINIRAFT, 2, *FLAGS)
     plain, automatic = cluster.members
     automatic.flags.append(AUTO)
     if other == "old":

@@ -146,9 +146,9 @@ def test_a_member_whose_directory_was_lost_leaves_the_successor_alone(tmp_path):
     successor.write_settings(EmbedSettings("default", {}, "", RELEASE))
     successor.member_lock.touch()
     before = set(successor.root.rglob("*"))
-    with_late_watchman = "member._Watchman.run = lambda self: None; member.main()"
+    with_late_watchdog = "member._Watchdog.run = lambda self: None; member.main()"
     with (tmp_path / "lost.lock").open("w") as lock:
-        command = member_command(with_late_watchman, str(successor.root), str(lock.fileno()), RELEASE)
+        command = member_command(with_late_watchdog, str(successor.root), str(lock.fileno()), RELEASE)
         ended = subprocess.run(
             command, pass_fds=[lock.fileno()], cwd=tmp_path, capture_output=True, timeout=PATIENCE_SECONDS
         )

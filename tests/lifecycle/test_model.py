@@ -91,7 +91,7 @@ def test_a_user_is_banned_only_while_that_is_certain(model):
     assert not model.ban("ada")
 
 
-def test_a_ban_that_was_lifted_for_a_while_is_another_ban(model):
+def test_enabling_authentication_again_starts_a_new_denial(model):
     write(model, "enabled", 1, AUTHENTICATION)
     before = model.ban("stranger")
     write(model, ABSENT, 1, AUTHENTICATION)

@@ -137,7 +137,7 @@ class Member:
             self.process = None
 
 
-class Patient:
+class FaultyCluster:
     """A cluster. `flags` are for every member; `certificates` is a directory filled by miniraft-certs."""
 
     def __init__(self, directory, program, count, *flags, certificates=None, links=False, syncs=False):

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from miniraft.client import Client, EtcdError, prefix
-from tests.support.doctor import Patient, make_certificates
+from tests.support.doctor import FaultyCluster, make_certificates
 from tests.support.etcdctl import run_ours
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import running_etcd
@@ -23,7 +23,9 @@ def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("top")
     make_certificates(f"--out={directory}", "--member=n1", "--member=n2", "--member=n3")
     flags = ("--bcrypt-cost=4", "--strict-reconfig-check=false")
-    with Patient(directory, (sys.executable, "-m", "miniraft"), 2, *flags, certificates=directory) as cluster:
+    with FaultyCluster(
+        directory, (sys.executable, "-m", "miniraft"), 2, *flags, certificates=directory
+    ) as cluster:
         client, learner = cluster.client, cluster.new_member("n3")
         added = cluster.run("member", "add", "n3", "--learner", f"--peer-urls={learner.peer_url}")
         cluster.join(learner, added.out.decode())

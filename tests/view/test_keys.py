@@ -25,7 +25,7 @@ from miniraft.view.sources.live import LiveSource
 from miniraft.view.sources.source import Offer
 from miniraft.view.web import key_routes
 from tests.support.browser import running_browser, wait_for_text
-from tests.support.doctor import Patient, make_certificates
+from tests.support.doctor import FaultyCluster, make_certificates
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port, free_ports
 from tests.support.local_cluster import ENVIRONMENT, hello_of, miniraft, running
@@ -100,7 +100,7 @@ def server(request, tmp_path_factory):
     certificates = folder / "my certificates"
     make_certificates(f"--out={certificates}", "--member=n1")
     program = PROGRAMS[request.param]()
-    with Patient(folder, program, 1, "--bcrypt-cost=4", certificates=certificates) as server:
+    with FaultyCluster(folder, program, 1, "--bcrypt-cost=4", certificates=certificates) as server:
         auth = server.client.auth
         for user in ("root", "ann"):
             auth.add_user(user, "sesame")

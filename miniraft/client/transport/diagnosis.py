@@ -123,7 +123,7 @@ def diagnose(
         return None
     if cause is HEALTHY:
         return None
-    return Diagnosis(f"{cause.summary}. {_PARAMETERS.say(cause.advice)}".rstrip("."), cause.is_permanent)
+    return Diagnosis(f"{cause.summary}. {_PARAMETERS.render(cause.advice)}".rstrip("."), cause.is_permanent)
 
 
 HEALTHY = Cause(

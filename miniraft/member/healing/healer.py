@@ -86,7 +86,7 @@ class Healer:
     def __init__(self, name: str, around: Surroundings, *, may_bootstrap: bool = True) -> None:
         self.is_empty = False  # what it tells others: see `Sighting`
         self.is_running = False  # its member runs, so it names itself when it probes others
-        self._was_turned_away = False
+        self._was_rejected = False
         self._name = name
         self._around = around
         self._may_bootstrap = may_bootstrap
@@ -105,9 +105,9 @@ class Healer:
         if has_capacity and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
             self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
 
-    def note_turned_away(self) -> None:
+    def note_rejected(self) -> None:
         """Records that the last run ended because the cluster refused the member's data directory."""
-        self._was_turned_away = True
+        self._was_rejected = True
 
     async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
         """Probes the other members until it is clear how this one starts, and returns that decision.
@@ -115,7 +115,7 @@ class Healer:
         There is no time limit. `held` summarises the member's data directory; None if that is empty.
         `has_former_data`: the member has set a data directory aside before.
         """
-        if held is not None and held.applied_index and not (self._was_turned_away or held.is_unused_restore):
+        if held is not None and held.applied_index and not (self._was_rejected or held.is_unused_restore):
             return Place(Start.RESUME)
         began_ms = self._around.now_ms()
         self.is_empty = held is None
@@ -129,12 +129,12 @@ class Healer:
                 elif _would_bootstrap(place, held) and waited_ms < LISTEN_MS:
                     self._report("before it bootstraps a cluster, it listens for one that has a member here")
                 # Without a leader, a member that lags may need the vote of one that was removed.
-                elif place.start is not Start.RESUME or not self._was_turned_away or waited_ms >= _RETRY_MS:
+                elif place.start is not Start.RESUME or not self._was_rejected or waited_ms >= _RETRY_MS:
                     break
                 await self._around.sleep(_BUSY_MS if waited_ms < _BUSY_FOR_MS else _IDLE_MS)
         finally:
             self.is_empty = False
-        self._may_be_listed, self._was_turned_away = True, False
+        self._may_be_listed, self._was_rejected = True, False
         self._report("")
         return place
 

@@ -114,7 +114,7 @@ class Recognition:
         """
         self.directory = directory
         self.store_identity = store_identity
-        self.is_turned_away = False  # whether a verdict has stopped the member
+        self.is_rejected = False  # whether a verdict has stopped the member
         self.is_removed = False  # whether that verdict was that the cluster has removed the member
         self.has_met_leader = False  # whether a listed peer has said that it has or is one
         self._cluster_id, self._member_id = ids
@@ -192,7 +192,7 @@ class Recognition:
             reason = _STOP_MESSAGES[action](own, peer, self._own_urls())
         if not reason:
             return compare(own._replace(directory=self.directory), peer)
-        self.is_turned_away, self.is_removed = True, action is Action.STOP_REMOVED
+        self.is_rejected, self.is_removed = True, action is Action.STOP_REMOVED
         if verdict is None or action is Action.STOP_REMOVED:
             return Verdict(Difference.REMOVED, reason, must_stop=True)
         return Verdict(verdict.difference, reason, must_stop=True)
@@ -264,7 +264,7 @@ class Recognition:
         if own is None or not own.directory_id:
             return ""
         if own.directory_id != self.directory.id:
-            self.is_turned_away = True
+            self.is_rejected = True
             return (
                 f"the cluster knows member {own.name} ({format_id(own.id)}) with another data directory."
                 + remedies.IF_ELSEWHERE
@@ -279,7 +279,7 @@ class Recognition:
         """Establishes a new directory before the next tick, if it is recorded and all peers have answered."""
         own = self._cluster.member(self._member_id)
         is_recorded = own is not None and _is_recorded(self.directory, own.directory_id)
-        if is_recorded and not (self.directory.is_established or self.is_turned_away or self._wait_ms()):
+        if is_recorded and not (self.directory.is_established or self.is_rejected or self._wait_ms()):
             self._establish()
 
     def _establish(self) -> None:

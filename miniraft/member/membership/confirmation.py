@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.member.membership.member_list import MemberInfo
 
-_LOOK_MS = 10
+_POLL_MS = 10
 _PEER_TIMEOUT_MS = 1000
 
 
@@ -52,7 +52,7 @@ async def confirm_change(member: Member, host: Host) -> None:
             if voter not in confirmed and voter not in calls:
                 # Of the answers that earlier releases give too, this one has the applied index.
                 calls[voter] = host.call_peer(voter, ASK_SPACE, b"", _PEER_TIMEOUT_MS)
-        await host.sleep(_LOOK_MS)
+        await host.sleep(_POLL_MS)
         for voter in [voter for voter, call in calls.items() if call.is_done]:
             with suppress(PeerUnreachableError):
                 if SpaceAnswer.FromString(calls.pop(voter).result()).applied_index >= index:

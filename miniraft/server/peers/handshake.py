@@ -124,9 +124,7 @@ class LocalMember:
     peers: dict[int, MemberInfo] = field(default_factory=dict)
     call_keys: set[bytes] = field(default_factory=set)  # of the calls it is making, for `Confirm`
     recognition: Recognition | None = None  # None: it presents itself as a member of an earlier release
-    on_turned_away: Callable[[int, Verdict], None] = (
-        _ignore_verdict  # gets the peer's id; set by the transport
-    )
+    on_rejected: Callable[[int, Verdict], None] = _ignore_verdict  # gets the peer's id; set by the transport
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
     # Further URLs at which to try peers, by id: see `member/identity/new_address.py`
     other_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)
@@ -148,13 +146,13 @@ class LocalMember:
         """Checks a peer's introduction and acts on it; returns why the two must not talk, or None.
 
         `is_listed`: the peer has answered at an address in the member list, that of `listed_id` if given.
-        Calls `on_turned_away` if this member must stop. See `Recognition.meet`.
+        Calls `on_rejected` if this member must stop. See `Recognition.meet`.
         """
         if self.recognition is None:
             return compare(Introduction(self.cluster_id, self.member_id, self.name), peer)
         verdict = self.recognition.meet(peer, is_listed=is_listed, listed_id=listed_id)
         if verdict is not None and verdict.must_stop:
-            self.on_turned_away(peer.member_id, verdict)
+            self.on_rejected(peer.member_id, verdict)
         return verdict
 
     @property

@@ -65,7 +65,7 @@ class PeerEvents:
     def on_removed(self, member_id: int, text: str) -> None:
         """Called when the peer `member_id` reports that this member was removed; `text` is the message."""
 
-    def on_turned_away(self, text: str) -> None:
+    def on_rejected(self, text: str) -> None:
         """Called when this member must stop because of its data directory; `text` says why."""
 
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:
@@ -114,7 +114,7 @@ class PeerTransport:
         self._cut_off: frozenset[int] = frozenset()  # these have no link
         self._notices = CommitNotices(asyncio.get_running_loop(), self._send)
         self._snapshots: dict[int, asyncio.Task[bool]] = {}
-        local.on_turned_away = self._on_turned_away
+        local.on_rejected = self._on_rejected
         server.transport = self
 
     async def close(self) -> None:
@@ -171,11 +171,11 @@ class PeerTransport:
         link = self._links.get(member_id)
         return member_id in self._cut_off or (link is not None and link.refusal is RefusalKind.CUT)
 
-    def _on_turned_away(self, member_id: int, verdict: Verdict) -> None:
+    def _on_rejected(self, member_id: int, verdict: Verdict) -> None:
         if verdict.difference is Difference.REMOVED:
             self.events.on_removed(member_id, verdict.text)
         else:
-            self.events.on_turned_away(verdict.text)
+            self.events.on_rejected(verdict.text)
 
     def connected_since_ms(self, member_id: int) -> int | None:
         """Returns how long this member's stream to the peer has been open, or None if it is not."""

@@ -79,14 +79,14 @@ def _with_advice_in_fields(given: LogEvent) -> LogEvent:
     code that found the problem knows more than the code that logs it.
     """
     fields = dict(given.fields)
-    fixes = [_words.say(fields.pop("fix", ""))]
+    fixes = [_words.render(fields.pop("fix", ""))]
 
     def evidence_of(text: str) -> str:
         cause, evidence, fix = split(text)
         if cause:
             fields["cause"] = cause
-        fixes.append(_words.say(fix))
-        return _words.say(evidence)
+        fixes.append(_words.render(fix))
+        return _words.render(evidence)
 
     message = evidence_of(given.message)
     for name, value in list(fields.items()):
@@ -95,7 +95,11 @@ def _with_advice_in_fields(given: LogEvent) -> LogEvent:
     if any(fixes):
         fields["fix"] = "; ".join(filter(None, fixes))  # the last field: doctor quotes a line up to it
     _, brief, brief_fix = split(given.brief)
-    brief = Advice(_words.say(brief), Fix("; "), _words.say(brief_fix)) if brief_fix else _words.say(brief)
+    brief = (
+        Advice(_words.render(brief), Fix("; "), _words.render(brief_fix))
+        if brief_fix
+        else _words.render(brief)
+    )
     return LogEvent(given.level, message, fields, brief)
 
 

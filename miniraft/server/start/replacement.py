@@ -176,7 +176,7 @@ class _CopyRequest(PeerEvents):
     def on_removed(self, _member_id: int, text: str) -> None:
         self._refusal = text
 
-    def on_turned_away(self, text: str) -> None:
+    def on_rejected(self, text: str) -> None:
         self._refusal = text
 
     def on_snapshot_received(self, message: InstallSnapshot, path: Path) -> None:

@@ -190,7 +190,7 @@ class SelfHeal(Placement, Surroundings):
         except Exception as bug:  # noqa: BLE001 (a member that no longer heals must not look well)
             node.fail(f"self-heal has failed: {bug!r}")
         else:
-            node.fail(reason, StopCause.DISOWNED)
+            node.fail(reason, StopCause.REPORTED_REMOVED)
         finally:
             keeping_disk_free.cancel()
             self._tell_guard(None)
@@ -204,10 +204,10 @@ class SelfHeal(Placement, Surroundings):
 
     def goes_on_after(self, node: Node) -> bool:
         recognition = node.member.recognition
-        is_new = recognition.is_turned_away and not recognition.directory.is_established
+        is_new = recognition.is_rejected and not recognition.directory.is_established
         if node.stop_cause is StopCause.FAILURE and not is_new:
             return False
-        self._healer.note_turned_away()
+        self._healer.note_rejected()
         log.event("info", "self-heal: no command is needed; the member joins anew if it is a desired member")
         return True
 

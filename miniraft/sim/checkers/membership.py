@@ -206,7 +206,7 @@ class MembershipChecker(Observer):
             )
         if server.leads and server.member_id not in config.voters:
             raise Violation(f"{server.name} leads term {member.raft.term}, but it is no longer a voter")
-        may_stop = server.member_id in self._model.removed or server.may_be_turned_away
+        may_stop = server.member_id in self._model.removed or server.may_be_rejected
         if effects.stop_reason and not may_stop:
             raise Violation(f"{server.name} stops, though it was not removed: {effects.stop_reason}")
         if self._model.removed:

@@ -402,7 +402,7 @@ class Connections:
         is_heard = is_listed or self._member.recognition.may_be_expected
         verdict = self._member.recognition.meet(peer, is_listed=is_listed)
         if verdict is not None and verdict.must_stop and verdict.difference is not Difference.REMOVED:
-            if server.may_be_turned_away:
+            if server.may_be_rejected:
                 self._process.later(0, partial(server.exit_removed, verdict.text))
                 return False
             is_outweighed = peer.has_leader or not self._member.recognition.directory.is_established

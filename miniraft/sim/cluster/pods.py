@@ -38,7 +38,7 @@ class PodServer(SimServer):
     assumed: Sequence[MemberInfo] = ()
 
     @property
-    def may_be_turned_away(self) -> bool:
+    def may_be_rejected(self) -> bool:
         """Whether peers may rightly reject this member's data directory.
 
         They may if the pod lost its volume, and an outdated member list gave the new directory the old id.
@@ -56,7 +56,7 @@ class PodServer(SimServer):
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
         if self.process is not None:
             super().crash(power_loss=False, reason=reason)
-            self.pod.turned_away()
+            self.pod.rejected()
 
     def _fetch_members(self) -> Sequence[MemberInfo]:
         return self.assumed
@@ -124,12 +124,12 @@ class Pod(Surroundings):
         self.end_process()
         self._empty()
 
-    def turned_away(self) -> None:
+    def rejected(self) -> None:
         """Handles a member that stopped because its directory was rejected: the healer decides anew."""
         if self._watch is not None:
             self._watch.cancel()
         if self.healer is not None:
-            self.healer.note_turned_away()
+            self.healer.note_rejected()
             self._run(self._find_place(self.healer))
 
     def _empty(self) -> None:

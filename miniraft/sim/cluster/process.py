@@ -244,7 +244,7 @@ class Process(Driver):
             server.destroy(effects.stop_reason)
             return False
         has_failed = bool(effects.stop_reason) and not effects.is_removed
-        if has_failed and not (server.is_stand_in or server.may_be_turned_away):
+        if has_failed and not (server.is_stand_in or server.may_be_rejected):
             raise Violation(f"{server.name} stops: {effects.stop_reason}")
         if effects.install_snapshot is not None:
             server.persistence.submit_snapshot(effects.install_snapshot, is_received=True)

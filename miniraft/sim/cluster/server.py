@@ -114,7 +114,7 @@ class SimServer:
         return self.is_behind or self.is_damaged or self.persistence.store.holds_damage
 
     @property
-    def may_be_turned_away(self) -> bool:
+    def may_be_rejected(self) -> bool:
         """Whether peers may rightly reject this member's data directory. Only in a pod: see `pods.py`."""
         return False
 

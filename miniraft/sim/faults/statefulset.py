@@ -209,7 +209,7 @@ class StatefulSet(Servers):
     def check_set_aside(self, pod: Pod) -> None:
         """Raises Violation if the pod sets aside a data directory that the cluster still needs."""
         server = pod.server
-        if server is None or server.member_id in self._membership.removed or server.may_be_turned_away:
+        if server is None or server.member_id in self._membership.removed or server.may_be_rejected:
             return
         if applied_index(server) or server.member_id in self._membership.newest.voters:
             raise Violation(f"{server.name} sets its directory aside, though it was not removed")

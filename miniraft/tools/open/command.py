@@ -162,7 +162,7 @@ def _open(request: OpenRequest, urls: Sequence[Url], hosts: Sequence[str], scrat
             )
             directory = DataDirectory(scratch, unsafe_no_fsync=True)
         except (DataDirectoryError, ListenError) as error:
-            raise FilesError(WORDS.say(str(error))) from error
+            raise FilesError(WORDS.render(str(error))) from error
         resources.callback(directory.release)
         store = resources.enter_context(closing(directory.open_keyspace()))
         opened = fill(store, request, scratch)

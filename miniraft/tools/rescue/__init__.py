@@ -4,7 +4,7 @@
 
 `reading/` finds the states of each database and the entries of each log, however damaged. `judging/` does no
 I/O: it says what is wrong, keeps divergent histories apart, and chooses a base state. `building` fills that
-state's gaps from the other states, and replays the log on it. Whatever cannot be proven becomes a `Doubt`.
+state's gaps from the other states, and replays the log on it. Whatever cannot be proven becomes a `Caveat`.
 `evidence` defines the terms.
 
 A result is complete only if there is no doubt. If a plan ends with one, the next is tried.

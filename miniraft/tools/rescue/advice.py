@@ -12,7 +12,7 @@ from miniraft.common.loss import Loss, Permission
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.raft.quorum import majority
 from miniraft.tools.doctor.upgrades import PREREQUISITES
-from miniraft.tools.rescue.judging.roster import Standing, label
+from miniraft.tools.rescue.judging.roster import MemberRole, label
 from miniraft.tools.rescue.restoring import restore_steps
 from miniraft.tools.rescue.steps import Step, etcdctl, to_be_set
 
@@ -76,7 +76,7 @@ def _causes(outcome: Outcome) -> Iterator[Step]:
                 f"has not joined yet, or this member list is out of date.{weight} Check whether it runs."
             )
     for directory in directories:
-        is_out = roster.standing(directory) in (Standing.REMOVED, Standing.BLANK)
+        is_out = roster.standing(directory) in (MemberRole.REMOVED, MemberRole.BLANK)
         if is_out or directory.is_in_use or outcome.findings[directory]:
             return
     sentence = "If a member does not start, its log has the cause: 'miniraft doctor --from-log FILE'."

@@ -16,7 +16,7 @@ from miniraft.storage.store import Bucket
 from miniraft.tools.replay import WORDS
 from miniraft.tools.rescue import RescueError
 from miniraft.tools.rescue.bar import Bar
-from miniraft.tools.rescue.evidence import Doubt, DoubtKind, revision_at
+from miniraft.tools.rescue.evidence import Caveat, CaveatKind, revision_at
 from miniraft.tools.rescue.judging.diagnosis import diagnose
 from miniraft.tools.rescue.judging.foreign_pages import widen_gaps
 from miniraft.tools.rescue.judging.histories import sort_out
@@ -28,7 +28,7 @@ from miniraft.tools.rescue.judging.plans import (
     plans_for,
 )
 from miniraft.tools.rescue.judging.replaying import Replaying
-from miniraft.tools.rescue.judging.roster import Standing, roster_of
+from miniraft.tools.rescue.judging.roster import MemberRole, roster_of
 from miniraft.tools.rescue.platforms import platform_of
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.etcd_files.bolt.pages import Run
     from miniraft.etcd_files.versions import Release
-    from miniraft.tools.rescue.evidence import Evidence, Remains, State
+    from miniraft.tools.rescue.evidence import Evidence, SalvagedData, State
     from miniraft.tools.rescue.judging.diagnosis import Finding
     from miniraft.tools.rescue.judging.plans import Plan
     from miniraft.tools.rescue.judging.roster import Roster
@@ -52,11 +52,11 @@ _JOINING_SHARE, _REPLAY_SHARE, _COMPARING_SHARE = 0.3, 0.3, 0.3  # of the work t
 # How bad a result is; a complete one has 0.
 _LISTED_KEYS, _NEEDS_RELEASE = 1, 2
 _SEVERITY = {
-    DoubtKind.LEASES: 3,
-    DoubtKind.USERS: 3,
-    DoubtKind.LOST_KEYS: 3,
-    DoubtKind.LOST_CHANGES: 4,
-    DoubtKind.ANYTHING: 5,
+    CaveatKind.LEASES: 3,
+    CaveatKind.USERS: 3,
+    CaveatKind.LOST_KEYS: 3,
+    CaveatKind.LOST_CHANGES: 4,
+    CaveatKind.ANYTHING: 5,
 }
 
 
@@ -73,7 +73,7 @@ class Saved:
     counts: dict[str, int]  # of keys, leases, users and roles
     platform: Platform
     has_alarms: bool
-    doubts: list[Doubt]
+    doubts: list[Caveat]
     listed: dict[bytes, str]  # keys in doubt, each with the reason
     unchecked_count: int  # values without a checksum or a second copy
     loose_count: int  # records from pages that no tree reaches
@@ -92,7 +92,7 @@ class Outcome:
     """The result of a rescue, from which the report and the advice are made."""
 
     evidence: Evidence
-    findings: dict[Remains, list[Finding]]
+    findings: dict[SalvagedData, list[Finding]]
     unused_backups: dict[str, str]  # each with the reason
     saved: Saved | None
     roster: Roster
@@ -155,7 +155,7 @@ def _severity(saved: Saved) -> int:
     return max((_SEVERITY[doubt.kind] for doubt in saved.doubts), default=least)
 
 
-def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Doubt]:
+def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> list[Caveat]:
     """Returns a doubt that later writes may be missing, unless the result reaches the log's intact end.
 
     `last_index` is the highest log index that any file mentions.
@@ -167,14 +167,14 @@ def _doubts_about_the_end(evidence: Evidence, last_index: int, saved: Saved) -> 
     return _later_writes(cause, saved)
 
 
-def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> Iterator[Doubt]:
+def _doubts_about_the_past(evidence: Evidence, roster: Roster, saved: Saved) -> Iterator[Caveat]:
     """Yields a doubt that later writes may be missing if no log is a voter's: those files may be stale."""
     logged = [member for member in evidence.members if member.log]
-    if logged and all(roster.standing(member) is not Standing.VOTER for member in logged):
+    if logged and all(roster.standing(member) is not MemberRole.VOTER for member in logged):
         yield from _later_writes("No log is a voter's, and the cluster may have gone on", saved)
 
 
-def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Iterator[Doubt]:
+def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Iterator[Caveat]:
     """Yields a doubt for each file that may have writes which etcd dropped when it truncated its log.
 
     `left_out` has the database commits that the rescue has not used.
@@ -184,15 +184,15 @@ def _doubts_about_repairs(evidence: Evidence, left_out: Container[State]) -> Ite
         if member.log and member.log.has_lost_end:
             files += [state.file for state in member.states if state.is_last_commit and state in left_out]
         for file in filter(None, files):
-            yield Doubt(DoubtKind.ANYTHING, f"Writes that only {file} has may be missing.")
+            yield Caveat(CaveatKind.ANYTHING, f"Writes that only {file} has may be missing.")
 
 
-def _later_writes(cause: str, saved: Saved) -> list[Doubt]:
+def _later_writes(cause: str, saved: Saved) -> list[Caveat]:
     sentence = f"{cause}: what was written after revision {saved.sure_revision:,} may be missing."
     return [
-        Doubt(DoubtKind.LOST_CHANGES, sentence, saved.sure_revision + 1),
-        Doubt(DoubtKind.LEASES, "So may later changes of leases."),
-        Doubt(DoubtKind.USERS, "So may later changes of users and roles."),
+        Caveat(CaveatKind.LOST_CHANGES, sentence, saved.sure_revision + 1),
+        Caveat(CaveatKind.LEASES, "So may later changes of leases."),
+        Caveat(CaveatKind.USERS, "So may later changes of users and roles."),
     ]
 
 
@@ -202,7 +202,7 @@ def _scratch_directory(root: Path) -> Iterator[DataDirectory]:
     try:
         directory = DataDirectory(root, unsafe_no_fsync=True)
     except DataDirectoryError as error:
-        raise RescueError(WORDS.say(str(error))) from error
+        raise RescueError(WORDS.render(str(error))) from error
     directory.keep()
     try:
         yield directory

@@ -203,7 +203,7 @@ def count_between(indexes: array[int], after: int, last: int) -> int:
 
 
 @dataclass(eq=False)
-class Remains:
+class SalvagedData:
     """What could be read from one member's data directory: its databases, log and .snap files."""
 
     name: str  # the path that the user gave
@@ -245,7 +245,7 @@ class Remains:
 class Evidence:
     """Everything that was read: the members' directories, the backups, and the merged log."""
 
-    members: list[Remains]
+    members: list[SalvagedData]
     backups: list[Database]
     log: Log
 
@@ -255,7 +255,7 @@ class Evidence:
         return max((member.version for member in self.members), default="")
 
 
-class DoubtKind(StrEnum):
+class CaveatKind(StrEnum):
     """What a doubt means for the keys."""
 
     LOST_KEYS = "lost-keys"  # keys that were last written in these revisions may be missing
@@ -265,10 +265,10 @@ class DoubtKind(StrEnum):
     USERS = "users"
 
 
-class Doubt(NamedTuple):
+class Caveat(NamedTuple):
     """Something that may be missing or wrong."""
 
-    kind: DoubtKind
+    kind: CaveatKind
     sentence: str
     first_revision: int = 0
     last_revision: int = 0  # 0: there is no bound

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from miniraft.cli.keys.selection import counted, key_fields
 from miniraft.cli.keys.values import word
 from miniraft.tools.rescue.judging.diagnosis import ONLY_A_DATABASE, circumstances
-from miniraft.tools.rescue.judging.roster import Standing
+from miniraft.tools.rescue.judging.roster import MemberRole
 from miniraft.tools.rescue.judging.upgrades import upgrade_hazards
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.tools.rescue.building import Outcome, Saved
-    from miniraft.tools.rescue.evidence import Remains
+    from miniraft.tools.rescue.evidence import SalvagedData
     from miniraft.tools.rescue.judging.diagnosis import Finding
     from miniraft.tools.rescue.steps import Step
 
@@ -68,12 +68,12 @@ def _hazards(outcome: Outcome) -> list[Finding]:
     return list(dict.fromkeys(upgrade_hazards(outcome.evidence, outcome.roster)))
 
 
-def _name_of(member: Remains, outcome: Outcome) -> str:
+def _name_of(member: SalvagedData, outcome: Outcome) -> str:
     known = outcome.roster.known.get(member.id)
     return known.name if known else ""
 
 
-def _findings(member: Remains, outcome: Outcome) -> list[Finding]:
+def _findings(member: SalvagedData, outcome: Outcome) -> list[Finding]:
     return [*circumstances(member, outcome.roster.standing(member)), *outcome.findings[member]]
 
 
@@ -121,7 +121,7 @@ def _notes(outcome: Outcome, saved: Saved) -> Iterator[str]:
             "empties it. The keys are in the old directory, another member's, or a backup."
         )
     voter_count = len(outcome.roster.voters)
-    voters = (member for member in outcome.findings if outcome.roster.standing(member) is Standing.VOTER)
+    voters = (member for member in outcome.findings if outcome.roster.standing(member) is MemberRole.VOTER)
     ends = {voter.id for voter in voters if voter.log and not voter.log.bad_end}
     if voter_count > 1 and outcome.evidence.log.uncommitted_count:
         yield "The last entries were kept, although no file shows that they were committed."

@@ -206,7 +206,7 @@ def _warnings(
     if any(step.action == "delete" for step in plan.steps) and not call.flags["yes"]:
         yield "To leave all keys alone that exist now, add --only-deleted."
     if not (plan.is_source_confirmed or plan.is_source_partial):
-        yield "Warning: no key shows that --from has the past of this cluster, and not that of another."
+        yield "Warning: no key shows that --from has the history of this cluster, and not that of another."
     if not plan.is_atomic:
         yield "This takes several transactions, so clients will see it half done."
 

@@ -38,7 +38,7 @@ def where_to_look(call: Invocation) -> tuple[str, ...]:
     return (
         "Earlier revisions are in backups and in the members' logs. Logs are purged as they grow, so:",
         "  1. Now, make a COPY of member/wal in one member's data directory. It can keep running.",
-        "  2. Serve the past: miniraft open BACKUP --log COPY",
+        "  2. Open the backup: miniraft open BACKUP --log COPY",
         "  3. Run this command again, with --from 127.0.0.1:2389",
         'More, also on what to do without a backup, is in "I deleted something" (docs/operating/undo.md).',
     )
@@ -85,6 +85,6 @@ def _as_errors_of_source(call: Invocation) -> Iterator[None]:
     try:
         yield
     except CommandError as error:
-        notes = map(call.options.words(_OWN_FLAGS).say, error.notes)
+        notes = map(call.options.words(_OWN_FLAGS).render, error.notes)
         last = "--from takes the address of a server. To serve a backup: miniraft open BACKUP"
         raise CommandError(f"--from: {error.message}", error.code, (*notes, last)) from None

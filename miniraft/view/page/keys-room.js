@@ -6,20 +6,20 @@ import { counted, figure, link, note, size } from "./keys-parts.js";
 /** @import { Named, Open } from "./keys-parts.js" */
 
 /**
- * @typedef {{keys: number, live_bytes: number, history_bytes: number, history_revisions: number}} Figures
- * @typedef {Named & Figures} Group
- * @typedef {{revision: number, isExact: boolean, total: Figures, groups: Group[], file: Record<string, number>,
- *   largest: (Named & {bytes: number})[], rewritten: (Named & {revisions: number})[]}} Room
+ * @typedef {{keys: number, live_bytes: number, history_bytes: number, history_revisions: number}} Totals
+ * @typedef {Named & Totals} Group
+ * @typedef {{revision: number, isExact: boolean, total: Totals, groups: Group[], file: Record<string, number>,
+ *   largest: (Named & {bytes: number})[], rewritten: (Named & {revisions: number})[]}} Usage
  */
 
 const SHOWN_ROWS = 8;
 const SHOWN_KEYS = 5;
 
-/** @param {Figures[]} groups */
+/** @param {Totals[]} groups */
 const bytesOf = (...groups) => groups.reduce((sum, group) => sum + group.live_bytes + group.history_bytes, 0);
 
 /**
- * @param {Room} room
+ * @param {Usage} room
  * @param {boolean} isAll whether it is of all keys
  * @param {number} shape the picture's width, divided by its height
  * @param {Open} open

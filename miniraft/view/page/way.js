@@ -8,7 +8,7 @@ import { explained } from "./glossary.js";
 /** @import { Entry, Member, Moment } from "./types.js" */
 
 /**
- * @typedef {object} Way
+ * @typedef {object} WritePath
  * @property {Entry} entry
  * @property {string} leader the one that appended it; "" if not known
  * @property {string[]} holders the members that have it in their logs
@@ -23,7 +23,7 @@ export const entryAt = ({ log }, index) => log?.entries.find((entry) => entry.in
  * @param {Entry} entry
  * @param {Moment} moment
  * @param {History} history
- * @returns {Way | null}
+ * @returns {WritePath | null}
  */
 export function wayOf(entry, moment, history) {
   const { index, term, origin } = entry;
@@ -43,14 +43,14 @@ export function wayOf(entry, moment, history) {
 
 /**
  * Whether a write still belongs to the present: it is open, or recent, and all that it names are members.
- * @type {(way: Way, ageMs: number, moment: Moment) => boolean}
+ * @type {(way: WritePath, ageMs: number, moment: Moment) => boolean}
  */
 export const isCurrent = ({ entry, leader, state }, ageMs, { members }) =>
   (state === "waiting" || ageMs <= NEWS_MS) && areListed([entry.origin, leader].filter(Boolean), members);
 
 /**
  * Returns the four stations of a write, each as its words and whether the write has passed it.
- * @param {Way} way
+ * @param {WritePath} way
  * @param {Moment} moment
  * @returns {[string, boolean][]}
  */
@@ -78,7 +78,7 @@ export class WayLine {
   }
 
   /**
-   * @param {Way | null} way
+   * @param {WritePath | null} way
    * @param {Moment} moment
    * @param {number} reached the station that the picture shows the write at
    */

@@ -24,7 +24,7 @@ def test_a_check_gives_each_advice_at_once_and_only_once(tmp_path):
 
 
 @pytest.mark.parametrize(("cover", "shown"), [("", []), ("not ready", ["no verdict yet: not ready"])])
-def test_a_reason_that_would_tell_the_cause_is_covered(tmp_path, monkeypatch, cover, shown):
+def test_the_check_does_not_reveal_the_cause(tmp_path, monkeypatch, cover, shown):
     monkeypatch.setattr("miniraft.learn.lab.drills.judge._QUIET_SECONDS", -1)
     said, reasons = [], [NotYet("the scheduler fails", "see its log")]
 

@@ -24,7 +24,7 @@ from miniraft.certs.chains import CLIENT, SERVER
 from miniraft.client import NoSpaceError, prefix, rpcs
 from miniraft.client import messages as pb
 from tests.support.doctor import (
-    Patient,
+    FaultyCluster,
     assert_clean,
     assert_recovers,
     follows,
@@ -51,7 +51,7 @@ def start(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with ExitStack() as stack:
         yield lambda count, *flags, program=None, **more: stack.enter_context(
-            Patient(tmp_path, program or PROGRAMS["etcd"](), count, *flags, **more)
+            FaultyCluster(tmp_path, program or PROGRAMS["etcd"](), count, *flags, **more)
         )
 
 

@@ -21,7 +21,7 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.storage.store import Bucket
 from tests.support.doctor import (
     NO_SYNC,
-    Patient,
+    FaultyCluster,
     assert_clean,
     assert_recovers,
     follows,
@@ -63,7 +63,7 @@ def writing(patient):
 
 @pytest.fixture(scope="module")
 def shared(program, tmp_path_factory):
-    with Patient(tmp_path_factory.mktemp("three"), program, 3) as patient:
+    with FaultyCluster(tmp_path_factory.mktemp("three"), program, 3) as patient:
         yield patient
 
 
@@ -80,7 +80,7 @@ def three(shared):
 
 @pytest.fixture(scope="module")
 def single(program, tmp_path_factory):
-    with Patient(tmp_path_factory.mktemp("one"), program, 1) as patient:
+    with FaultyCluster(tmp_path_factory.mktemp("one"), program, 1) as patient:
         yield patient
 
 
@@ -114,7 +114,7 @@ def test_a_large_database_is_hashed_only_on_request(three, monkeypatch):
 
 @follows("even-count")
 def test_five_healthy_members_and_then_an_even_count(program, tmp_path):
-    with Patient(tmp_path, program, 5) as five:
+    with FaultyCluster(tmp_path, program, 5) as five:
         assert_clean_idle_and_busy(five)
         gone = five.by_role()[-1]
         gone.kill()
@@ -204,7 +204,7 @@ def test_endpoints_of_another_cluster_and_of_none(three, single):
 @pytest.mark.parametrize("name", ["etcd"])
 def test_two_leaders_under_one_cluster_id(name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    with Patient(tmp_path, PROGRAMS[name](), 3) as patient:
+    with FaultyCluster(tmp_path, PROGRAMS[name](), 3) as patient:
         forced = force_new_cluster_out_of_sight(patient)
         others = patient.members[1:]
         patient.client.at(forced.url).put("only", "on the new side")
@@ -223,7 +223,7 @@ def test_two_leaders_under_one_cluster_id(name, tmp_path, monkeypatch):
 
 @follows("slow-peers", "lagging")
 def test_a_member_that_lags_and_slow_peers(program, tmp_path):
-    with Patient(tmp_path, program, 3, "--election-timeout=3000", "--pre-vote", links=True) as patient:
+    with FaultyCluster(tmp_path, program, 3, "--election-timeout=3000", "--pre-vote", links=True) as patient:
         for member in patient.members:
             member.link.delay_seconds = 0.3
         # etcd times its peers every 30 s.
@@ -240,7 +240,7 @@ def test_a_member_that_lags_and_slow_peers(program, tmp_path):
 
 
 def test_a_member_that_lags_although_it_has_a_leader(program, tmp_path):
-    patient = Patient(tmp_path, program, 3, "--pre-vote", links=True)
+    patient = FaultyCluster(tmp_path, program, 3, "--pre-vote", links=True)
     first, _, behind = patient.members
     behind.flags.append("--election-timeout=50000")  # the longest: it goes on following a silent leader
     with patient:
@@ -302,7 +302,7 @@ def with_slow_syncs(program, delay_ms):
 def test_a_disk_that_has_stalled(program, tmp_path, monkeypatch):
     monkeypatch.setattr("miniraft.tools.doctor.checks.speed._FREQUENT", 2)  # as if quick syncs lay in between
     flags = ("--backend-batch-interval=1h",)  # only the log is synced
-    with Patient(tmp_path, with_slow_syncs(program, 520), 1, *flags, syncs=True) as patient:
+    with FaultyCluster(tmp_path, with_slow_syncs(program, 520), 1, *flags, syncs=True) as patient:
         for _ in range(10):
             patient.client.put("k", "")
         found = patient.wait_for("disk-stalls")["disk-stalls"]
@@ -317,7 +317,7 @@ def test_a_disk_that_has_stalled(program, tmp_path, monkeypatch):
 @follows("slow-disk")
 def test_a_slow_disk(program, tmp_path):
     delayed = with_slow_syncs(program, 100)
-    with Patient(tmp_path, program, 3) as patient:
+    with FaultyCluster(tmp_path, program, 3) as patient:
         slow = patient.members[0]
         slow.program = delayed
         slow.flags.remove(NO_SYNC)
@@ -334,7 +334,7 @@ def test_a_slow_disk(program, tmp_path):
 
 @follows("mixed-versions")
 def test_mixed_versions(program, tmp_path):
-    patient = Patient(tmp_path, program, 3)
+    patient = FaultyCluster(tmp_path, program, 3)
     old = patient.members[0]
     if program == MINIRAFT:
         start = "miniraft.common.version.RELEASE = '0.1.0'; runpy.run_module('miniraft', {}, '__main__')"
@@ -359,7 +359,7 @@ def fill(patient, share):
 
 @pytest.fixture
 def small(program, tmp_path):
-    with Patient(tmp_path, program, 3, *SMALL) as patient:
+    with FaultyCluster(tmp_path, program, 3, *SMALL) as patient:
         yield patient
 
 
@@ -460,7 +460,7 @@ def secured(program, tmp_path_factory):
     directory = tmp_path_factory.mktemp("secured")
     certificates = directory / "my certificates"
     make_certificates(f"--out={certificates}", "--member=n1", "--member=n2", "--member=n3")
-    with Patient(directory, program, 3, "--bcrypt-cost=4", certificates=certificates) as patient:
+    with FaultyCluster(directory, program, 3, "--bcrypt-cost=4", certificates=certificates) as patient:
         for user in ("root", "ada"):
             patient.client.auth.add_user(user, "secret")
         patient.client.auth.grant_role("root", "root")
@@ -540,7 +540,7 @@ def test_users(secured):
 # Other servers ------------------------------------------------------------------------------
 @pytest.mark.parametrize("name", ["etcd-3.4"])
 def test_an_old_etcd(name, tmp_path):
-    with Patient(tmp_path, PROGRAMS[name](), 3, *SMALL) as patient:
+    with FaultyCluster(tmp_path, PROGRAMS[name](), 3, *SMALL) as patient:
         assert_clean_idle_and_busy(patient)
         with pytest.raises(NoSpaceError):
             fill(patient, 2)
@@ -549,7 +549,7 @@ def test_an_old_etcd(name, tmp_path):
 
 
 def test_metrics_on_another_port(program, tmp_path):
-    patient = Patient(tmp_path, program, 1)
+    patient = FaultyCluster(tmp_path, program, 1)
     (member,) = patient.members
     url = f"http://127.0.0.1:{member.spare_port}"
     member.flags += [

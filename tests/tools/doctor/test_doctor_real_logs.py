@@ -17,7 +17,7 @@ from miniraft.client import EtcdError
 from miniraft.common.loss import without_destructive_advice
 from miniraft.tools.doctor.logs.diagnosis import diagnose
 from miniraft.tools.doctor.logs.timeline import Timeline
-from tests.support.doctor import Patient, issue_again, make_certificates
+from tests.support.doctor import FaultyCluster, issue_again, make_certificates
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import PROGRAMS
 from tests.support.waiting import until
@@ -96,7 +96,7 @@ def run(patient, *words, at=None):
 
 
 def ordinary_operations(directory, program):
-    patient = Patient(directory, program, 3, NO_WAIT_FOR_CHANGES)
+    patient = FaultyCluster(directory, program, 3, NO_WAIT_FOR_CHANGES)
     first, second, third = patient.members
     with contextlib.ExitStack() as stack:
         stack.push(patient)
@@ -134,7 +134,7 @@ def ordinary_operations(directory, program):
 
 
 def lost_members(directory, program):
-    with Patient(directory, program, 3) as patient:
+    with FaultyCluster(directory, program, 3) as patient:
         first, second, third = patient.members
         second.kill()
         third.kill()
@@ -161,7 +161,7 @@ def wrong_certificates(directory, program):
     good, foreign = directory / "certificates", directory / "foreign"
     for out in (good, foreign):
         make_certificates(f"--out={out}", "--member=n1", "--member=n2", "--member=n3")
-    with Patient(directory, program, 3, certificates=good) as patient:
+    with FaultyCluster(directory, program, 3, certificates=good) as patient:
         *others, victim = patient.members
         wait_until_healthy(patient)
         patient.examine()
@@ -185,7 +185,7 @@ def wrong_certificates(directory, program):
 
 
 def one_member(directory, program):
-    with Patient(directory, program, 1, "--logger=zap", "--quota-backend-bytes=1000000") as patient:
+    with FaultyCluster(directory, program, 1, "--logger=zap", "--quota-backend-bytes=1000000") as patient:
         (member,) = patient.members
         for key in ("first key", "second key", "third key"):
             patient.client.put(key, "x")

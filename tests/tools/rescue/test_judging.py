@@ -33,7 +33,7 @@ from miniraft.tools.rescue.evidence import (
     Log,
     Logged,
     MemberLog,
-    Remains,
+    SalvagedData,
     State,
     first_place,
     overlaps,
@@ -88,7 +88,9 @@ def database_of(states, unreached=()):
 def member_with(state):
     log = MemberLog(state.file, is_etcds=True, last_index=LAST_INDEX, commit=LAST_INDEX)
     database = database_of([state])
-    return Remains(state.file, is_etcds=True, databases=[database], has_database=True, log=log, snap_files={})
+    return SalvagedData(
+        state.file, is_etcds=True, databases=[database], has_database=True, log=log, snap_files={}
+    )
 
 
 @pytest.mark.parametrize("damaged_count", [1, 4])

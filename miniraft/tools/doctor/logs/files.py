@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from miniraft.cli.console import Console
 
-MAX_LINE_LETTERS = 16_384  # the rest of a line is skipped
+MAX_LINE_CHARACTERS = 16_384  # the rest of a line is skipped
 _CHUNK_BYTES = 1 << 18
 _GZIP_MAGIC = b"\x1f\x8b"
 _PIPE_PROGRESS_SECONDS = 5.0
@@ -93,9 +93,9 @@ def _lines(stream: BinaryIO, on_read: Callable[[int], None]) -> Iterator[str]:
     decoder = codecs.getincrementaldecoder(_encoding(chunk))("replace")
     while chunk:
         *lines, rest = _with_line_feeds(rest + decoder.decode(chunk)).split("\n")
-        rest = rest[:MAX_LINE_LETTERS]
+        rest = rest[:MAX_LINE_CHARACTERS]
         for line in lines:
-            yield line[:MAX_LINE_LETTERS]
+            yield line[:MAX_LINE_CHARACTERS]
         chunk = read(_CHUNK_BYTES)
     if rest:
         yield rest

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.tools.rescue.judging.roster import Standing
+from miniraft.tools.rescue.judging.roster import MemberRole
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from miniraft.tools.rescue.evidence import Database, MemberLog, Remains, State
+    from miniraft.tools.rescue.evidence import Database, MemberLog, SalvagedData, State
 
 _MAX_FINDINGS = 5  # about one log
 _CANNOT_OPEN = "A member cannot open such a database, or fails when it reads the lost part."
@@ -37,17 +37,17 @@ _IN_USE = Finding(
     "No second one can start here. Stop the one that runs, or give the other a directory of its own.",
 )
 _STANDINGS = {
-    Standing.REMOVED: Finding(
+    MemberRole.REMOVED: Finding(
         "This member was removed from its cluster.",
         "It stops at each start, and its data is stale: the others have continued without it.",
     ),
-    Standing.LEARNER: Finding(
+    MemberRole.LEARNER: Finding(
         "This member is a learner.", "No leader waits for it, so the voters very likely have later writes."
     ),
-    Standing.JOINING: Finding(
+    MemberRole.JOINING: Finding(
         "This member had not caught up since it was added.", "The other members have later writes."
     ),
-    Standing.BLANK: Finding(
+    MemberRole.BLANK: Finding(
         "This directory has never had an entry from a leader, so it has none of the cluster's data.",
         "If the cluster is new, start most of its members. Otherwise check --data-dir and its mount: on an "
         "empty volume, a member stops with 'tocommit is out of range' or 'already been bootstrapped'.",
@@ -55,13 +55,13 @@ _STANDINGS = {
 }
 
 
-def circumstances(member: Remains, standing: Standing) -> list[Finding]:
+def circumstances(member: SalvagedData, standing: MemberRole) -> list[Finding]:
     """Returns the findings other than damage: the directory is in use, or its member is not a voter."""
     return [_IN_USE] * member.is_in_use + ([_STANDINGS[standing]] if standing in _STANDINGS else [])
 
 
 def diagnose(
-    member: Remains, faults: Mapping[State, str], damaged_values: Mapping[str, int]
+    member: SalvagedData, faults: Mapping[State, str], damaged_values: Mapping[str, int]
 ) -> list[Finding]:
     """Returns a finding for each kind of damage in a member's files; none if they are intact.
 
@@ -114,7 +114,7 @@ def _of_log(log: MemberLog) -> Iterator[Finding]:
         yield Finding(f"In the log, {log.bad_end}.", _TORN if "record" in log.bad_end else _CANNOT_READ_LOG)
 
 
-def _of_both(member: Remains, log: MemberLog) -> Iterator[Finding]:
+def _of_both(member: SalvagedData, log: MemberLog) -> Iterator[Finding]:
     index = max((state.index for database in member.databases for state in database.states[:1]), default=-1)
     snapshot = max(
         (snapshot_index for snapshot_index in log.snapshots if snapshot_index <= max(log.commit, index)),

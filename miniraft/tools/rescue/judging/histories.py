@@ -21,7 +21,7 @@ from miniraft.tools.rescue.evidence import count_between, first_place, revision_
 from miniraft.tools.rescue.judging.last_writes import has_sure_put, lacks_a_last_write
 
 if TYPE_CHECKING:
-    from miniraft.tools.rescue.evidence import Database, Evidence, Log, Record, Remains, State
+    from miniraft.tools.rescue.evidence import Database, Evidence, Log, Record, SalvagedData, State
 
 _COMPARED_RECORDS = 8
 _UNLIKELY_FAILURES = 10  # so many puts, and no other, are not taken to have all failed
@@ -75,7 +75,7 @@ def _check_members(evidence: Evidence) -> None:
         raise _split_brain(f"the members' logs differ at entry {evidence.log.conflict_index}")
 
 
-def _relation_of_members(one: Remains, other: Remains) -> Relation:
+def _relation_of_members(one: SalvagedData, other: SalvagedData) -> Relation:
     states = [best_state(member.databases[0]) for member in (one, other) if member.databases]
     return (
         relation(states[0], states[1]) if len(states) == 2 and states[0] and states[1] else Relation.UNKNOWN

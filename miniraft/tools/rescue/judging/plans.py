@@ -21,8 +21,8 @@ from miniraft.storage.store import Bucket
 from miniraft.tools.replay.writes import request_in
 from miniraft.tools.rescue.evidence import (
     END,
-    Doubt,
-    DoubtKind,
+    Caveat,
+    CaveatKind,
     State,
     count_between,
     first_place,
@@ -54,7 +54,7 @@ class Plan(NamedTuple):
     others: list[State]  # to compare with: the best of each other file, and the later commit of this one
     loose: Database | None  # whose unreached pages may have records for the gaps
     buckets: dict[Bucket, dict[bytes, bytes]]
-    doubts: list[Doubt]
+    doubts: list[Caveat]
     uses_log: bool = True
 
 
@@ -139,20 +139,22 @@ def _after_a_gap(plans: list[Plan], evidence: Evidence, found: Sorted) -> list[P
     if misfits and not revision:
         state = max(misfits, key=lambda state: state.revision)
         plan = _plan(state, [], evidence)
-        doubt = Doubt(DoubtKind.ANYTHING, f"{state.file} does not fit the log, which was therefore not used.")
+        doubt = Caveat(
+            CaveatKind.ANYTHING, f"{state.file} does not fit the log, which was therefore not used."
+        )
         return [plan._replace(doubts=[doubt, *plan.doubts], uses_log=False)]
     scattered = max(databases, key=lambda database: database.loose_revision, default=None)
     if scattered and scattered.loose_revision > revision:
         last = scattered.loose_revision
         pages = State(scattered.file, "pages", 0, 0, last, 0, last, [(0, END)], {}, lambda _: iter(()))
         plan = _plan(pages, found.states, evidence)
-        doubt = Doubt(
-            DoubtKind.ANYTHING, f"No commit of {scattered.file} can be read; its pages were pieced together."
+        doubt = Caveat(
+            CaveatKind.ANYTHING, f"No commit of {scattered.file} can be read; its pages were pieced together."
         )
         return [plan._replace(doubts=[doubt, *plan.doubts])]
     if newest is None and evidence.log.any_puts:
-        doubt = Doubt(
-            DoubtKind.ANYTHING, "There is no database: only keys that the remaining log writes were saved."
+        doubt = Caveat(
+            CaveatKind.ANYTHING, "There is no database: only keys that the remaining log writes were saved."
         )
         return [_plan(_empty(0), [], evidence)._replace(doubts=[doubt])]
     return [newest] if newest else []
@@ -201,7 +203,7 @@ def _may_fill(state: State, base: State) -> bool:
     return state.file == base.file or relation(state, base) is Relation.SAME
 
 
-def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes, bytes]], list[Doubt]]:
+def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes, bytes]], list[Caveat]]:
     """Returns the buckets other than `key`, and the doubts about them.
 
     A bucket that the base has lost is taken from the state with the nearest index that has it.
@@ -215,17 +217,17 @@ def _buckets(base: State, states: list[State]) -> tuple[dict[Bucket, dict[bytes,
             unsure.add(bucket)
     doubts = []
     if Bucket.LEASE in unsure:
-        doubts.append(Doubt(DoubtKind.LEASES, "Leases may be missing, or may have ended."))
+        doubts.append(Caveat(CaveatKind.LEASES, "Leases may be missing, or may have ended."))
     if not unsure.isdisjoint(_USERS):
         sentence = "Users, roles and whether a login is required may be out of date or missing."
         if b"root" not in buckets[Bucket.AUTH_USERS]:
             buckets[Bucket.AUTH] = {}
             sentence = "Users and roles may be missing. The snapshot requires NO login."
-        doubts.append(Doubt(DoubtKind.USERS, sentence))
+        doubts.append(Caveat(CaveatKind.USERS, sentence))
     return buckets, doubts
 
 
-def _doubts_about(gaps: list[Span], base: State) -> Iterator[Doubt]:
+def _doubts_about(gaps: list[Span], base: State) -> Iterator[Caveat]:
     """Yields a doubt for each run of adjacent gaps, which says what may be wrong with the keys.
 
     Below a finished compaction a key has only its last put, so keys may be missing but not out of date.
@@ -239,13 +241,13 @@ def _doubts_about(gaps: list[Span], base: State) -> Iterator[Doubt]:
         damaged = _damaged(first, last)
         if last and last < base.finished:
             sentence = f"{damaged}: keys that were last written then may be missing."
-            yield Doubt(DoubtKind.LOST_KEYS, sentence, first, last)
+            yield Caveat(CaveatKind.LOST_KEYS, sentence, first, last)
         else:
             sentence = (
                 f"{damaged}: a key that was created, changed or deleted then, and "
                 "not since, may be missing, out of date, or back."
             )
-            yield Doubt(DoubtKind.LOST_CHANGES, sentence, first, last)
+            yield Caveat(CaveatKind.LOST_CHANGES, sentence, first, last)
 
 
 def _damaged(first: int, last: int) -> str:

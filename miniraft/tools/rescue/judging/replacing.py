@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft.tools.rescue.judging.histories import Relation, best_state, relation
 
 if TYPE_CHECKING:
-    from miniraft.tools.rescue.evidence import Evidence, Remains, State
+    from miniraft.tools.rescue.evidence import Evidence, SalvagedData, State
 
 _MARK_BYTES = 4
 _NAME_IT = "Run 'miniraft rescue' again, with a copy of this directory among the others"
@@ -52,7 +52,7 @@ def seen_in(evidence: Evidence) -> Seen:
     return Seen(cluster_id, term, max([index, *map(_committed, members)]), tuple(map(_mark, members)))
 
 
-def objection(member: Remains, seen: Seen, snapshot: State | None) -> str:
+def objection(member: SalvagedData, seen: Seen, snapshot: State | None) -> str:
     """Returns why a directory must not be replaced, and what to do instead; empty if it may be.
 
     `snapshot` is the rescued snapshot, or None if that may be incomplete.
@@ -77,7 +77,7 @@ def objection(member: Remains, seen: Seen, snapshot: State | None) -> str:
     return _of_contents(member, snapshot)
 
 
-def _of_contents(member: Remains, snapshot: State) -> str:
+def _of_contents(member: SalvagedData, snapshot: State) -> str:
     """Returns an objection if a directory has other or later revisions than the snapshot; else empty.
 
     Indexes are not enough: after a restore with the same flags, a cluster has the same ids and counts anew.
@@ -93,23 +93,23 @@ def _of_contents(member: Remains, snapshot: State) -> str:
     return ""
 
 
-def _newest_entry(member: Remains) -> tuple[int, int]:
+def _newest_entry(member: SalvagedData) -> tuple[int, int]:
     """Returns the term and index of a member's newest entry, which compare as Raft compares logs (5.4.1)."""
     of_log = (member.log.last_term, member.log.last_index) if member.log else (0, 0)
     return max([of_log, *((state.term, state.index) for state in member.states)])
 
 
-def _committed(member: Remains) -> int:
+def _committed(member: SalvagedData) -> int:
     indexes = [*(state.index for state in member.states), *member.snap_files.values()]
     return max([member.log.commit if member.log else 0, *indexes])
 
 
-def _revision(member: Remains) -> int:
+def _revision(member: SalvagedData) -> int:
     loose = (database.loose_revision for database in member.databases)
     return max([0, *loose, *(state.revision for state in member.states)])
 
 
-def _mark(member: Remains) -> int:
+def _mark(member: SalvagedData) -> int:
     """Returns a fingerprint of a directory: the same for a copy, but different once the member writes."""
     puts = [record.pair for state in member.states[:1] for record in state.last_puts]
     facts = member.id, _newest_entry(member), _committed(member), _revision(member), puts

@@ -31,7 +31,7 @@ from miniraft.tools.replay.writes import (
     request_in,
     writes_in,
 )
-from miniraft.tools.rescue.evidence import END, Doubt, DoubtKind, first_place, revision_at
+from miniraft.tools.rescue.evidence import END, Caveat, CaveatKind, first_place, revision_at
 from miniraft.tools.rescue.judging.lost_puts import lost_puts
 from miniraft.tools.rescue.judging.plans import LOST_LEASE_TTL_SECONDS
 
@@ -75,13 +75,13 @@ class Replaying:
         self._store, self._plan = store, plan
         is_old = not plan.base.term and bool(plan.base.file) and not plan.base.rewound_from
         self._rules = EtcdRules(self.replay, release, is_backup_of_3_4=is_old)
-        self._is_guessing = any(doubt.kind is DoubtKind.ANYTHING for doubt in plan.doubts)
-        self._doubts_rules = any(doubt.kind in (DoubtKind.LEASES, DoubtKind.USERS) for doubt in plan.doubts)
+        self._is_guessing = any(doubt.kind is CaveatKind.ANYTHING for doubt in plan.doubts)
+        self._doubts_rules = any(doubt.kind in (CaveatKind.LEASES, CaveatKind.USERS) for doubt in plan.doubts)
         self._first_revision = self.replay.keyspace.revision
         for key in merge.leaseless:
             self.listed.setdefault(key, _NO_LEASE)
         if merge.leaseless:  # the replay may take their keys away, and then nothing would show them
-            self.doubts.append(Doubt(DoubtKind.LEASES, "Leases that were granted again may have ended."))
+            self.doubts.append(Caveat(CaveatKind.LEASES, "Leases that were granted again may have ended."))
         self._is_base_sure = not (self.doubts or self.listed)
 
     @property
@@ -102,7 +102,8 @@ class Replaying:
                 with suppress(DecodeError):
                     self._rules.see_in_backup(entry, owners[0])
         self.doubts += (
-            Doubt(DoubtKind.ANYTHING, f"{text[0].upper()}{text[1:]}.") for text in self._rules.doubts.values()
+            Caveat(CaveatKind.ANYTHING, f"{text[0].upper()}{text[1:]}.")
+            for text in self._rules.doubts.values()
         )
 
     def add_lost_puts(self, log: Log) -> None:
@@ -122,9 +123,9 @@ class Replaying:
                 f"but a key that was written after revision {self.sure_revision:,} may be missing, out of "
                 "date, or back."
             )
-            self.doubts.append(Doubt(DoubtKind.LOST_CHANGES, sentence, self.sure_revision + 1))
-            self.doubts.append(Doubt(DoubtKind.LEASES, "Those entries may have changed leases."))
-            self.doubts.append(Doubt(DoubtKind.USERS, "Those entries may have changed users and roles."))
+            self.doubts.append(Caveat(CaveatKind.LOST_CHANGES, sentence, self.sure_revision + 1))
+            self.doubts.append(Caveat(CaveatKind.LEASES, "Those entries may have changed leases."))
+            self.doubts.append(Caveat(CaveatKind.USERS, "Those entries may have changed users and roles."))
         try:
             if entry.kind == EntryKind.CONFIG_CHANGE:
                 self.replay.machine.apply_config_change(entry, change_of(entry, max_learners=1))
@@ -135,7 +136,7 @@ class Replaying:
                 raise error.__cause__ from None
             if not (self._is_guessing or self.needs_release):
                 self.needs_release = isinstance(error, FilesError) and not self.doubts
-                self.doubts.append(Doubt(DoubtKind.ANYTHING, f"The replay may be wrong: {error}."))
+                self.doubts.append(Caveat(CaveatKind.ANYTHING, f"The replay may be wrong: {error}."))
         self.index, self.entry_count = entry.index, self.entry_count + 1
         if self._is_base_sure and not self.doubts:
             here = (
@@ -205,19 +206,19 @@ class Replaying:
             return
         if self.replay.keyspace.revision < last_revision:
             sentence = f"The replayed log does not reach revision {last_revision:,}, which a database has."
-            self.doubts.append(Doubt(DoubtKind.ANYTHING, sentence))
+            self.doubts.append(Caveat(CaveatKind.ANYTHING, sentence))
             return
         for state in dict.fromkeys((*self._plan.others, *([origin] if origin else []))):
             if revision := self._first_difference(state, progress):
                 sentence = f"The replayed log differs from {state.file} at revision {revision:,}."
-                self.doubts.append(Doubt(DoubtKind.ANYTHING, sentence))
+                self.doubts.append(Caveat(CaveatKind.ANYTHING, sentence))
                 return
         if origin and not any(_confirms(state, origin) for state in (origin, *self._plan.others)):
             sentence = (
                 f"Revisions from {base.revision + 1:,} on were rebuilt from the log, and no later record "
                 "confirms them."
             )
-            self.doubts.append(Doubt(DoubtKind.LOST_CHANGES, sentence, base.revision + 1))
+            self.doubts.append(Caveat(CaveatKind.LOST_CHANGES, sentence, base.revision + 1))
 
     def _first_difference(self, state: State, progress: OnProgress) -> int:
         base = self._plan.base

@@ -1,4 +1,4 @@
-"""Works out the cluster's members from the files, and the role (`Standing`) of each directory's member.
+"""Works out the cluster's members from the files, and the role (`MemberRole`) of each directory's member.
 
 Only a voter's log shows that nothing came later: no leader waits for a learner, and none writes to a member
 that it has removed.
@@ -28,10 +28,10 @@ if TYPE_CHECKING:
 
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.raft.entry import Entry
-    from miniraft.tools.rescue.evidence import Evidence, Remains, State
+    from miniraft.tools.rescue.evidence import Evidence, SalvagedData, State
 
 
-class Standing(StrEnum):
+class MemberRole(StrEnum):
     """The role of a directory's member in its cluster."""
 
     VOTER = "voter"  # also if nothing shows otherwise
@@ -55,15 +55,15 @@ class Roster(NamedTuple):
         """The members that count for a majority."""
         return voters_of(self.members)
 
-    def standing(self, member: Remains) -> Standing:
+    def standing(self, member: SalvagedData) -> MemberRole:
         """Returns the role of a directory's member: voter, learner, joining, removed or blank."""
         if member.is_blank:
-            return Standing.BLANK
+            return MemberRole.BLANK
         if member.id in self.removed:
-            return Standing.REMOVED
+            return MemberRole.REMOVED
         if listed := next((listed for listed in self.members if listed.id == member.id), None):
-            return Standing.LEARNER if listed.is_learner else Standing.VOTER
-        return Standing.JOINING if member.id and self.is_current else Standing.VOTER
+            return MemberRole.LEARNER if listed.is_learner else MemberRole.VOTER
+        return MemberRole.JOINING if member.id and self.is_current else MemberRole.VOTER
 
 
 def label(member: MemberInfo) -> str:

@@ -19,7 +19,7 @@ from miniraft.etcd_files.salvage.files import File
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.store import Bucket
 from miniraft.tools.rescue import RescueError
-from miniraft.tools.rescue.evidence import Evidence, Remains
+from miniraft.tools.rescue.evidence import Evidence, SalvagedData
 from miniraft.tools.rescue.reading.databases import read_database
 from miniraft.tools.rescue.reading.logs import LogFiles, read_logs, untouched
 from miniraft.tools.rescue.reading.repairs import repaired_log
@@ -60,7 +60,7 @@ def gathered(paths: Sequence[Path], backups: Sequence[Path], scratch: Path, bar:
             )
 
 
-def _with_wal_dirs(members: dict[Path, Remains]) -> list[Remains]:
+def _with_wal_dirs(members: dict[Path, SalvagedData]) -> list[SalvagedData]:
     """Returns the members, with each separate --wal-dir joined to a data directory that has no log.
 
     They are paired in order, and only if there are as many of one as of the other.
@@ -143,10 +143,10 @@ class _Gatherer:
         share = _DATABASES_SHARE / self.input_count
         return read_database(self._open(path), self._bar.stage("reading a database", share))
 
-    def member(self, path: Path) -> Remains:
+    def member(self, path: Path) -> SalvagedData:
         """Reads one member's files. `path` is a data directory, a part of one, or a db file."""
         if not path.is_dir():
-            return Remains(self._name(path), True, [self.database(path)], True, None, {})
+            return SalvagedData(self._name(path), True, [self.database(path)], True, None, {})
         member = member_directory(path)  # refuses a newer format
         snap = wal = path
         if member is not None and is_member_directory(member):
@@ -163,7 +163,7 @@ class _Gatherer:
         is_in_use = any(map(is_locked, (snap / "db", *segments[-1:], snap.parent.absolute().parent / "lock")))
         log, received = self._log(wal), received_keyspaces(snap)[-1:]
         snaps = {self._name(file): _snap_file(file) for file in snap_files(snap)}
-        found = Remains(
+        found = SalvagedData(
             name=self._name(path),
             is_etcds=log.facts.is_etcds if log else not (snap.parent / "format").exists(),
             databases=[self.database(file) for file in (snap / "db", *received) if file.is_file()],
@@ -195,7 +195,7 @@ class _Gatherer:
         return LogFiles(self._name(wal), files) if files else None
 
 
-def _has_no_data(member: Remains) -> bool:
+def _has_no_data(member: SalvagedData) -> bool:
     is_empty = all(
         database.states and not database.damage and database.loose_revision <= 1
         for database in member.databases
