@@ -71,7 +71,8 @@ def test_a_missing_permission_and_its_remedy(used_directory, tmp_path, change):
             "Permission denied",
             "mkdir -p parent/a; chown",
         ),
-        ("ulimit -f 8", "--name=a", "File too large", "ulimit -f"),
+        # The limit would also truncate cached bytecode.
+        ("export PYTHONDONTWRITEBYTECODE=1; ulimit -f 8", "--name=a", "File too large", "ulimit -f"),
         ("touch log; chmod 0 log", "--log-outputs=log", "Permission denied", "write to it"),
         ("", "--name=\udcff", "--name is not UTF-8", "write"),
         ("", "--initial-cluster=default=http://a..b:1", "a..b", "--initial-advertise-peer-urls"),
