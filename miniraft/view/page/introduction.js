@@ -129,7 +129,7 @@ export class Introduction {
   }
 
   close() {
-    if (!this.place.hidden) remember("introduction", "seen");
+    if (!this.place.hidden && this.isPossible) remember("introduction", "seen"); // a resize is not a refusal
     this.#keep();
     this.place.hidden = true;
     this.#visit = { state: "to do" };
