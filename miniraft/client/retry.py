@@ -13,7 +13,7 @@
 If no member can be reached until somebody changes a certificate or an address, retrying does not help. That
 is reported immediately, except for requests made in the background.
 
-`statuses.py` sorts the failures, and `rpcs.py` defines which requests are safe to repeat. The official Go
+`errors.py` sorts the failures, and `rpcs.py` defines which requests are safe to repeat. The official Go
 client retries fewer requests of the second column, because it cannot tell whether a member refused them.
 """
 
@@ -25,8 +25,15 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from miniraft import errors
-from miniraft.client.errors import OutcomeUnknownError, UnavailableError, explain, from_status
-from miniraft.client.statuses import NOT_ACCEPTED, is_interruption, is_permanent
+from miniraft.client.errors import (
+    NOT_ACCEPTED,
+    OutcomeUnknownError,
+    UnavailableError,
+    explain,
+    from_status,
+    is_interruption,
+    is_permanent,
+)
 from miniraft.client.transport.interfaces import RpcFailure, timeout_failure
 from miniraft.errors import Code
 

@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.connection import log
-from miniraft.client.errors import CompactedError, UnavailableError, explain
+from miniraft.client.errors import CompactedError, UnavailableError, explain, is_interruption
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
 from miniraft.client.retry import STALE_TOKEN
 from miniraft.client.rpcs import WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode, sync_or_async
-from miniraft.client.statuses import is_interruption
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.client.watches.continuity import Continuity, reports_progress
 from miniraft.client.watches.liveness import Liveness
