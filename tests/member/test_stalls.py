@@ -229,13 +229,18 @@ def test_a_snapshot_transfer_is_not_blamed_on_the_network(has_failed_once):
     assert errors_of(cluster.nodes[2]) == ""
 
 
-def test_a_follower_says_that_its_forwarded_writes_are_lost():
+@pytest.mark.parametrize("was_queued", [False, True])
+def test_a_follower_says_that_its_forwarded_writes_are_lost(was_queued):
     cluster = MemoryCluster(3)
     cluster.elect()
     cluster.tick(30)
     cluster.lose = lambda message: type(message) is ForwardProposals
     cluster.nodes[1].put("lost", now_ms=cluster.now_ms)
-    cluster.tick(TICKS_TO_TIMEOUT)
+    if was_queued:
+        cluster.pump()
+        follower = cluster.nodes[1].member
+        follower.requests.writes.time_out({"lost": cluster.now_ms}, follower.raft)
+    cluster.tick(1 if was_queued else TICKS_TO_TIMEOUT)
     assert "forwarded to the leader time out" in errors_of(cluster.nodes[1])
 
 
