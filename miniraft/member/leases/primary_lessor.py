@@ -191,12 +191,12 @@ class PrimaryLessor:
         self._questions.answered(states, now_ms)
 
     def answer(self, applied: int, now_ms: int) -> None:
-        """Answers the confirmed questions whose read index is at or below the applied index."""
+        """Answers the confirmed questions whose read index is at or below the applied index.
+
+        Only for a leader, after `follow` was called with its term.
+        """
         confirmed = self._questions.take_applied(applied)
         if not confirmed:
-            return
-        if not self._term:
-            self._fail(chain(*confirmed), NotPrimaryLessor())
             return
         clock_ms = self._clock.read(now_ms)
         for question in chain(*confirmed):
