@@ -90,8 +90,8 @@ def read(path):
 
 
 def controls_a_process(function):
-    owner, _, name = ast.unparse(function).rpartition(".")
-    if name.startswith(("fork", "exec", "spawn", "kill")) and owner != "os":
+    name = getattr(function, "attr", "") or getattr(function, "id", "")
+    if name.startswith(("fork", "exec", "spawn", "kill")) and ast.unparse(function) != f"os.{name}":
         return False  # the names of our own methods too
     return name == "kill" or bool(PROCESS_CALLS.fullmatch(name))
 

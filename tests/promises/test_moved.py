@@ -57,4 +57,5 @@ def test_miniraft_itself_uses_no_earlier_path():
     gone = {path for path in paths if not importlib.util.find_spec(path).origin}
     assert "miniraft.view.state" in gone
     used = [(file.name, module) for file in all_sources() for module, *_ in read(file).imports]
-    assert [use for use in used if f"{use[1]}.".startswith(tuple(f"{path}." for path in gone))] == []
+    prefixes = tuple(f"{path}." for path in gone)
+    assert [use for use in used if f"{use[1]}.".startswith(prefixes)] == []
