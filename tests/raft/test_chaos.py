@@ -21,6 +21,7 @@ from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, InvariantViolation
 from tests.raft.chaos import ACTIONS, ChaosRun, Proposer
 from tests.raft.checkers import Violation
+from tests.support.seeds import any_seed
 
 SEEDS = 60
 
@@ -159,33 +160,22 @@ PLANTED = {
     replace_all_members_at_once: "lead term|two leaders|leader completeness|state machine|is committed with",
     never_campaign: "liveness",
 }
-# Seeds known to find the rarer bugs. They only save time: all other seeds are tried after them.
-FIRST_SEEDS = {
-    vote_for_any_log: 8,
-    vote_before_it_is_durable: 203,
-    skip_the_consistency_check: 1,
-    read_without_a_quorum: 24,
-    read_before_the_term_has_a_commit: 19,
-    trust_a_stale_sync: 31,
-    accept_proposals_of_earlier_terms: 21,
-    accept_late_proposals: 3,
-    propose_again_when_a_term_begins: 1,
-    replace_all_members_at_once: 16,
-}
 
 
 @pytest.mark.parametrize("plant", PLANTED, ids=lambda plant: plant.__name__)
 def test_a_planted_bug_is_caught(plant, monkeypatch):
     plant(monkeypatch)
-    found, first = [], FIRST_SEEDS.get(plant, 0)
-    for seed in [*range(first, 300), *range(first)]:
+    found = []
+
+    def is_caught(seed):
         try:
             ChaosRun(seed).run()
         except (Violation, InvariantViolation) as error:
             found.append(str(error))
-            if re.search(PLANTED[plant], str(error)):
-                return
-    raise AssertionError(f"none of 300 seeds failed with {PLANTED[plant]!r}; other failures: {found}")
+            return re.search(PLANTED[plant], str(error))
+        return False
+
+    assert any_seed(is_caught, range(300)), f"no seed failed with {PLANTED[plant]!r}; other failures: {found}"
 
 
 def test_majority_index_is_the_highest_index_that_a_majority_has():

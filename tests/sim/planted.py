@@ -11,6 +11,7 @@ import pytest
 from miniraft.sim.cluster import server
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import Violation
+from tests.support.seeds import any_seed
 
 SEEDS = 200  # far more than any test needs, because any change to a member changes all runs
 
@@ -25,14 +26,17 @@ def expect_violation(text, options=None):
 
 def search(texts, options):
     others = []
-    for seed in range(1, SEEDS + 1):
+
+    def is_reported(seed):
         try:
             Simulation(seed, options).run()
         except Violation as violation:
-            if any(part in str(violation) for part in texts):
-                return
             others.append(f"{seed}: {violation}")
-    pytest.fail(f"none of {SEEDS} runs reported {texts}; other violations: {others}")
+            return any(part in str(violation) for part in texts)
+        return False
+
+    if not any_seed(is_reported, range(1, SEEDS + 1)):
+        pytest.fail(f"none of {SEEDS} runs reported {texts}; other violations: {others}")
 
 
 def plant_command(monkeypatch, kind, **changes):

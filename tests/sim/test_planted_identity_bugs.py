@@ -12,6 +12,7 @@ from miniraft.raft.quorum import majority_index
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
+from tests.support.seeds import any_seed
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +32,7 @@ def test_stale_directories_catch_up():
         simulation.run()
         return any("has caught up, and votes again" in line for line in simulation.world.trace.lines)
 
-    assert any(map(catches_up, range(1, 40)))
+    assert any_seed(catches_up, range(1, 40))
 
 
 def test_a_stale_directory_that_is_not_recognised(monkeypatch):

@@ -13,6 +13,7 @@ from miniraft.sim.__main__ import main
 from miniraft.sim.options import Options, Overrides, generate_options
 from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
+from tests.support.seeds import any_seed
 from tests.support.short_steps import shorten_steps
 
 SEEDS = range(1, 37)
@@ -172,7 +173,7 @@ def test_five_servers_that_crash_all_the_time():
         simulation.run()
         return simulation.raft.last_committed > 100
 
-    assert any(map(makes_progress, range(1, 40)))
+    assert any_seed(makes_progress, range(1, 40))
 
 
 @pytest.mark.slow
@@ -195,7 +196,7 @@ def test_growing_and_shrinking_all_the_time():
         assert sizes[0] == 1
         return max(sizes) >= 5 and min(sizes[sizes.index(max(sizes)) :]) <= 2
 
-    assert any(map(grows_and_shrinks, range(1, 40)))
+    assert any_seed(grows_and_shrinks, range(1, 40))
 
 
 def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
