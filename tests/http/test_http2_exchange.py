@@ -19,6 +19,7 @@ from tests.http.wire import (
     frame,
     headers,
     number,
+    settings,
 )
 
 
@@ -91,6 +92,26 @@ def test_a_response_in_parts(server):
         (DATA, 0, b"ab"),
         (DATA, END_STREAM, b""),
     ]
+
+
+@pytest.mark.parametrize(
+    "frames",
+    [
+        [request()],
+        [request(flags=END_HEADERS), data(1, b"abc", END_STREAM)],
+        [request(flags=END_HEADERS), headers(1, [(b"a", b"b")], END_HEADERS | END_STREAM)],
+    ],
+    ids=["no body", "body", "trailers"],
+)
+def test_an_immediate_response_needs_no_receiver_while_it_waits_for_the_window(frames):
+    def refuse(connection, stream_id, head):
+        exchange = Http2Exchange(connection, stream_id, head)
+        exchange.respond(404, [], b"not found")
+        return exchange
+
+    server = Server(stream=refuse)
+    server.send(settings(window=0), *frames)
+    assert server.send(frame(WINDOW_UPDATE, 0, 1, number(100))) == [Frame(DATA, END_STREAM, 1, b"not found")]
 
 
 def test_head_responses_have_no_body(server):

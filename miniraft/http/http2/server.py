@@ -103,7 +103,7 @@ class Http2Server(Http2Connection):
         self.new_stream_inbound = ENDED
         stream = self._open_stream(self, stream_id, head)
         self.new_stream_inbound = OPEN
-        if stream_id in self.streams:
+        if stream.is_writable:  # otherwise it was answered already, even if the response is still queued
             stream.data_received(b"", True)
 
     def _handle_trailers(self, flags: int, stream_id: int, block: bytes) -> None:
