@@ -50,7 +50,7 @@ endef
 
 define install_editable
 	@$(PYTHON) -c 'import sys; sys.exit("Python 3.11 or newer is needed, this is %s; try: make PYTHON=python3.13" % sys.version.split()[0] if sys.version_info < (3, 11) else 0)'
-	$(PYTHON) -m venv $(VENV)
+	$(if $(wildcard $(VENV)/installed),,$(PYTHON) -m venv $(VENV))
 	@echo 'Installing miniraft into $(VENV). This takes a minute, the first time only.'
 	@$(call pip_install,$(1))
 	touch $(sort $(VENV)/installed $@)
