@@ -199,6 +199,7 @@ def _holder_and_waiter(first, second):
     raise AssertionError(f"nobody got the lock: {first.text}{second.text}")
 
 
+@pytest.mark.slow
 def test_three_members_configured_by_flags(tmp_path, environment):
     harness = Harness(tmp_path, environment, 3)
     with contextlib.ExitStack() as stack:

@@ -124,6 +124,7 @@ def test_a_member_that_stays_alone(seed, seen):
     run_and_count(seed, seen, nodes=1, operators=0)
 
 
+@pytest.mark.slow
 def test_a_first_election_without_a_timeout():
     """In some runs a fault comes first, and the timeouts take over."""
     lines = []
@@ -199,6 +200,7 @@ def test_growing_and_shrinking_all_the_time():
     assert any_seed(grows_and_shrinks, range(1, 40))
 
 
+@pytest.mark.slow
 def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     calm = {name: 0.0 for name in Options.__slots__ if name.endswith("_rate")}
     simulation = Simulation(1, Options(**calm))

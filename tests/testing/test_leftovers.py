@@ -29,6 +29,7 @@ sys.stdin.read()
 
 
 @pytest.mark.parametrize("end", ["returns", "ctrl-c", "kill -9"])
+@pytest.mark.slow
 def test_servers_are_cleaned_up_silently(tmp_path, end):
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     pipe = subprocess.PIPE

@@ -114,6 +114,7 @@ def test_members_are_found_at_the_endpoints_when_their_advertised_urls_lead_nowh
             viewer.wait_for(r"^event .* n2 +cannot reach .* add that to --endpoints")
 
 
+@pytest.mark.slow
 def test_only_root_sees_more_than_the_status(tmp_path):
     with EtcdCluster(1) as cluster:
         auth, endpoints = cluster.client.auth, f"--endpoints={cluster.endpoint('n1')}"

@@ -133,6 +133,7 @@ def old_data_dirs(directory):
     return sorted(path.name for path in (directory / "cluster-data").glob("*.old*"))
 
 
+@pytest.mark.slow
 def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
     with running(tmp_path, "--base-port", str(free_ports(3)[0] + 1), "--nodes", "1", "--no-keys") as cluster:
         cluster.wait_for("^ready ")
@@ -145,6 +146,7 @@ def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
         assert cluster.stop() == 0
 
 
+@pytest.mark.slow
 def test_without_tls_and_its_environment(tmp_path):
     base = free_ports(2)[0]
     with running(
@@ -213,6 +215,7 @@ def test_changing_the_size_requires_confirmation(tmp_path):
         assert (tmp_path / "cluster-data" / "n3").exists() is not bool(code)
 
 
+@pytest.mark.slow
 def test_members_that_cannot_run_end_the_cluster_with_their_reason(tmp_path):
     base = free_ports(3)[0] + 1  # the web UI takes the port below
     (tmp_path / "d").mkdir()

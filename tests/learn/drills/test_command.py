@@ -219,6 +219,7 @@ def test_nothing_is_left_running(tmp_path, end):
         until(lambda: not any(map(control.is_running, tmp_path.iterdir())))
 
 
+@pytest.mark.slow
 def test_an_interrupted_start_ends_the_drill_and_can_be_repeated(tmp_path):
     directory = tmp_path / "my drill"
     words = ["start", "maintenance", "--data-dir", directory, "--base-port", str(free_ports(15)[0])]

@@ -309,6 +309,7 @@ print("".join(message["text"] for message in messages if message["type"] == "pri
 """
 
 
+@pytest.mark.slow
 def test_the_archive_needs_nothing_but_python(tmp_path):
     """As in a browser: no compiled module, no other package."""
     pack(tmp_path / "code.zip")

@@ -78,6 +78,7 @@ def replayed(link, **options):
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
 def test_a_link_replays_a_run_exactly_at_any_frame_rate(seed):
     tab = random_run(seed)
     link = tab.must("/link")["link"]

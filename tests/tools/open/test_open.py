@@ -232,6 +232,7 @@ def test_the_real_etcdctl_mirrors_it_even_with_a_user(served, tmp_path):
 
 @pytest.mark.parametrize("number", stored.FORMATS)
 @pytest.mark.parametrize("name", ["killed", "joined", "snapshot"])
+@pytest.mark.slow
 def test_the_data_of_every_release_opens(tmp_path, number, name):
     directory, expected = stored.unpack(number, tmp_path), stored.expected(number, name)
     expected = expected.get("data", expected)

@@ -54,6 +54,7 @@ def lives(tmp_path_factory):
     return directory
 
 
+@pytest.mark.slow
 def test_the_report_and_its_exit_codes(lives, tmp_path):
     def run(code, *words):
         before = files_in(data)
@@ -144,6 +145,7 @@ def test_no_file_is_overwritten(lives):
 
 
 @pytest.mark.parametrize("number", stored.FORMATS)
+@pytest.mark.slow
 def test_the_data_of_every_release(tmp_path, number):
     expected = stored.expected(number, "killed")
     code, report = rescued(stored.unpack(number, tmp_path) / "killed")
