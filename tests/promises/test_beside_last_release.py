@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "9aec3d92")
+LAST_RELEASES = ("ddc585ad", "9aec3d92", "1e4cbeec")
 
 
 def put(member, key):
