@@ -21,6 +21,7 @@ from tests.support.waiting import until
 
 
 @pytest.mark.parametrize("kind", [Client, BlockingAsyncClient])
+@pytest.mark.slow
 def test_many_locks_need_few_threads_and_connections(kind):
     with (
         Etcd() as etcd,

@@ -92,6 +92,7 @@ def test_the_header_of_a_compose_file(name):
     assert [line for line in lines if hazards(line) or "  " in line] == []
 
 
+@pytest.mark.slow
 def test_the_commands_in_messages():
     """A drill's solution begins with `cd`, and its paths and URLs are the drill's own."""
     files = [file for package in ("miniraft", "etcdctl_py") for file in (ROOT / package).rglob("*.py")]

@@ -115,6 +115,7 @@ def test_json_is_escaped_as_in_go():
         lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(), inner, max_size=3),
     )
 )
+@pytest.mark.slow
 def test_json_round_trips(value):
     assert json.loads(to_json(value)) == value
 

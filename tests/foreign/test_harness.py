@@ -17,6 +17,8 @@ from tests.support.real_etcd import real_binary
 from tests.support.terminal import Terminal
 from tests.support.venvs import plain_environment
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[2]
 READY = "ready to serve client requests"
 
@@ -199,7 +201,6 @@ def _holder_and_waiter(first, second):
     raise AssertionError(f"nobody got the lock: {first.text}{second.text}")
 
 
-@pytest.mark.slow
 def test_three_members_configured_by_flags(tmp_path, environment):
     harness = Harness(tmp_path, environment, 3)
     with contextlib.ExitStack() as stack:

@@ -52,6 +52,7 @@ def test_what_never_existed_is_not_found():
         from miniraft.view.model import Nothing  # noqa: F401
 
 
+@pytest.mark.slow
 def test_miniraft_itself_uses_no_earlier_path():
     paths = [full_path(path.removesuffix(".*")) for path in MOVED]
     gone = {path for path in paths if not importlib.util.find_spec(path).origin}

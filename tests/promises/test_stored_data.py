@@ -53,6 +53,7 @@ def test_a_member_serves_all_that_the_release_did_and_goes_on(number, name, tmp_
 @pytest.mark.parametrize(
     ("source", "answers"), [("snapshot.db", "snapshot"), ("copy.db", "snapshot"), ("joined", "joined")]
 )
+@pytest.mark.slow
 def test_a_snapshot_a_copied_keyspace_and_a_directory_can_be_restored(number, source, answers, tmp_path):
     unpack(number, tmp_path)
     (tmp_path / "killed" / "member" / "snap" / "db").rename(tmp_path / "copy.db")
@@ -79,6 +80,7 @@ def test_etcdutl_reads_a_directory_without_changing_it(number, name, answers, tm
 
 @each_format
 @each_directory
+@pytest.mark.slow
 def test_etcdutl_defragments_a_directory(number, name, tmp_path):
     root = unpack(number, tmp_path) / name
     is_earlier = (root / "member" / "format").read_text() != FORMAT

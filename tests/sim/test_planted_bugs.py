@@ -21,6 +21,8 @@ from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
 from tests.sim.planted import expect_violation
 
+pytestmark = pytest.mark.slow
+
 
 def test_voting_twice_in_a_term(monkeypatch):
     def refusal(raft, message):
@@ -43,7 +45,6 @@ def test_voting_twice_in_a_term(monkeypatch):
     expect_violation("votes twice", contested)
 
 
-@pytest.mark.slow
 def test_voting_for_a_log_that_is_behind(monkeypatch):
     def refusal(raft, message):
         taken = message.term == raft.term and raft.vote not in (0, message.sender)

@@ -2,10 +2,14 @@
 
 from dataclasses import replace
 
+import pytest
+
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
+
+pytestmark = pytest.mark.slow
 
 AGEING = replace(CALM, auto_defragment=True, safety_ms=40_000)
 

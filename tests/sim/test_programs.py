@@ -48,6 +48,7 @@ def test_an_unknown_endpoint_refuses_connections(etcd):
         etcd.client.at("n9:2379").get("key")
 
 
+@pytest.mark.slow
 def test_an_endless_wait_times_out(etcd, monkeypatch):
     monkeypatch.setattr("miniraft.sim.programs.virtual_thread._MAX_WAIT_SECONDS", 100)
     with etcd.client.watch("key") as watch:
@@ -57,6 +58,7 @@ def test_an_endless_wait_times_out(etcd, monkeypatch):
         assert watch.next().revision == revision
 
 
+@pytest.mark.slow
 def test_hashes_are_checked_at_growing_intervals(monkeypatch):
     hashed_at = []
     check = RaftChecker.check_hashes

@@ -16,7 +16,8 @@ from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.seeds import any_seed
 from tests.support.short_steps import shorten_steps
 
-SEEDS = range(1, 37)
+QUICK_SEEDS = (*range(3, 13), 19)  # chosen so that the others still have every kind of event
+SEEDS = [pytest.param(seed, marks=() if seed in QUICK_SEEDS else pytest.mark.slow) for seed in range(1, 37)]
 FURTHER_SEEDS = range(37, 500)  # only as many as it takes to see every kind of event
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -136,6 +137,7 @@ def test_a_first_election_without_a_timeout():
     assert any("a majority of the new cluster is connected" in line for line in lines)
 
 
+@pytest.mark.slow
 def test_the_runs_covered_every_kind_of_event(seen):
     """The runs prove little unless all of these events occur."""
     expected = [
@@ -259,6 +261,7 @@ def test_command_goes_on_after_a_run_that_raises(capsys, monkeypatch):
     assert output.endswith("1 of 2 runs FAILED; seeds: 1\n")
 
 
+@pytest.mark.slow
 def test_command_runs_several_seeds_in_parallel_and_prints_them_in_order(capsys):
     runs = ["--seed", "5", "--runs", "4", "--nodes", "1", "--seconds", "1"]
     command = [sys.executable, "-m", "miniraft.sim", *runs, "--processes", "2"]

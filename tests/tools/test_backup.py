@@ -20,6 +20,8 @@ from tests.support.s3 import running_s3
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 def back_up(endpoints, target, *words):
     return run_ours("--endpoints", endpoints, "backup", str(target), *words)
@@ -60,7 +62,6 @@ def test_a_backup_has_the_last_write_and_only_then_are_old_ones_deleted(kind, tm
     assert (files[2].stat().st_mode & 0o777, target.stat().st_mode & 0o777) == (0o600, 0o700)
 
 
-@pytest.mark.slow
 def test_it_takes_a_healthy_follower_with_tls_and_a_user_and_nothing_without_a_majority(tmp_path):
     with EtcdCluster(3, tls=True) as cluster:
         endpoints = ",".join(map(cluster.url, cluster.names))
@@ -182,7 +183,6 @@ def test_what_a_killed_run_left_is_removed_but_not_what_another_is_writing(membe
     assert (left.exists(), growing.exists()) == (False, True)
 
 
-@pytest.mark.slow
 def test_every_reports_an_outage_and_goes_on(member, tmp_path):
     target = tmp_path / "backups"
     with running(tmp_path, "--endpoints", member.endpoint, "backup", str(target), "--every=1s") as run:

@@ -19,6 +19,8 @@ from tests.support.drills import run_drill, started
 from tests.support.free_ports import free_ports
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def learner(tmp_path_factory):
@@ -163,7 +165,6 @@ def test_a_running_drill_is_not_replaced(learner):
     assert "Back up etcd" in learner.drill("task")
 
 
-@pytest.mark.slow
 def test_wrong_starts_change_nothing(tmp_path):
     (tmp_path / "mine.txt").touch()
     new = tmp_path / "new"
@@ -209,7 +210,6 @@ def delete(learner):
     learner.directory.rename(learner.directory.with_name("trash"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("end", [stop, forget, delete])
 def test_nothing_is_left_running(tmp_path, end):
     with started("backup", tmp_path) as learner:
@@ -219,7 +219,6 @@ def test_nothing_is_left_running(tmp_path, end):
         until(lambda: not any(map(control.is_running, tmp_path.iterdir())))
 
 
-@pytest.mark.slow
 def test_an_interrupted_start_ends_the_drill_and_can_be_repeated(tmp_path):
     directory = tmp_path / "my drill"
     words = ["start", "maintenance", "--data-dir", directory, "--base-port", str(free_ports(15)[0])]

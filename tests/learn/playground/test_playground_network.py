@@ -6,6 +6,8 @@ import pytest
 
 from tests.learn.playground.tab import Tab
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def tab():

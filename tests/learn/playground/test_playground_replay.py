@@ -15,6 +15,8 @@ from miniraft.learn.playground import script
 from miniraft.learn.playground.script import Action, Script
 from tests.learn.playground.tab import Tab
 
+pytestmark = pytest.mark.slow
+
 LINES = ("put a b", "get a", "lease grant 2", "member list", "del a", "watch k", "lock door", "compact 2")
 COMMANDS = ("kill", "stop", "pause", "resume", "restart", "restart", "restart", "add", "remove", "replace")
 
@@ -78,7 +80,6 @@ def replayed(link, **options):
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.slow
 def test_a_link_replays_a_run_exactly_at_any_frame_rate(seed):
     tab = random_run(seed)
     link = tab.must("/link")["link"]
