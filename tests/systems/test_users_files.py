@@ -11,16 +11,16 @@ from miniraft.common.program import python_command
 from tests.support.patience import PATIENCE_SECONDS
 
 ROOT = Path(__file__).parents[2]
-# `python -m` imports these before any code of ours can run.
-OF_RUNPY = {"collections", "contextlib", "functools", "keyword", "operator", "reprlib", "types", "warnings"}
-NAMES = {*sys.stdlib_module_names, "click", "google", "lmdb", "uvloop", "yaml"} - OF_RUNPY - {"importlib"}
+NAMES = {*sys.stdlib_module_names, "click", "google", "lmdb", "uvloop", "yaml"}
 
 
 @pytest.fixture(scope="module")
 def directory(tmp_path_factory):
     """A folder with a file for nearly every module. One that is imported ends the process."""
     directory = tmp_path_factory.mktemp("users")
-    for name in NAMES:
+    # `python -m` imports these before any code of ours can run. They differ even between patch releases.
+    of_runpy = run(directory, sys.executable, "-S", "-c", "import runpy, sys; print(*sys.modules)").split()
+    for name in NAMES.difference(of_runpy):
         (directory / f"{name}.py").write_text("import os\nos.write(2, __file__.encode())\nos._exit(99)\n")
     return directory
 
