@@ -13,6 +13,7 @@ LONG = "slow or programs or variation"  # the markers of the tests that `make te
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
 _WITH_BROWSER = ("tests/learn/cluster", "tests/learn/playground", "tests/view/test_keys.py")
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
+_SIMULATED = ("tests/sim", "tests/search", "tests/testing")
 PYTEST = str(Path(sys.executable).with_name("pytest"))
 _WITH_CLUSTER = shlex.split(os.environ.get(needs.CLUSTER_WRAPPER, ""))
 _MAKE = ("make", "--no-print-directory")
@@ -37,7 +38,7 @@ class Stage(NamedTuple):
 
 def all_stages() -> list[Stage]:
     long_tests = (PYTEST, "-m", f"({LONG}) and not variation")
-    apart = [f"--ignore={path}" for path in (_KUBERNETES, _CHART, *_WITH_BROWSER)]
+    apart = [f"--ignore={path}" for path in (_KUBERNETES, _CHART, *_SIMULATED, *_WITH_BROWSER)]
     tools = (
         "actionlint",
         "curl",
@@ -54,13 +55,13 @@ def all_stages() -> list[Stage]:
     )
     servers = (needs.etcd, needs.old_etcd, needs.docker, needs.postgres)
     stages = [
-        # It mostly waits for pods.
+        # It mostly waits for pods. Beside `slow`, its API server gets too little CPU time to answer.
         Stage(
             "chart",
             "the Helm chart",
             (*_WITH_CLUSTER, *long_tests, _CHART),
             (needs.cluster,),
-            beside=("quick", "javascript", "lowest", "slow"),
+            beside=("quick", "javascript", "lowest", "simulation"),
         ),
         Stage("quick", "`make test`: Python's formatting and types, and the quick tests", (*_MAKE, "test")),
         Stage(
@@ -70,6 +71,12 @@ def all_stages() -> list[Stage]:
             needs.programs("biome", "tsc"),
         ),
         Stage("lowest", "the README with the lowest versions of the dependencies", (*_MAKE, "test-lowest")),
+        Stage(
+            "simulation",
+            "the slow tests of the simulator, the model checker and miniraft.testing",
+            (*long_tests, *_IN_PARALLEL, *_SIMULATED),
+            (needs.etcd,),
+        ),
         Stage(
             "slow",
             "the tests that are slow or need other programs, except those of other stages",
