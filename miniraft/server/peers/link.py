@@ -346,7 +346,8 @@ class PeerLink:
     async def _run_stream(self, stream: OpenStream, route: Route, *, has_bulk_stream: bool) -> None:
         """Sends messages on the control stream until it ends."""
         self._finder.stop()
-        self._stream, self.refusal = stream.call, None
+        self._stream = stream.call
+        self._note_refusal(None)
         self._control.attach(stream)
         if not has_bulk_stream:
             self._bulk.attach(stream)
@@ -475,11 +476,15 @@ class PeerLink:
         )
         self._log("warn", "peer cannot verify this member", url, cause="peer-one-way", error=reason)
 
-    async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
+    def _note_refusal(self, kind: RefusalKind | None) -> None:
+        """Records why the peer refused the last attempt; None if it did not."""
+        self.refusal = kind
         if self._local.recognition is not None:
-            is_starting = isinstance(failure, Refused) and failure.kind is RefusalKind.NOT_READY
-            self._local.recognition.note_starting(self.peer.id, is_starting=is_starting)
-        earlier, self.refusal = self.refusal, failure.kind if isinstance(failure, Refused) else None
+            self._local.recognition.note_starting(self.peer.id, is_starting=kind is RefusalKind.NOT_READY)
+
+    async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
+        earlier = self.refusal
+        self._note_refusal(failure.kind if isinstance(failure, Refused) else None)
         if self.refusal is RefusalKind.CUT:
             self._reason = str(failure)
             if earlier is not RefusalKind.CUT:
