@@ -84,12 +84,15 @@ def become_follower(raft: Raft, term: int, leader: int, reason: str) -> None:
 
 def follow(raft: Raft, leader: int) -> None:
     """Records that `leader`, which leads this term, is alive."""
+    was_pre_vote_needless = succession.doubts_leader(raft) and raft.candidacy.term > raft.term
     if raft.role != Role.FOLLOWER:
         become_follower(raft, raft.term, leader, "leader found")
     elif raft.leader != leader:
         if raft.leader != NO_MEMBER:
             raise InvariantViolation(f"two leaders in term {raft.term}: {raft.leader} and {leader}")
         set_leader(raft, leader)
+    if was_pre_vote_needless:  # observers have seen an election start, and wait for its result
+        raft.outbox.observations.append(LeaderChanged(raft.term, leader, leader))
     if raft.timer.leader_gone:
         raft.timer.leader_gone = False
         raft.restart_election_timer()
@@ -143,6 +146,8 @@ def tick(raft: Raft) -> None:
         raft.candidacy.early_request_ticks += 1
         if raft.candidacy.early_request_ticks >= succession.TURN_TICKS:
             _answer_early_request(raft)
+    if succession.has_lost_leader(raft):
+        set_leader(raft, NO_MEMBER)
     if raft.timer.advance() >= raft.timer.timeout:
         campaign(raft)
 
@@ -183,13 +188,15 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
     election, which is only reported.
     """
     if not may_campaign(raft):
-        set_leader(raft, NO_MEMBER)
+        if not succession.doubts_leader(raft):
+            set_leader(raft, NO_MEMBER)
         raft.timer.skip_to(raft.timer.timeout)  # retry on every tick
         return
     raft.candidacy.is_transfer = transfer
     raft.candidacy.start_reason = "transfer" if transfer else "first" if first else raft.timer.expiry_reason
+    wants_pre_vote = raft.settings.pre_vote or succession.doubts_leader(raft)
     # A member that recovers learns from the pre-votes which terms it may have led already.
-    if raft.recovery is not None or (raft.settings.pre_vote and not transfer):
+    if raft.recovery is not None or (wants_pre_vote and not transfer):
         _start(raft, Role.PRE_CANDIDATE, raft.term + 1)
     else:
         _become_candidate(raft)
@@ -222,7 +229,8 @@ def _start(raft: Raft, role: str, term: int) -> None:
     candidacy.votes = {}
     candidacy.recovering_voters = set()
     raft.restart_election_timer()
-    set_leader(raft, NO_MEMBER)
+    if not (pre_vote and succession.doubts_leader(raft)):
+        set_leader(raft, NO_MEMBER)
     _count_vote(raft, raft.member_id, _granted_vote(raft))
     if raft.role == role:  # a cluster with a single voter has already elected it
         _request_votes(raft, pre_vote)
@@ -257,7 +265,7 @@ def handle_vote_reply(raft: Raft, message: RequestVoteReply) -> None:
     if message.result != VoteResult.GRANTED:
         learn_commit(raft, message.commit, message.commit_term)
     if not may_campaign(raft):
-        become_follower(raft, raft.term, NO_MEMBER, "membership changed")
+        become_follower(raft, raft.term, raft.leader, "membership changed")
         return
     if message.pre_vote != (raft.role == Role.PRE_CANDIDATE) or message.campaign_term != raft.candidacy.term:
         return  # a reply to an earlier round
@@ -308,7 +316,7 @@ def _count_vote(raft: Raft, voter: int, result: int) -> None:
     elif has_won:
         _become_leader(raft)
     elif count.lost:
-        become_follower(raft, raft.term, NO_MEMBER, "election lost")
+        become_follower(raft, raft.term, raft.leader, "election lost")
 
 
 def _has_quorum(raft: Raft) -> bool:
@@ -408,6 +416,7 @@ def _refusal_of_election(raft: Raft, message: RequestVote) -> VoteResult | None:
     if (
         (raft.settings.check_quorum or message.pre_vote)
         and not message.is_transfer
+        and not succession.doubts_leader(raft)
         and raft.leader not in (NO_MEMBER, message.sender)  # the sender no longer leads if it campaigns
         and raft.timer.elapsed < raft.settings.election_ticks
     ):

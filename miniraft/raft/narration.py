@@ -190,7 +190,9 @@ class Narrator:
         fields["leader"] = leader
         leaderless_ms = self._leaderless_ms(now_ms)
         message = f"follows {leader}, leader of term {seen.term}"
-        if leaderless_ms:
+        if seen.leader == seen.previous_leader:
+            message = f"still {message}, which has reconnected"
+        elif leaderless_ms:
             fields["leaderless_ms"] = leaderless_ms
             message += f", after {leaderless_ms} ms without a leader"
         return Line("info", message, fields)

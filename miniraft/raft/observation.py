@@ -58,7 +58,10 @@ class LeaderElected(NamedTuple):
 
 
 class LeaderChanged(NamedTuple):
-    """This member follows a new leader, or no longer knows one (`leader` is 0)."""
+    """This member follows a new leader, or no longer knows one (`leader` is 0).
+
+    If both leaders are the same, it has reconnected, and the member's pre-vote was needless.
+    """
 
     term: int
     leader: int

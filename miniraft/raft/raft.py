@@ -352,7 +352,7 @@ class Raft:
         """Reports that this member closed its connection, most likely because its process ended.
 
         If it was the leader, an election starts without a timeout (succession.py). Followers that
-        still hear from the leader refuse their pre-votes, so a single broken connection does little harm. If
+        still hear from the leader refuse their pre-votes, so a single broken connection changes nothing. If
         it was the target of a leadership transfer, the transfer is aborted.
         """
         self.idle = False

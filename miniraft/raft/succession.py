@@ -16,13 +16,19 @@ Example: A led A to E, and is killed.
 
 A member gives way only once, so B's next requests hold up nobody. These rules only delay campaigns and
 messages, which Raft allows at any time. Who may get a vote is unchanged.
+
+The leader may also be alive, and only one link reset. So a member at first merely *doubts* its leader. It
+votes as if it had none, but still names it to clients and forwards their requests. It asks for pre-votes even
+if they are turned off, because a higher term would depose the leader. This is safe: a pre-vote changes
+neither term nor vote. The doubt ends with the leader's next message. The member forgets the leader instead
+when it gives way, when its term ends, or after an election timeout of silence.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.raft.state import Role
+from miniraft.raft.state import NO_MEMBER, Role
 
 if TYPE_CHECKING:
     from miniraft.raft.message import RequestVote
@@ -31,14 +37,23 @@ if TYPE_CHECKING:
 TURN_TICKS = 2  # at least one whole heartbeat interval, because the first tick may come at once
 
 
+def doubts_leader(raft: Raft) -> bool:
+    """Returns whether this member still names a leader whose connections have closed."""
+    return raft.timer.leader_gone and raft.leader != NO_MEMBER
+
+
+def has_lost_leader(raft: Raft) -> bool:
+    """Returns whether a doubted leader has been silent for too long to be only reconnecting."""
+    return doubts_leader(raft) and raft.ticks - raft.timer.leader_heard_at >= raft.settings.election_ticks
+
+
 def ticks_until_turn(raft: Raft) -> int:
     """Returns how long this follower waits before it campaigns to replace its disconnected leader."""
     voters = raft.config.voters
     if raft.recovery is not None:  # it would need the leader's vote too
         return TURN_TICKS * len(voters)
     turn = sum(voter < raft.member_id and voter != raft.leader for voter in voters)
-    # Without a pre-vote, a campaign would depose a leader that is only reconnecting.
-    return TURN_TICKS * (turn if raft.settings.pre_vote else turn + 1)
+    return TURN_TICKS * turn
 
 
 def gives_way(raft: Raft, granted: RequestVote) -> bool:

@@ -215,6 +215,7 @@ def test_becoming_leader_clears_the_disconnect_of_the_previous_leader():
     raft = member(term=1, check_quorum=True)
     step(raft, Heartbeat, 2, term=1)
     raft.report_disconnected(2)
+    step(raft, RequestVoteReply, 3, term=1, campaign_term=2, pre_vote=True)
     lead(raft)
     raft.outbox.observations.clear()
     while not (started := of_type(ElectionStarted, raft.outbox.observations)):  # no replies, so it steps down

@@ -97,11 +97,47 @@ def test_a_first_candidate_that_cannot_receive_costs_only_a_timeout():
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_one_broken_connection_does_not_depose_the_leader(pre_vote):
-    cluster = led_by_first(3, pre_vote=pre_vote)
-    cluster[2].report_disconnected(1)
+@pytest.mark.parametrize("is_leader_reached", [True, False])
+@pytest.mark.parametrize("member_id", [2, 3, 4], ids=["first", "second", "learner"])
+def test_one_reset_link_changes_no_leader_or_term(member_id, is_leader_reached, pre_vote):
+    cluster = led_by_first(3, learners=[4], pre_vote=pre_vote)
+    cluster.cuts = set() if is_leader_reached else {(member_id, 1)}
+    cluster[member_id].report_disconnected(1)
+    ticks_until_heartbeat = cluster[1].settings.election_ticks - 1
+    for tick in range(30):
+        if tick == ticks_until_heartbeat:
+            cluster.heal()
+            cluster.tick(members=[1])
+        cluster.tick(members=[2, 3, 4] if tick < ticks_until_heartbeat else [1, 2, 3, 4])
+        assert {(host.raft.leader, host.raft.term) for host in cluster.hosts.values()} == {(1, 1)}
+    assert not any(host.raft.candidacy.early_request for host in cluster.hosts.values())
+
+
+@pytest.mark.parametrize("member_id", [2, 3, 4], ids=["first", "second", "learner"])
+def test_the_last_survivor_forgets_its_leader_after_one_election_timeout(member_id):
+    cluster = led_by_first(3, learners=[4])
+    kill(cluster, *cluster.hosts.keys() - {member_id})
+    cluster.tick(cluster[member_id].settings.election_ticks)
+    assert cluster[member_id].leader == 0
+
+
+def test_a_candidate_does_not_name_the_leader_of_the_previous_term():
+    cluster = led_by_first(3)
+    cluster.hosts[2].auto_sync = False
+    kill(cluster, 1)
     cluster.settle()
-    cluster.tick(TURN_TICKS)
-    assert cluster[3].candidacy.early_request is None
-    cluster.tick(30)
-    assert outcome(cluster) == (1, 1)
+    assert (cluster[2].role, cluster[2].leader) == ("candidate", 0)
+
+
+def test_without_pre_vote_a_killed_leader_is_replaced_without_a_tick_too():
+    cluster = led_by_first(3, pre_vote=False)
+    kill(cluster, 1)
+    cluster.settle()
+    assert outcome(cluster) == (2, 2)
+
+
+def test_without_pre_vote_a_timeout_after_a_disconnect_raises_the_term():
+    cluster = led_by_first(3, pre_vote=False)
+    kill(cluster, 1, 3)
+    cluster.tick(2 * cluster[2].settings.election_ticks - 1)
+    assert outcome(cluster) == (0, 2)

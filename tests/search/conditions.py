@@ -63,6 +63,18 @@ CONDITIONS = {
     "a member gives up its turn only once": C(
         election._give_up_turn, "raft.timer.leader_gone = False", "pass", "a successor that cannot receive"
     ),
+    "a member that doubts its leader grants pre-votes": C(
+        election._refusal_of_election, "and not succession.doubts_leader(raft)", "", "a leader that all doubt"
+    ),
+    "a member that doubts its leader always asks for pre-votes": C(
+        election.campaign, " or succession.doubts_leader(raft)", "", "tests/raft/test_succession.py"
+    ),
+    "a doubted leader is forgotten after an election timeout": C(
+        election.tick, "succession.has_lost_leader(raft)", "False", "tests/raft/test_succession.py"
+    ),
+    "a doubted leader is forgotten with its term": C(
+        election._start, "pre_vote and succession", "succession", "tests/raft/test_succession.py"
+    ),
     # Who counts
     "a leader doubts its voters while it has inherited a change": C(
         Raft.is_quorum,

@@ -93,7 +93,7 @@ class Member:
             self.raft.recover()
 
     def receive(self, message, keyspace):
-        if isinstance(message, RequestVote) and (self.raft.timer.leader_gone or not message.saw_disconnect):
+        if isinstance(message, RequestVote) and not message.saw_disconnect:
             self.raft.timer.elapsed = self.settings.election_ticks
         self.raft.step(message)
         if keyspace is not None and self.raft.following.installing == keyspace.position:
@@ -104,6 +104,10 @@ class Member:
 
     def lose_leader(self):
         self.raft.report_disconnected(self.raft.leader)
+
+    def miss_leader(self):
+        self.raft.ticks = self.settings.election_ticks
+        self.raft.tick()
 
     def tick(self):
         self.raft.tick()

@@ -79,6 +79,15 @@ SCENARIOS = {
     "succession": Scenario(
         "disconnect|[bc] times out|[bc] retries|a sends|a takes a write|b stops", led("abc"), keeps=VOTES
     ),
+    "a reset link": Scenario(
+        "disconnect|b waits|c times out|a sends|b takes a",
+        (*led("abc"), "b sees a disconnect"),
+        settings=NO_PRE_VOTE,
+    ),
+    "a leader that all doubt": Scenario(
+        "waits|[bc] times out|a sends|takes a read",
+        (*led("abc"), "b sees a disconnect", "c sees a disconnect"),
+    ),
     "a successor that is behind": Scenario(
         "disconnect|[bc] times out", (*led("abc"), "a takes a write; all in ac"), quick_depth=3
     ),

@@ -136,6 +136,7 @@ class Cluster:
             yield "times out", "time_out"
         if view.leader not in (0, own):
             yield "sees a disconnect", "lose_leader"
+            yield "waits in vain", "miss_leader"
         yield "sends heartbeats" if view.leads else "retries", "tick"
         yield "crashes", "start"
         yield "syncs" if view.is_stalled else "stops syncing", "stall", not view.is_stalled

@@ -28,6 +28,7 @@ def test_no_execution_breaks_a_guarantee(name):
             marks=pytest.mark.slow,
         ),
         ("a member gives up its turn only once", "no progress"),
+        ("a member that doubts its leader grants pre-votes", "no progress"),
         ("a report is compared with the commit index", "a write is lost"),
         ("a heartbeat shows an entry of another term", "a write is lost"),
         ("a change is answered when the new voters know of it", "no progress"),

@@ -74,6 +74,14 @@ def test_the_outage_is_measured_from_when_the_leader_closed_its_connection():
     )
 
 
+def test_a_leader_that_reconnects_ends_the_election():
+    started = ElectionStarted(3, True, 0, "disconnected")
+    assert messages(started, LeaderChanged(2, 3, 3), started)[1:] == [
+        "still follows m3, leader of term 2, which has reconnected",
+        "the leader's connection closed: requesting pre-votes",
+    ]
+
+
 def test_a_closed_connection_is_mentioned_only_for_the_first_attempt():
     assert messages(
         ElectionStarted(3, True, 4, "disconnected"),
