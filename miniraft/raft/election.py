@@ -105,6 +105,7 @@ def set_leader(raft: Raft, leader: int) -> None:
         return
     read_index.fail_forwarded(raft)
     raft.following.drop_ack()
+    raft.liveness.leader_changed()
     previous, raft.leader = raft.leader, leader
     if leader != raft.member_id:
         raft.outbox.observations.append(LeaderChanged(raft.term, leader, previous))

@@ -62,6 +62,10 @@ class Liveness:
     starved_until: int = 0  # only reported; before this tick, the leader's entries count as not arriving
     blocked_until: int = 0  # the same for the writes that this member forwards
 
+    def leader_changed(self) -> None:
+        """Forgets what did not get through to or from the previous leader, so that the next is not blamed."""
+        self.starved_until = self.blocked_until = 0
+
 
 def stall_ticks(raft: Raft) -> int:
     """Returns the time without progress that counts as a stall."""

@@ -59,6 +59,16 @@ def test_a_leader_whose_entries_do_not_arrive_gives_way():
     assert term_of(cluster) == term + 1
 
 
+def test_its_successor_is_not_blamed():
+    cluster, leader = without_bulk_path()
+    for _ in range(2 * GIVE_WAY_TICKS):
+        cluster.tick()
+        errors = " ".join(map(errors_of, cluster.nodes[1:]))
+        assert "leader n2" not in errors
+        assert "leader n3" not in errors
+    assert leader.member.raft.role == "follower"
+
+
 def test_it_gives_way_if_one_follower_waits_for_its_disk_and_the_rest_are_a_majority():
     cluster, leader = without_bulk_path(5, slice(3, None))
     cluster.nodes[1].hold_log = True
