@@ -68,7 +68,7 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
 def _explain_absence(url: str, host: str, failure: OSError, *, has_worked: bool) -> str:
     if isinstance(failure, socket.gaierror):
         if has_worked:
-            return f"{host} no longer resolves: it is down, or the network or DNS is"
+            return f"{host} no longer resolves: the member is down, or DNS has failed"
         return Advice(
             Cause("dns"),
             f"{host} does not resolve ({failure.strerror}): it is down, or its URL or DNS record is wrong",
