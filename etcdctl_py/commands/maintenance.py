@@ -60,11 +60,12 @@ def _send_to_each(
         try:
             yield endpoint, call.cluster.at(endpoint).send(rpc, request), None
         except CommandError as error:
-            call.console.error_line(f"{failed.format(endpoint)} ({error.summary})")
-            if error.notes != previous_notes:
-                for note in error.notes:
+            summary, notes = error.briefly()
+            call.console.error_line(f"{failed.format(endpoint)} ({summary})")
+            if notes != previous_notes:
+                for note in notes:
                     call.console.error_line(f"  {call.options.words().render(note)}")
-            previous_notes = error.notes
+            previous_notes = notes
             yield endpoint, None, error
 
 
@@ -110,7 +111,7 @@ def _check_health(cluster: Cluster, endpoint: str, request: pb.RangeRequest) -> 
     try:
         error = _read_health_key(cluster.at(endpoint), request)
     except CommandError as failure:
-        error, notes = failure.summary, failure.notes
+        error, notes = failure.briefly()
         lacks_quorum = failure.lacks_quorum
     return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes, lacks_quorum)
 

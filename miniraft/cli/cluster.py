@@ -292,6 +292,10 @@ class UnreachableError(CommandError):
         """The cause without the endpoint, for commands that name the endpoint themselves."""
         return next(iter(self.causes.values())).summary if len(self.causes) == 1 else self.message
 
+    def briefly(self) -> tuple[str, tuple[str, ...]]:
+        cause, *others = self.causes.values()
+        return (cause.brief, ()) if cause.brief and not others else super().briefly()
+
 
 def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> UnreachableError:
     """Probes every endpoint and returns the error with the causes.

@@ -43,6 +43,10 @@ class CommandError(Exception):
         """The message for a line that already names the endpoint."""
         return self.message
 
+    def briefly(self) -> tuple[str, tuple[str, ...]]:
+        """Returns the summary and the notes for a command that reports on each endpoint."""
+        return self.summary, self.notes
+
     @property
     def lacks_quorum(self) -> bool:
         """Whether a member is up, but no majority has confirmed the request."""

@@ -180,6 +180,11 @@ def test_a_name_that_does_not_exist():
     assert "only in its network, and only while it runs" in stderr
 
 
+def test_the_status_of_a_stopped_container_takes_one_line():
+    stderr = run_ours("--endpoints", "n1.invalid:2379", "endpoint", "status").error_text
+    assert stderr == "Failed to get the status of endpoint n1.invalid:2379 (down, or unknown host)\n"
+
+
 def test_http_to_a_port_that_speaks_https(tls_server, mutual_tls_server):
     for address in (tls_server, mutual_tls_server):
         stderr, _ = failure("--endpoints", address, "get", "k")

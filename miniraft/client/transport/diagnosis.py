@@ -47,6 +47,7 @@ class Cause(NamedTuple):
     is_silent: bool = False  # the address accepts connections, and then says nothing
     advises_start: bool = False  # the advice is to start a member
     lacks_quorum: bool = False  # the member itself is up
+    brief: str = ""  # if set, it replaces both summary and advice in a line about one of many endpoints
 
 
 class Diagnosis(NamedTuple):
@@ -161,6 +162,7 @@ def _connect_cause(endpoint: _Endpoint, error: OSError) -> Cause:
                 ".",
             ),
             advises_start=True,
+            brief="down, or unknown host",
         )
     if isinstance(error, ConnectionRefusedError):
         return Cause(
