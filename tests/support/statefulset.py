@@ -152,6 +152,7 @@ class StatefulSet:
                 "peer-trusted-ca-file": self._ca,
                 "bcrypt-cost": 4,
                 "log-format": "console",
+                "log-level": "debug",  # shows a wait at once
             }
             command = [sys.executable, "-m", "tests.support.pod", *own]
             command += [f"--{flag}={value}" for flag, value in flags.items()]

@@ -97,6 +97,7 @@ class Healer:
         self._replaced: dict[str, MemberInfo] = {}  # by name: removed by this leader, and not added again yet
         self._silent_since_ms: dict[int, int] = {}  # by member id, while this member leads
         self._waiting = ("", 0)  # for what, and when to warn of it
+        self._waiting_since_ms = 0  # without a break, for whichever reasons
 
     # A start ----------------------------------------------------------------------------------
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:
@@ -394,13 +395,17 @@ class Healer:
     def _report(self, reason: str, fix: str = "") -> None:
         """Logs what the member waits for: when that changes, and with the remedy if it lasts.
 
-        An empty `reason` means that it no longer waits.
+        The first seconds are logged only at level debug, because every healthy start waits a little. An empty
+        `reason` means that it no longer waits.
         """
         now_ms, (earlier, warn_at_ms) = self._around.now_ms(), self._waiting
+        if not earlier:
+            self._waiting_since_ms = now_ms
         if reason != earlier:
             self._waiting = (reason, now_ms + _QUIET_MS)
             if reason:
-                self._around.log("info", f"self-heal waits: {reason}")
+                level = "debug" if now_ms - self._waiting_since_ms < _QUIET_MS else "info"
+                self._around.log(level, f"self-heal waits: {reason}")
         elif reason and now_ms >= warn_at_ms:
             self._waiting = (reason, now_ms + _REPEAT_MS)
             self._around.log(

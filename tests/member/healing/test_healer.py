@@ -47,6 +47,7 @@ class Around:
     def __init__(self, *names):
         self.desired = DesiredMembers({name: urls(name) for name in names})
         self.answers, self.lines, self.time_ms = {}, [], 0
+        self.levels = []
         self.healer = Healer("n1", self)
         self._sleeping = Future()
 
@@ -61,7 +62,8 @@ class Around:
         self.time_ms += delay_ms
         self._sleeping.resolve(None)
 
-    def log(self, _level, message, **_fields):
+    def log(self, level, message, **_fields):
+        self.levels.append(level)
         self.lines.append(message)
 
     def read_desired(self):
@@ -164,3 +166,14 @@ def test_a_member_that_has_set_data_aside_bootstraps_no_cluster():
     places = start(around.healer.find_place(None, has_former_data=True))
     around.advance(10 * LISTEN_MS)
     assert not places
+
+
+def test_a_wait_shows_in_the_log_only_if_it_lasts():
+    around = Around("n1", "n2", "n3")
+    start(around.healer.find_place(None))
+    around.advance(9_000)
+    assert around.levels == ["debug"]
+    around.advance(1_000)
+    around.answers[urls("n2")] = EMPTY
+    around.advance(1_000)
+    assert around.levels == ["debug", "warn", "info"]
