@@ -174,7 +174,8 @@ class RunningServer:
         node.member.recognition.note_serving()
         # Before the first tick, tokens have no time: right for replayed ones, which expire, but not for new.
         node.member.authorization.tokens.advance(node.now_ms())
-        log.event("info", "ready to serve client requests")
+        # etcd logs this field too, and Testcontainers for Node waits for it.
+        log.event("info", "ready to serve client requests", status="SERVING")
         self._ports.clients.release()
         return True
 

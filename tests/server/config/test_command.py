@@ -212,4 +212,5 @@ def test_a_member_started_from_a_file_serves_and_stops_on_sigterm(tmp_path):
     assert (tmp_path / "solo.etcd" / "member").is_dir()
     assert events[0]["msg"] == "Running: "
     assert any(event.get("flag") == "--enable-pprof" and event["level"] == "warn" for event in events)
-    assert any(event["msg"] == "ready to serve client requests" for event in events)
+    (ready,) = (event for event in events if event["msg"] == "ready to serve client requests")
+    assert ready["status"] == "SERVING"  # Testcontainers for Node waits for it
