@@ -32,7 +32,7 @@ DEFAULT_COMMAND_VARIABLE = "MINIRAFT_DEFAULT_COMMAND"  # set by `server/image.py
 # Relative to the container's root
 _HOME = "var/lib/miniraft"
 _BITNAMI_HOME = "bitnami/etcd"
-_BITNAMI_CONFIG_FILES = ("opt/bitnami/etcd/conf/etcd.yaml", "opt/bitnami/etcd/conf/etcd.conf.yml")
+_BITNAMI_CONFIG_FILE = "opt/bitnami/etcd/conf/etcd.yaml"  # its image ignores an etcd.conf.yml there
 _ETCD_HOMES = ("var/lib/etcd", "")
 # No image looks here by itself, but many Compose files mount their volume here.
 _USUAL_MOUNTS = ("etcd-data", "etcd_data", "var/etcd", "etcd", "data")
@@ -90,13 +90,12 @@ class Container:
 
         Reading it unasked would discard all flags and variables, including the data directory in use.
         """
-        for name in _BITNAMI_CONFIG_FILES:
-            file = self._root / name
-            if os.path.lexists(file):
-                raise ConfigError(
-                    f"{file} would be ignored: only Bitnami's image looks for a configuration file there",
-                    f"remove it, or set ETCD_CONFIG_FILE={file}, which replaces all other settings",
-                )
+        file = self._root / _BITNAMI_CONFIG_FILE
+        if os.path.lexists(file):
+            raise ConfigError(
+                f"{file} would be ignored: only Bitnami's image looks for a configuration file there",
+                f"remove it, or set ETCD_CONFIG_FILE={file}, which replaces all other settings",
+            )
 
     def place_data(self, config: ServerConfig, warnings: Warnings, *, has_command: bool) -> ServerConfig:
         """Returns the configuration with the directories to use. Raises ConfigError."""

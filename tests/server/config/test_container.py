@@ -97,8 +97,13 @@ def test_a_member_does_not_start_empty_inside_a_data_directory(start):
         start(ETCD, etcd=[ETCD])
 
 
-@pytest.mark.parametrize("name", ["etcd.yaml", "etcd.conf.yml"])
-def test_a_configuration_file_for_bitnamis_image_is_not_ignored(start, tmp_path, name):
-    write(tmp_path / "opt/bitnami/etcd/conf" / name, b"name: a\n")
-    with pytest.raises(ConfigError, match=f"{name} would be ignored"):
+def test_a_configuration_file_that_bitnamis_image_ignores_changes_nothing(start, tmp_path):
+    without_file = start()
+    write(tmp_path / "opt/bitnami/etcd/conf/etcd.conf.yml", b"name: a\n")
+    assert start() == without_file
+
+
+def test_a_configuration_file_for_bitnamis_image_is_not_ignored(start, tmp_path):
+    write(tmp_path / "opt/bitnami/etcd/conf/etcd.yaml", b"name: a\n")
+    with pytest.raises(ConfigError, match=r"etcd\.yaml would be ignored"):
         start()
