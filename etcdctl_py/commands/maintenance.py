@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.cli.cluster import in_parallel
 from miniraft.cli.command import Group, command
-from miniraft.cli.failure import CommandError, bad_arguments
+from miniraft.cli.failure import CommandError, bad_arguments, no_endpoints
 from miniraft.cli.flags import number, string, switch
 from miniraft.cli.output import go_bool, name_of, plain, unsupported
 from miniraft.client import messages as pb
@@ -45,7 +45,10 @@ def chosen_endpoints(call: Invocation) -> list[str]:
     except CommandError as error:
         error.message = f"failed to fetch endpoints from etcd cluster member list: {error.message}"
         raise
-    return [url for member in answer.members for url in member.clientURLs]
+    urls = [url for member in answer.members for url in member.clientURLs]
+    if not urls:
+        raise no_endpoints("No member has published a client URL yet. Leave out --cluster.")
+    return urls
 
 
 def _send_to_each(

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, NoReturn, TypeVar
 
-from miniraft.cli.failure import CommandError, ExitCode, bad_arguments, server_error
+from miniraft.cli.failure import CommandError, bad_arguments, server_error
 from miniraft.cli.options import DAY_SECONDS
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
 from miniraft.client.transport.endpoints import address, uses_tls
@@ -371,8 +371,7 @@ def urls_of(options: Options, console: Console) -> dict[str, str]:
         except CommandError as error:
             problems.append(error)
     if not urls:
-        none = CommandError("etcdclient: no available endpoints", ExitCode.BAD_CONNECTION)
-        raise problems[0] if problems else none
+        raise problems[0]
     for problem in problems:
         console.error_line(f"Warning: left out {problem.message}.")
     return urls
@@ -384,7 +383,7 @@ def url_of(endpoint: str, options: Options, *, may_probe: bool) -> str:
     TLS is chosen by its scheme, or else by that of the first endpoint, or else by the flags. If that leaves
     the choice open and `may_probe` is set, it connects to the server to find out.
     """
-    first = next(iter(options.endpoints), "").lower()
+    first = options.endpoints[0].lower()
     has_scheme = first.startswith(("http://", "https://", "unixs:"))
     try:
         url = address(endpoint, tls=uses_tls(first) if has_scheme else options.wants_tls)

@@ -70,6 +70,11 @@ def bad_arguments(message: str, *notes: str) -> CommandError:
     return CommandError(message, ExitCode.BAD_ARGUMENTS, notes)
 
 
+def no_endpoints(advice: str) -> CommandError:
+    """Returns etcdctl's error for an empty list of endpoints."""
+    return CommandError("etcdclient: no available endpoints", ExitCode.BAD_CONNECTION, (advice,))
+
+
 # Errors of the server ---------------------------------------------------------------------
 _TIMED_OUT = (
     "The member accepted the request, but no majority confirmed it in time. It may still be applied.",

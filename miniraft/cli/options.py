@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cli.failure import LONG, LONG_TASKS, CommandError
+from miniraft.cli.failure import LONG, LONG_TASKS, CommandError, no_endpoints
 from miniraft.cli.flags import DURATION, LIST, TEXT, Flag, number, string, switch
 from miniraft.common.advice import Advice, Setting, Words
 from miniraft.common.system import IS_WINDOWS
@@ -83,10 +83,14 @@ class Options:
 
     @cached_property
     def endpoints(self) -> list[str]:
-        """The endpoints as they were written, or those of --discovery-srv. Raises CommandError."""
+        """The endpoints as they were written, or those of --discovery-srv. Raises CommandError if none."""
         if self["discovery-srv"]:
-            return _discover(self["discovery-srv"], self["discovery-srv-name"], self["insecure-discovery"])
-        return [endpoint.strip() for endpoint in self["endpoints"]]
+            found = _discover(self["discovery-srv"], self["discovery-srv-name"], self["insecure-discovery"])
+        else:
+            found = [endpoint.strip() for endpoint in self["endpoints"]]
+        if not any(found):
+            raise no_endpoints(Advice("Give a member's client URL in ", Setting("--endpoints"), "."))
+        return found
 
     @property
     def server_name(self) -> str:

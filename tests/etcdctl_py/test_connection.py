@@ -145,6 +145,13 @@ def failure(*words, code=1, **more):
     return ours.error_text, took_seconds
 
 
+@pytest.mark.parametrize("endpoints", ["", ","])
+@pytest.mark.parametrize("command", ["defrag", "endpoint status", "endpoint hashkv", "check datascale"])
+def test_no_command_succeeds_without_endpoints(command, endpoints):
+    stderr, _ = failure(f"--endpoints={endpoints}", *command.split(), code=2)
+    assert "no available endpoints" in stderr
+
+
 def test_nobody_listens():
     address = f"127.0.0.1:{free_port()}"
     stderr, took_seconds = failure("--endpoints", address, *LONG_TIMEOUTS, "get", "k")
