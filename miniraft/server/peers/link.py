@@ -282,10 +282,12 @@ class PeerLink:
                 self._handle_disconnect(connection, failure)
             if self._control.clear() + self._bulk.clear():
                 self._report_lost_messages()
+            earlier = self.refusal
+            self._note_refusal(failure.kind if isinstance(failure, Refused) else None)
             if self._is_one_way(connection, failure):
                 self._warn_of_blocked_port(url)
             else:
-                await self._handle_failure(url, failure, was_connected=was_connected)
+                await self._handle_failure(url, failure, earlier, was_connected=was_connected)
             if isinstance(failure, ConnectionRefusedError) or self.refusal is RefusalKind.NOT_READY:
                 self._backoff_seconds = min(self._backoff_seconds, MAX_PAUSE_WHILE_DOWN_SECONDS)
             await self._pause()
@@ -482,9 +484,9 @@ class PeerLink:
         if self._local.recognition is not None:
             self._local.recognition.note_starting(self.peer.id, is_starting=kind is RefusalKind.NOT_READY)
 
-    async def _handle_failure(self, url: str, failure: Exception, *, was_connected: bool) -> None:
-        earlier = self.refusal
-        self._note_refusal(failure.kind if isinstance(failure, Refused) else None)
+    async def _handle_failure(
+        self, url: str, failure: Exception, earlier: RefusalKind | None, *, was_connected: bool
+    ) -> None:
         if self.refusal is RefusalKind.CUT:
             self._reason = str(failure)
             if earlier is not RefusalKind.CUT:
