@@ -3,6 +3,7 @@
 transport.py        the connections to all peers, and which callers are accepted
 link.py             the control and bulk connections to one peer
 outbox.py           the messages that wait for one of them
+link_reporter.py    logs what happens to them
 server.py           the calls that this member serves
 pages.py            /members and /version, over plain HTTP
 handshake.py        the Hello that opens a call, and the reasons to refuse it

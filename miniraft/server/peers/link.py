@@ -21,7 +21,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import random
 import time
 from functools import partial
@@ -31,23 +30,19 @@ from google.protobuf.message import DecodeError
 
 from miniraft.common.urls import parse_url
 from miniraft.errors import Code
-from miniraft.http.http2.connection import CONNECTION_LOST
 from miniraft.member.host import PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import BULK_MESSAGES
 from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import introductions
 from miniraft.server.peers.address_book import Contact
-from miniraft.server.peers.diagnosis import explain_failure
 from miniraft.server.peers.dialing import CALL_KEY, CONFIRM, DESCRIBE, SERVICE, dial, prepare
 from miniraft.server.peers.finder import Finder
-from miniraft.server.peers.handshake import TRANSIENT, RefusalKind, Refused, describe_member
+from miniraft.server.peers.handshake import RefusalKind, Refused, describe_member
+from miniraft.server.peers.link_reporter import LinkReporter, Outcome
 from miniraft.server.peers.outbox import Outbox
 from miniraft.server.peers.protocols import OpenStream, PeerProtocol, open_control_stream, open_stream
 from miniraft.server.peers.questions import QuestionChannel
-from miniraft.server.reporting import log
-from miniraft.server.reporting.causes import UNEXPLAINED_HANDSHAKE, tls_cause
-from miniraft.server.tls.handshake import describe_tls_error
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -78,9 +73,6 @@ _MAX_BUFFERED_BYTES = 64 * 1024 * 1024  # buffered while the peer does not read
 _REFUSED_SECONDS = 10.0
 _ECHO_SECONDS = 1.0  # between two measurements of the round trip
 _BULK_ECHO_SECONDS = 20.0  # proxies end a silent stream, nginx after 60 s
-_DIAGNOSE_AGAIN_SECONDS = 30.0  # the diagnosis is expensive
-_LOG_AGAIN_SECONDS = 600.0  # the same failure
-_UNCONFIRMED_WARNING_SECONDS = 5.0  # a shorter failure to call back is normal while members start
 
 
 def _is_unconfirmed(failure: Exception) -> bool:
@@ -113,17 +105,12 @@ class PeerLink:
         self._is_connecting = True
         self._control = Outbox(transport.encoder)
         self._bulk = Outbox(transport.encoder)
-        self._unconfirmed_since = math.inf  # since when the peer answers, but does not accept the call
         self._is_loss_reported = False
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
         self._connect_timeout_seconds = CONNECT_TIMEOUT_SECONDS
         self._wake = asyncio.Event()
         self._dialled = asyncio.Event()
-        self._reason = "no connection has been attempted yet"  # why there is no connection
-        self._logged_at = self._diagnosed_at = -math.inf
-        self._tls_causes: set[str] = set()  # those explained since the last connection
-        self._warned_at: dict[str, float] = {}  # by cause
-        self._working_url = ""  # of the last stream
+        self._reporter = LinkReporter(lambda: self.peer, self._local, tls)
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-{peer.id:x}")
 
     def close(self) -> asyncio.Task[None]:
@@ -153,10 +140,6 @@ class PeerLink:
     def name(self) -> str:
         """The peer's name and id, for messages."""
         return describe_member(self.peer.id, self.peer.name)
-
-    @property
-    def _short_name(self) -> str:
-        return self.peer.name or self.name
 
     # Addresses ------------------------------------------------------------------------------
     def look_at(self, address: str, advertised_urls: Container[str]) -> None:
@@ -204,7 +187,9 @@ class PeerLink:
         if not outbox.add(message, limit_bytes):
             self._report_lost_messages()
             if self._stream is not None:
-                self._warn("peer-send-buffer-full", "dropped messages to peer, which reads them too slowly")
+                self._reporter.warn(
+                    "peer-send-buffer-full", "dropped messages to peer, which reads them too slowly"
+                )
 
     def flush(self) -> None:
         """Sends all buffered messages immediately, in one write for each connection."""
@@ -227,7 +212,7 @@ class PeerLink:
         """Sends a unary request and returns the peer's answer. Raises PeerUnreachableError."""
         if self._questions is None or self._stream is None:
             urls = ", ".join(self.urls)
-            raise PeerUnreachableError(f"{self.name} at {urls} is not connected: {self._reason}")
+            raise PeerUnreachableError(f"{self.name} at {urls} is not connected: {self._reporter.reason}")
         metadata = ((CALL_KEY, self._call_key.hex().encode()),)
         return await self._questions.ask(method, question, timeout_ms, metadata)
 
@@ -241,7 +226,7 @@ class PeerLink:
             answer = await questions.ask(CONFIRM, question, int(self._connect_timeout_seconds * 1000))
         except TimeoutError:
             self._extend_connect_timeout()
-            raise PeerUnreachableError(self._reason) from None
+            raise PeerUnreachableError(self._reporter.reason) from None
         except PeerUnreachableError:
             self._extend_connect_timeout()
             raise
@@ -282,12 +267,13 @@ class PeerLink:
                 self._handle_disconnect(connection, failure)
             if self._control.clear() + self._bulk.clear():
                 self._report_lost_messages()
-            earlier = self.refusal
+            has_answered = connection is not None and connection.http.has_preface
+            lacks_call_back = has_answered and _is_unconfirmed(failure)
+            outcome = Outcome(url, failure, was_connected, lacks_call_back, previous_refusal=self.refusal)
             self._note_refusal(failure.kind if isinstance(failure, Refused) else None)
-            if self._is_one_way(connection, failure):
-                self._warn_of_blocked_port(url)
-            else:
-                await self._handle_failure(url, failure, earlier, was_connected=was_connected)
+            await self._reporter.ended(outcome)
+            if isinstance(failure, Refused):
+                self._learn_from_refusal(url, failure)
             if isinstance(failure, ConnectionRefusedError) or self.refusal is RefusalKind.NOT_READY:
                 self._backoff_seconds = min(self._backoff_seconds, MAX_PAUSE_WHILE_DOWN_SECONDS)
             await self._pause()
@@ -357,10 +343,7 @@ class PeerLink:
         self.connected_at = time.monotonic()
         self.statistics.is_connected = True
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
-        self._logged_at, self._working_url = -math.inf, route.url
-        self._tls_causes.clear()
-        found = {} if route.is_by_name else {"found_at": route.connection.remote.host}
-        self._log("info", "connected to peer", route.url, **found)
+        self._reporter.connected(route)
         self.flush()
         self._events.on_connected(self.peer.id)
         self._request_echo(stream)
@@ -411,15 +394,7 @@ class PeerLink:
                 self._bulk.attach(control)
                 self.flush()
                 await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
-                cause = describe_tls_error(error) if str(error) else "timed out"
-                reason = f"{cause}; large writes can delay heartbeats"
-                self._log(
-                    "warn",
-                    "cannot open a second connection to peer",
-                    route.url,
-                    cause="peer-second-connection",
-                    error=reason,
-                )
+                self._reporter.bulk_failed(route.url, error)
             else:
                 self._bulk.stream, is_reopened = None, True
                 self._report_unreachable()
@@ -438,7 +413,7 @@ class PeerLink:
                 stream, _ = await open_stream(connection, protocol, protocol.bulk_method, hello)
             if is_reopened:  # only now is it clear that the peer has not simply stopped
                 message = "the connection for entries to peer broke, while that for heartbeats worked"
-                self._warn("peer-bulk-connection-broke", message)
+                self._reporter.warn("peer-bulk-connection-broke", message)
             self._bulk.attach(stream)
             self.flush()
             echoes = asyncio.create_task(self._request_echoes(stream, _BULK_ECHO_SECONDS))
@@ -458,87 +433,18 @@ class PeerLink:
         self._transport.stream_ended(self.peer.id)
         self._report_unreachable()
 
-    def _is_one_way(self, connection: ClientConnection | None, failure: Exception) -> bool:
-        """Records a failed attempt; returns whether the connection seems to work in one direction only.
-
-        That is so if the peer has answered for several seconds, but could never confirm the call by
-        calling this member back.
-        """
-        if connection is None or not connection.http.has_preface or not _is_unconfirmed(failure):
-            self._unconfirmed_since = math.inf
-            return False
-        now = time.monotonic()
-        self._unconfirmed_since = min(self._unconfirmed_since, now)
-        return now - self._unconfirmed_since >= _UNCONFIRMED_WARNING_SECONDS
-
-    def _warn_of_blocked_port(self, url: str) -> None:
-        reason = (
-            f"it answers, but has not called this member back at {', '.join(self._local.peer_urls)}. "
-            "Members must reach each other in both directions: check the firewall, DNS and the peer URL"
-        )
-        self._log("warn", "peer cannot verify this member", url, cause="peer-one-way", error=reason)
-
     def _note_refusal(self, kind: RefusalKind | None) -> None:
         """Records why the peer refused the last attempt; None if it did not."""
         self.refusal = kind
         if self._local.recognition is not None:
             self._local.recognition.note_starting(self.peer.id, is_starting=kind is RefusalKind.NOT_READY)
 
-    async def _handle_failure(
-        self, url: str, failure: Exception, earlier: RefusalKind | None, *, was_connected: bool
-    ) -> None:
-        if self.refusal is RefusalKind.CUT:
-            self._reason = str(failure)
-            if earlier is not RefusalKind.CUT:
-                brief = f"{self._short_name} has cut the link on request"
-                log.event(
-                    "warn",
-                    "peer has cut the link on request",
-                    cause="link-cut",
-                    brief=brief,
-                    logger="peer",
-                    peer=self.name,
-                )
-        elif isinstance(failure, Refused):
-            # Log a stale directory only if it is refused twice. After the first refusal it knows, and
-            # recovers; a Hello that was slow to arrive is also refused once.
-            if failure.kind is not RefusalKind.STALE_DIRECTORY or earlier is RefusalKind.STALE_DIRECTORY:
-                level = "debug" if failure.kind in TRANSIENT else "error"
-                self._log(
-                    level,
-                    "peer refused the connection",
-                    url,
-                    cause=f"refused-by-peer-{failure.kind}",
-                    error=failure.message,
-                )
-            if peer := introductions.in_metadata(failure.metadata):
-                self._meet(peer, url)
-            elif failure.kind is RefusalKind.REMOVED_MEMBER and self._believes_removal_report(url):
-                self._events.on_removed(self.peer.id, failure.message)
-        elif was_connected:
-            self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
-        elif self._is_diagnosis_due(failure):
-            is_first = not self._working_url and self._diagnosed_at == -math.inf
-            if is_first and isinstance(failure, ConnectionRefusedError):
-                # Members that start together do not listen at the same instant. The next diagnosis warns.
-                self._log("info", "waiting for peer", url, error=f"nothing listens at {url} yet")
-                return
-            has_worked = url == self._working_url
-            explanation = await explain_failure(url, failure, self._tls, has_worked=has_worked)
-            self._log(
-                "warn", "cannot connect to peer, retrying", url, cause="peer-unreachable", error=explanation
-            )
-
-    def _is_diagnosis_due(self, failure: Exception) -> bool:
-        """Returns whether to diagnose a failed connection now, which is expensive and so rate-limited.
-
-        A new kind of TLS error is diagnosed at once: the last log line may only have said the peer is down.
-        """
-        cause = tls_cause(failure)
-        if cause != UNEXPLAINED_HANDSHAKE and cause not in self._tls_causes:
-            self._tls_causes.add(cause)
-            return True
-        return time.monotonic() - self._diagnosed_at >= _DIAGNOSE_AGAIN_SECONDS
+    def _learn_from_refusal(self, url: str, refusal: Refused) -> None:
+        """Acts on what a refusal says about this member, for example that it is stale or was removed."""
+        if peer := introductions.in_metadata(refusal.metadata):
+            self._meet(peer, url)
+        elif refusal.kind is RefusalKind.REMOVED_MEMBER and self._believes_removal_report(url):
+            self._events.on_removed(self.peer.id, refusal.message)
 
     def _believes_removal_report(self, url: str) -> bool:
         """Whether to believe a peer of an earlier release that reports this member's removal.
@@ -548,23 +454,3 @@ class PeerLink:
         """
         local = self._local
         return url in self.peer.peer_urls and not local.directory.lineage and not self.peer.directory_id
-
-    def _warn(self, cause: str, message: str) -> None:
-        """Logs a warning about a link that is connected, unless the same cause was logged recently."""
-        now = time.monotonic()
-        if now - self._warned_at.get(cause, -math.inf) >= _LOG_AGAIN_SECONDS:
-            self._warned_at[cause] = now
-            brief = message.replace("peer", self._short_name)
-            log.event("warn", message, cause=cause, brief=brief, logger="peer", peer=self.name)
-
-    def _log(self, level: str, message: str, url: str, **fields: str) -> None:
-        """Writes a log line, unless the same one was written recently."""
-        reason, now = fields.get("error", ""), time.monotonic()
-        self._diagnosed_at = now
-        if reason != self._reason or now - self._logged_at >= _LOG_AGAIN_SECONDS:
-            self._reason, self._logged_at = reason, now
-            if not self.peer.peer_urls:
-                level = "debug"  # not in the member list: anyone can cause many of these
-            is_telling = reason not in ("", CONNECTION_LOST)
-            brief = message.replace("peer", self._short_name) + (": " + reason if is_telling else "")
-            log.event(level, message, brief=brief, logger="peer", peer=self.name, url=url, **fields)

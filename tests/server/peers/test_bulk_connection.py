@@ -16,7 +16,7 @@ from miniraft.raft.message import (
     ReadIndexReply,
     RequestVote,
 )
-from miniraft.server.peers import link
+from miniraft.server.peers import link, link_reporter
 from miniraft.server.peers.dialing import BULK, CALL_KEY
 from miniraft.server.peers.handshake import LocalMember
 from miniraft.server.peers.questions import QuestionChannel
@@ -118,7 +118,7 @@ def test_a_member_whose_peer_port_is_unreachable_logs_the_cause(tmp_path, monkey
             assert lines[0][0] == "warn"
 
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
-    monkeypatch.setattr(link, "_UNCONFIRMED_WARNING_SECONDS", 0.01)
+    monkeypatch.setattr(link_reporter, "_UNCONFIRMED_WARNING_SECONDS", 0.01)
     asyncio.run(scenario())
 
 

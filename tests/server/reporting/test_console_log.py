@@ -14,7 +14,7 @@ import uvloop
 from miniraft.http.exchange import RemoteAddress
 from miniraft.raft.observation import ElectionStarted, LeaderChanged, LeaderElected, VoteCast, VoteReceived
 from miniraft.server.network import names
-from miniraft.server.peers import link
+from miniraft.server.peers import link, link_reporter
 from miniraft.server.peers.dialing import dial
 from miniraft.server.peers.handshake import Refused, check_certificate
 from miniraft.server.reporting import log
@@ -110,7 +110,7 @@ def test_a_leader_with_a_successor_logs_the_transfer(tmp_path, lines):
 
 
 def test_a_peer_that_was_reached_is_reported_once_and_its_url_not_blamed(tmp_path, lines, monkeypatch):
-    monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
+    monkeypatch.setattr(link_reporter, "_DIAGNOSE_AGAIN_SECONDS", 0)
 
     async def scenario():
         async with TestCluster(tmp_path, 2) as cluster:
@@ -135,7 +135,7 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
             await cluster.stop("m1")
             await cluster.stop("m2")
             caplog.clear()
-            monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 0)
+            monkeypatch.setattr(link_reporter, "_DIAGNOSE_AGAIN_SECONDS", 0)
             server = cluster.servers["m1"] = RunningServer(cluster.config("m1"))
             await server.prepare()
 
@@ -155,7 +155,7 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
 
 
 def test_a_mistake_in_tls_is_explained_at_once_and_only_once(tmp_path, lines, monkeypatch):
-    monkeypatch.setattr(link, "_DIAGNOSE_AGAIN_SECONDS", 3600)
+    monkeypatch.setattr(link_reporter, "_DIAGNOSE_AGAIN_SECONDS", 3600)
     failure = ssl.SSLError("no TLS there")
     failure.reason = "WRONG_VERSION_NUMBER"
     explained = []
@@ -169,10 +169,10 @@ def test_a_mistake_in_tls_is_explained_at_once_and_only_once(tmp_path, lines, mo
             await eventually(lambda: "connected to m2" in lines())
             await cluster.stop("m2")
             await eventually(lambda: any(line.startswith("lost connection to m2") for line in lines()))
-            monkeypatch.setattr(link, "explain_failure", explain)
+            monkeypatch.setattr(link_reporter, "explain_failure", explain)
             (to_m2,) = cluster.servers["m1"].node.transport._links.values()
             for error in (ConnectionRefusedError(), failure, failure):
-                await to_m2._handle_failure(cluster.peer_urls["m2"], error, was_connected=False)
+                await to_m2._reporter.ended(link_reporter.Outcome(cluster.peer_urls["m2"], error))
 
     asyncio.run(scenario())
     assert explained == [failure]
