@@ -72,7 +72,7 @@ class LinkReporter:
         now = time.monotonic()
         if now - self._warned_at.get(cause, -math.inf) >= _LOG_AGAIN_SECONDS:
             self._warned_at[cause] = now
-            self._write("warn", message, cause=cause)
+            self._event("warn", message, cause=cause)
 
     # Failures -------------------------------------------------------------------------------
     async def ended(self, outcome: Outcome) -> None:
@@ -102,7 +102,7 @@ class LinkReporter:
         if refusal.kind is RefusalKind.CUT:
             self.reason = str(refusal)
             if not is_repeated:
-                self._write("warn", "peer has cut the link on request", cause="link-cut")
+                self._event("warn", "peer has cut the link on request", cause="link-cut")
         # Log a stale directory only if it is refused twice. After the first refusal it knows, and recovers;
         # a Hello that was slow to arrive is also refused once.
         elif refusal.kind is not RefusalKind.STALE_DIRECTORY or is_repeated:
@@ -137,9 +137,9 @@ class LinkReporter:
             self.reason, self._logged_at = reason, now
             if not self._peer().peer_urls:
                 level = "debug"  # not in the member list: anyone can cause many of these
-            self._write(level, message, url=url, **fields)
+            self._event(level, message, url=url, **fields)
 
-    def _write(self, level: str, message: str, **fields: str) -> None:
+    def _event(self, level: str, message: str, **fields: str) -> None:
         peer, reason = self._peer(), fields.get("error", "")
         name = describe_member(peer.id, peer.name)
         is_telling = reason not in ("", CONNECTION_LOST)

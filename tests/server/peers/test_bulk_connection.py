@@ -18,7 +18,7 @@ from miniraft.raft.message import (
 )
 from miniraft.server.peers import link, link_reporter
 from miniraft.server.peers.dialing import BULK, CALL_KEY
-from miniraft.server.peers.handshake import LocalMember
+from miniraft.server.peers.handshake import LocalMember, RefusalKind
 from miniraft.server.peers.questions import QuestionChannel
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -116,6 +116,9 @@ def test_a_member_whose_peer_port_is_unreachable_logs_the_cause(tmp_path, monkey
             one.transport.set_members([two.member])
             lines = await eventually(lambda: one.logged(f"has not called this member back at {blocked}"))
             assert lines[0][0] == "warn"
+            to_two = one.transport._links[2]
+            to_two.refusal = RefusalKind.NOT_READY  # the next attempt must record its own outcome
+            await eventually(lambda: to_two.refusal is not RefusalKind.NOT_READY)
 
     monkeypatch.setattr(link, "CONNECT_TIMEOUT_SECONDS", 0.05)
     monkeypatch.setattr(link_reporter, "_UNCONFIRMED_WARNING_SECONDS", 0.01)
