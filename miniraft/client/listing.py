@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import deque
-from os.path import commonprefix
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.client.errors import CompactedError, UnavailableError, explain
@@ -103,7 +102,10 @@ class _Pages(Feed[Mode, Item]):
 
 
 def _common_start(one: bytes, other: bytes) -> bytes:
-    return commonprefix([one, other]) or b""  # noqa: RUF071 (keys are not paths)
+    for index, (byte, other_byte) in enumerate(zip(one, other, strict=False)):
+        if byte != other_byte:
+            return one[:index]
+    return one[: len(other)]
 
 
 class Scan(_Pages[Mode, KeyValue]):
