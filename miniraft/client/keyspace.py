@@ -384,7 +384,8 @@ def transaction(
 ) -> Operation[TransactionResult]:
     """Carries out `then` if all conditions hold, otherwise `else_`, atomically and at one revision.
 
-    Transactions can be nested. A branch may put each key only once.
+    Transactions can be nested. A branch may put each key only once. Conditions are linearizable, unless the
+    transaction has operations and all of them are reads with `serializable=True`.
     """
     success, failure = list(then), list(else_)
     request = pb.TxnRequest(
@@ -392,9 +393,17 @@ def transaction(
         success=map(_as_step, success),
         failure=map(_as_step, failure),
     )
+    has_operations = bool(success or failure)
+    if request.compare and not has_operations:
+        # etcd would take it for serializable, and a member that lags would confirm a lost lock. A read in
+        # either branch prevents that, and this one needs the same permission as the condition.
+        compared = request.compare[0]
+        count = pb.RangeRequest(key=compared.key, range_end=compared.range_end, count_only=True)
+        request.failure.add(request_range=count)
 
     def read(response: pb.TxnResponse) -> TransactionResult:
-        steps = zip(success if response.succeeded else failure, response.responses, strict=True)
+        responses = response.responses if has_operations else ()
+        steps = zip(success if response.succeeded else failure, responses, strict=True)
         results = tuple(
             step.read(getattr(response, response.WhichOneof("response") or "")) for step, response in steps
         )
