@@ -13,10 +13,7 @@ from miniraft.client.leases.upkeep import STREAM_DELAY_SECONDS, TIMER_SLACK_SECO
 from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from miniraft.client.connection import Connection
-    from miniraft.client.keyspace import Operation, TransactionResult
     from miniraft.client.leases.ticket import Ticket
 
 _MAX_KEYS_PER_READ: Final = 128  # the default of --max-txn-ops
@@ -98,44 +95,47 @@ class KeyChecker(Upkeep["Ticket"]):
     async def _read(self, tickets: list[Ticket]) -> None:
         """Confirms or ends each ticket. Raises UnavailableError.
 
-        One transaction compares all keys. If one is missing or forbidden, or there are too many for the
-        member, each half is read separately.
+        That takes one request, however many keys are gone. Only if it is refused, because a key is forbidden
+        or there are too many for the member, is each half read separately.
         """
+        tickets = [ticket for ticket in tickets if ticket in self.items]
+        if not tickets:
+            return
         asked_at = self._connection.runtime.now()
         self._late_at = asked_at + self._connection.patience
-        cause, detail = Occurrence.KEY_DELETION, ""
         try:
-            revision = await self._revision_with(tickets)
+            revision, deleted = await self._find_deleted(tickets)
         except UnavailableError:
             raise
         except EtcdError as error:
             self._connection.check_open()
-            revision = None
-            cause, detail = Occurrence.RENEWAL_END, str(error)
-        if revision is not None:
-            for ticket in tickets:
+            if len(tickets) == 1:
+                tickets[0]._end(Occurrence.RENEWAL_END, str(error))
+            else:
+                middle = len(tickets) // 2
+                await self._read(tickets[:middle])
+                await self._read(tickets[middle:])
+            return
+        for ticket in tickets:
+            if ticket in deleted:
+                ticket._end(Occurrence.KEY_DELETION)
+            else:
                 ticket.seen(asked_at, revision)
-        elif len(tickets) == 1:
-            tickets[0]._end(cause, detail)
+
+    async def _find_deleted(self, tickets: list[Ticket]) -> tuple[int, set[Ticket]]:
+        """Returns the current revision, and the tickets whose keys are gone or were created anew."""
+        reads = [get_range(ticket.key, keys_only=True) for ticket in tickets]
+        if len(tickets) == 1:  # with a full quota, etcd before 3.4.20 and 3.5.7 refuses any transaction
+            found = await self._connection.perform(reads[0])
+            revision, results = found.revision, [found]
         else:
-            middle = len(tickets) // 2
-            await self._read(tickets[:middle])
-            await self._read(tickets[middle:])
-
-    async def _revision_with(self, tickets: list[Ticket]) -> int | None:
-        """Returns the current revision if all the keys exist, otherwise None."""
-        if len(tickets) == 1:  # etcd may refuse any transaction once its quota is used up
-            found = await self._connection.perform(get_range(tickets[0].key, keys_only=True))
-            return found.revision if found and found[0].create_revision == tickets[0].created else None
-        compared = await self._connection.perform(all_exist(tickets))
-        return compared.revision if compared else None
-
-
-def all_exist(tickets: Sequence[Ticket]) -> Operation[TransactionResult]:
-    """Returns a linearizable transaction that succeeds if the keys of all tickets exist.
-
-    One with only comparisons would count as serializable, and a member that lags would confirm a deleted key.
-    """
-    return transaction(
-        if_=[ticket.exists for ticket in tickets], then=[get_range(tickets[0].key, keys_only=True)]
-    )
+            check = transaction(if_=[ticket.exists for ticket in tickets], else_=reads)
+            checked = await self._connection.perform(check)
+            if checked:
+                return checked.revision, set()
+            revision, results = checked.revision, list(checked.results)
+        return revision, {
+            ticket
+            for ticket, pairs in zip(tickets, results, strict=True)
+            if not pairs or pairs[0].create_revision != ticket.created
+        }

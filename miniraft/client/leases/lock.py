@@ -23,7 +23,6 @@ from miniraft.client.keyspace import (
     to_bytes,
     transaction,
 )
-from miniraft.client.leases.key_checker import all_exist
 from miniraft.client.leases.states import IN_USE, Occurrence, State
 from miniraft.client.leases.ticket import Ticket
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, within
@@ -51,6 +50,7 @@ class Place(Handle[Mode]):
         self._ttl = ttl
         self._timeout = timeout
         self._ticket = Ticket(connection, self.name, ttl)
+        self._rejoin_problem = ""  # why a waiter has no key in the queue
 
     @property
     def held(self) -> Condition:
@@ -76,7 +76,13 @@ class Place(Handle[Mode]):
     @property
     def trouble(self) -> str:
         """Why it cannot be renewed at the moment, or why it is not held; empty if all is well."""
-        return self._ticket.trouble
+        ticket = self._ticket
+        if ticket._state in (State.GRANTING, State.WAITING):
+            if self._rejoin_problem:
+                return f"it has to rejoin the queue: {self._rejoin_problem}"
+            if obstacle := ticket._obstacle:
+                return f"{ticket.trouble}, and cannot be renewed: {obstacle}"
+        return ticket.trouble
 
     def check(self) -> None:
         """Raises LeaseExpiredError if another client may have the lock or the leadership by now."""
@@ -121,20 +127,24 @@ class Place(Handle[Mode]):
         Once it has had to wait, it outlasts any outage, as a watch does. Raises TimeoutError.
         """
         has_waited = False
+        self._rejoin_problem = ""
         while True:
             ticket = self._ticket = Ticket(self._connection, self.name, self._ttl)
             try:
                 await ticket.enqueue(connection, self.value)
                 self.key = ticket.key
+                self._rejoin_problem = ""
                 if not await ticket.wait_until_first(connection, deadline):
                     raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
-            except UnavailableError:
+            except UnavailableError as error:
                 if not has_waited or ticket._state is State.RELEASED or connection.runtime.now() >= deadline:
                     raise
+                self._rejoin_problem = str(error)
                 ticket._abandon()
-            except LeaseExpiredError:
+            except LeaseExpiredError as error:
                 if ticket._state is State.RELEASED:
                     raise lease_expired(f"{self.name!r} was given up while it was waited for") from None
+                self._rejoin_problem = str(error)
                 ticket._abandon()
             else:
                 self.token = ticket.created
@@ -189,7 +199,7 @@ class Lock(Place[Mode]):
         if ticket._state in (State.GRANTING, State.WAITING):  # another thread or task ends the wait
             return False
         try:
-            if await connection.limited(ticket.ttl).perform(all_exist([ticket])):
+            if await connection.limited(ticket.ttl).perform(transaction(if_=[self.held])):
                 return False
         except UnavailableError:
             return self.lost

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from miniraft.client import rpcs
+from miniraft.client import prefix, rpcs
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from miniraft.testing import simulate
@@ -22,12 +22,20 @@ class Front:
         self.failure = None
         self.renewal_seconds = None  # a function of the number of the keep-alive stream
         self.opened = []
+        self.called = []
         client._connection = client._connection._replace(transport=self)
 
-    async def call(self, *arguments):
+    def break_watches(self):
+        open_stream = self.open
+        self.open = lambda endpoint, path, metadata: open_stream(
+            "http://nobody:2379" if path == rpcs.WATCH.path else endpoint, path, metadata
+        )
+
+    async def call(self, endpoint, path, *arguments):
+        self.called.append(path)
         if self.failure:
             raise self.failure
-        return await self.inner.call(*arguments)
+        return await self.inner.call(endpoint, path, *arguments)
 
     def open(self, endpoint, path, metadata):
         self.opened.append(path)
@@ -109,8 +117,14 @@ def test_a_waiter_outlasts_an_outage_beyond_the_clients_timeout():
             waiting = asyncio.ensure_future(lock.acquire())
             await asyncio.sleep(1)
             front.failure = RpcFailure(Code.UNKNOWN, "something new")
-            await asyncio.sleep(40)
+            await asyncio.sleep(TTL / 2)
+            for _ in range(40):
+                assert "something new" in lock.trouble or "no member has answered" in lock.trouble
+                await asyncio.sleep(1)
+            assert "something new" in lock.trouble
             front.failure = None
+            await asyncio.sleep(TTL)
+            assert lock.trouble == "it is still waiting for its turn"
         await waiting
         await lock.release()
 
@@ -119,10 +133,7 @@ def test_a_waiter_outlasts_an_outage_beyond_the_clients_timeout():
 
 def test_without_a_watch_a_deletion_ends_only_its_own_lock():
     async def test(client, front, operator):
-        open_stream = front.open
-        front.open = lambda endpoint, path, metadata: open_stream(
-            "http://nobody:2379" if path == rpcs.WATCH.path else endpoint, path, metadata
-        )
+        front.break_watches()
         locks = [client.lock(f"L{number}", ttl=TTL) for number in range(9)]
         for lock in locks:
             await lock.acquire()
@@ -130,5 +141,31 @@ def test_without_a_watch_a_deletion_ends_only_its_own_lock():
         assert await locks[5].wait_lost(TTL / 3 + 0.2)
         await asyncio.sleep(TTL)
         assert [lock for lock in locks if lock.lost] == [locks[5]]
+
+    in_virtual_time(test)
+
+
+def test_one_request_finds_all_keys_that_are_gone_or_were_created_anew():
+    async def test(client, front, operator):
+        front.break_watches()
+        locks = [client.lock(f"{number % 2}/{number}", ttl=60) for number in range(20)]
+        for lock in locks:
+            await lock.acquire()
+        await asyncio.sleep(8)  # by now, the checks are seconds apart
+        await operator.delete(prefix("1/"))
+        await operator.put(locks[1].key, "")
+        front.called.clear()
+        assert await locks[-1].wait_lost(30)
+        assert [lock for lock in locks if lock.lost] == locks[1::2]
+        assert [path for path in front.called if "KV" in path] == [rpcs.TXN.path]
+
+    in_virtual_time(test)
+
+
+def test_releasing_a_lock_that_was_never_acquired_sends_nothing():
+    async def test(client, front, _):
+        with pytest.raises(ValueError, match="is not held"):
+            await client.lock("L").release()
+        assert not front.called
 
     in_virtual_time(test)
