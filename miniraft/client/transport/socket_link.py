@@ -111,7 +111,7 @@ class SocketLink:
             if self._process_id == os.getpid():
                 with self.lock:
                     self._is_waiting = False
-                    self._read()
+                    self._read(drain=timeout <= 0)
 
     def _wait(self, timeout: float) -> None:
         """Waits until the socket is ready, or until it is time to check for an unresponsive member."""
@@ -121,25 +121,35 @@ class SocketLink:
             self._socket, min(timeout, self._longest_wait_ms / 1000), or_writable=bool(self._unwritten)
         )
 
-    def _read(self) -> None:
+    def _read(self, *, drain: bool) -> None:
+        """Reads once, or with `drain` all that has arrived, up to a limit.
+
+        TLS returns one record at a time. A caller that does not wait would miss a response behind a ping.
+        """
         if self.is_closed:  # during the wait
             return
-        self._receive()
+        total_bytes = last_bytes = self._receive()
+        while drain and last_bytes and total_bytes < _READ_BYTES and not self.http.is_over:
+            last_bytes = self._receive()
+            total_bytes += last_bytes
         self.http.advance(int(clock() * 1000))
         self.write()
 
-    def _receive(self) -> None:
+    def _receive(self) -> int:
+        """Passes input to HTTP/2, and returns the number of bytes."""
         try:
             data = self._socket.recv(_READ_BYTES)
         except self._would_block:
-            return
+            return 0
         except OSError as error:
+            data = b""
             self._error = error.strerror or str(error)
             self.http.end(self._error)
         else:
             self._error = self._error if data else "it closed the connection"
             self.http.receive(data)
         self._received = True
+        return len(data)
 
     def write(self) -> None:
         """Writes as much as the socket takes. The caller holds the lock."""

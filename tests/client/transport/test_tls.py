@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import select
 import shutil
 import socket
 import ssl
@@ -15,6 +16,7 @@ import pytest
 
 from miniraft.client import AsyncClient, Client, PermissionDeniedError, UnavailableError, prefix
 from miniraft.client.transport import async_sockets, certificates, diagnosis, sockets
+from miniraft.http.http2.frames import PING_HEAD
 from miniraft.testing.etcd import Etcd
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -228,3 +230,19 @@ def test_the_connections_of_an_old_certificate_are_closed(server, kind, monkeypa
                 ca.issue("rotated")
                 assert client.put("rotated", "").revision == watch.next(PATIENCE_SECONDS).revision
         until(lambda: relay.connections <= 2, lambda: f"{relay.connections} connections")
+
+
+def test_a_poll_finds_an_event_behind_another_tls_record(server):
+    address, ca = server
+    with (
+        Client(address, timeout=PATIENCE_SECONDS, **files(ca, ca.issue("root"))) as client,
+        client.watch("polled") as watch,
+    ):
+        link = watch._stream._link
+        link.http.output.append(PING_HEAD + bytes(8))
+        link.write()
+        assert select.select([link._socket], [], [], PATIENCE_SECONDS)[0]
+        value = b"x" * 500
+        client.put("polled", value)
+        until(lambda: len(socket.socket.recv(link._socket, 4096, socket.MSG_PEEK)) > len(value), "the event")
+        assert watch.next(timeout=0).value == value
