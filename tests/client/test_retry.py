@@ -35,6 +35,7 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
         (errors.LearnerUnsupported, REPEAT, REPEAT),
         (errors.InvalidAuthToken, LOG_IN, LOG_IN),
         (errors.AuthRevisionOld, LOG_IN, LOG_IN),
+        (RpcFailure(Code.UNKNOWN, "auth: revision in header is old"), LOG_IN, LOG_IN),  # from etcd 3.4.16
         (errors.UserNameEmpty, LOG_IN, LOG_IN),
         (unavailable("Socket closed"), REPEAT, UNKNOWN),
         (errors.TimedOut, REPEAT, UNKNOWN),

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.common.system import REFUSAL_SECONDS
-from miniraft.errors import Code, original_code
+from miniraft.errors import AuthRevisionOld, Code, original_code
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -42,6 +42,8 @@ class RpcFailure(Exception):
     """
 
     def __init__(self, code: Code, message: str, *, sent: bool = True, is_permanent: bool = False) -> None:
+        if message == "auth: revision in header is old":  # etcd before 3.4.19 and 3.5.2
+            code, message = AuthRevisionOld.code, AuthRevisionOld.message
         super().__init__(message)
         self.code = original_code(code, message)
         self.message = message
