@@ -155,10 +155,11 @@ image:
 
 ETCD_RELEASES ?= https://github.com/etcd-io/etcd/releases/download
 ARCHITECTURE = $(if $(filter aarch64 arm64,$(shell uname -m)),arm64,amd64)
-etcd: build/etcd/bin/etcd build/etcd/old/bin/etcd
+etcd: build/etcd/bin/etcd build/etcd/old/bin/etcd build/etcd/early/bin/etcd
 build/etcd/bin/etcd: RELEASE = v3.5.30
 build/etcd/old/bin/etcd: RELEASE = v3.4.23
-build/etcd/bin/etcd build/etcd/old/bin/etcd:
+build/etcd/early/bin/etcd: RELEASE = v3.4.16
+build/etcd/bin/etcd build/etcd/old/bin/etcd build/etcd/early/bin/etcd:
 	curl --fail --location --create-dirs --output build/etcd/$(RELEASE).tar.gz \
 		$(ETCD_RELEASES)/$(RELEASE)/etcd-$(RELEASE)-linux-$(ARCHITECTURE).tar.gz
 	mkdir -p $(@D)

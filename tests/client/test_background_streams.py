@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from miniraft.client import Client
+from miniraft.client import Client, PermissionDeniedError, get, key, prefix, transaction
 from miniraft.client import messages as pb
 from miniraft.client.connection import Connection
 from miniraft.client.watches import liveness
@@ -16,6 +16,7 @@ from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
 from tests.support.grpc_proxy import running_proxy
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import early_etcd
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_server
 from tests.support.waiting import until
 
@@ -52,6 +53,21 @@ def test_the_keys_of_several_locks_are_checked_by_a_linearizable_read(etcd, monk
     with etcd.client.lock("a", ttl=60), etcd.client.lock("b", ttl=60):
         until(lambda: checks, "a check of both keys")
     assert not any(map(is_serializable, checks))
+
+
+def test_a_transaction_is_serializable_only_if_its_reads_ask_for_it():
+    conditions = [key("a").exists]
+    assert not is_serializable(transaction(if_=conditions).request)
+    assert is_serializable(transaction(if_=conditions, then=[get("a", serializable=True)]).request)
+
+
+def test_a_transaction_without_operations_has_no_results(etcd):
+    revision = etcd.client.put("a", "").revision
+    for condition, holds in (key("a").exists, True), (prefix("a").missing, False):
+        expected = holds, revision, ()
+        assert etcd.client.transaction(if_=[condition]) == expected
+        (nested,) = etcd.client.transaction(then=[transaction(if_=[condition])]).results
+        assert (nested.succeeded, nested.results) == (holds, ())
 
 
 def test_a_blocked_log_handler_delays_no_report_of_a_loss(etcd, monkeypatch):
@@ -116,3 +132,48 @@ def test_members_and_the_grpc_proxy_answer_probes(program, tmp_path):
             client.auth.permit("ann", "key", "READWRITE")
             client.auth.enable()
             check(client)
+
+
+@contextlib.contextmanager
+def restricted_user(program, directory):
+    """Yields a client that may use only `key`, and a function that invalidates its token."""
+    with (
+        running_server(directory, *FAST_ELECTION, "--bcrypt-cost=4", program=program) as address,
+        Client(address, user="root", password="x", timeout=PATIENCE_SECONDS) as root,
+        Client(address, user="ann", password="x", timeout=PATIENCE_SECONDS) as ann,
+    ):
+        for name in ("root", "ann"):
+            root.auth.add_user(name, "x")
+            root.auth.add_role(name)
+            root.auth.grant_role(name, name)
+        root.auth.permit("ann", "key", "READWRITE")
+        root.auth.enable()
+        yield ann, lambda: root.auth.change_password("ann", "x")
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("is_early", [True, False], ids=["3.4.16", "3.5"])
+def test_a_probe_with_an_invalid_token_does_no_harm(is_early, tmp_path):
+    program = (str(early_etcd()),) if is_early else PROGRAMS["etcd"]()
+    with restricted_user(program, tmp_path) as (client, invalidate_token), client.watch("key") as watch:
+        invalidate_token()
+        run = client._connection.runtime.run
+        run(watch._stream.send(liveness.probe(b"key")))
+        run(watch._stream.receive(PATIENCE_SECONDS))
+        assert is_early or "invalid auth token" not in (tmp_path / "server.log").read_text()
+        assert client.put("key", "").revision == watch.next(PATIENCE_SECONDS).revision
+
+
+@pytest.mark.programs
+def test_an_invalid_token_is_not_taken_for_a_missing_permission_on_an_early_etcd(tmp_path):
+    with restricted_user((str(early_etcd()),), tmp_path) as (client, invalidate_token):
+        revision = client.put("key", "").revision
+        invalidate_token()
+        with client.watch("key", start=revision) as watch:
+            assert watch.next(PATIENCE_SECONDS).revision == revision
+        with client.history("key") as history:
+            invalidate_token()
+            assert [event.revision for event in history] == [revision]
+        with pytest.raises(PermissionDeniedError):
+            client.watch(prefix("key")).next(PATIENCE_SECONDS)
+        assert not client.transaction(if_=[key("key").missing])

@@ -11,7 +11,7 @@ import pytest
 from tests.support.compose import require_docker
 from tests.support.kubernetes import require_kubernetes
 from tests.support.patroni import postgres_programs
-from tests.support.real_etcd import real_binary
+from tests.support.real_etcd import early_etcd, real_binary
 from tests.support.requirements import require, require_program
 
 Need = Callable[[], object]
@@ -22,6 +22,7 @@ CLUSTER_WRAPPER = "MINIRAFT_TEST_WITH_CLUSTER"
 docker, kubernetes, postgres = require_docker, require_kubernetes, postgres_programs
 etcd = partial(real_binary, "etcdutl")
 old_etcd = partial(real_binary, "etcd", old=True)
+oldest_etcd = early_etcd
 
 
 def programs(*names: str) -> tuple[Need, ...]:

@@ -53,7 +53,7 @@ def all_stages() -> list[Stage]:
         "wrk",
         "zsh",
     )
-    servers = (needs.etcd, needs.old_etcd, needs.docker, needs.postgres)
+    servers = (needs.etcd, needs.old_etcd, needs.oldest_etcd, needs.docker, needs.postgres)
     stages = [
         # It mostly waits for pods. Beside `slow`, its API server gets too little CPU time to answer.
         Stage(

@@ -21,3 +21,10 @@ def real_binary(name: str, old: bool = False) -> Path:
         path = None if old else shutil.which(name)
     require(path is not None and Path(path).is_file(), f"the real {name}{' of 3.4' if old else ''}", _REMEDY)
     return Path(path)
+
+
+def early_etcd() -> Path:
+    """Returns the path of etcd 3.4.16, which lacks later fixes of watches and authentication."""
+    path = _DOWNLOADED.parent / "early" / "bin" / "etcd"
+    require(path.is_file(), "etcd 3.4.16", f"run `make etcd`, or put it at {path}")
+    return path

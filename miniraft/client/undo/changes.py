@@ -20,7 +20,8 @@ from miniraft.client.undo.earlier_revisions import (
     oldest_revision,
 )
 from miniraft.client.watches.continuity import reports_progress
-from miniraft.client.watches.watch import Event, cancellation, compacted, to_event
+from miniraft.client.watches.liveness import probe
+from miniraft.client.watches.watch import Event, cancellation, check_token, compacted, to_event
 from miniraft.common.progress import OnProgress, no_progress
 from miniraft.errors import Code
 from miniraft.http.grpc import ABOVE_CALLS_LIMIT
@@ -148,6 +149,8 @@ class Changes(Feed[Mode, Event]):
         replay = self._replay = self._replay or await self._open_replay(connection)
         try:
             response = None if self._is_over else await replay.receive(connection, self.revision)
+            if response is not None and response.canceled:
+                await check_token(connection, self._request().create_request, response)
             if response is not None and not self._is_over:
                 self._accept(replay, response)
         except RpcFailure as failure:
@@ -291,8 +294,7 @@ class _Replay:
             self._probe_at = now + _SUSPECT_SECONDS
         elif now >= self._probe_at:
             self._probe_at, self._is_probing = math.inf, True
-            empty = pb.WatchCreateRequest(key=self._key + b"\0", range_end=self._key + b"\0")
-            await self.stream.send(pb.WatchRequest(create_request=empty).SerializeToString())
+            await self.stream.send(probe(self._key))
 
     async def _mark(self, mark: int) -> pb.WatchResponse | None:
         if self._quiet_since is None:

@@ -2,7 +2,12 @@
 
 A progress request cannot show it. etcd ignores one while a watch is behind or starts at a future revision,
 and its gRPC proxy drops them all. But every version at once refuses a watch of an empty range, and keeps the
-stream open. That is the probe.
+stream open. That is the probe. Two more fields keep it harmless:
+
+- The watch id is -1, which no watch has. When etcd before 3.4.22 and 3.5.6 refuses a request for its token or
+  permissions, it stops sending the events of the watch with the request's id.
+- The revision is -1. Since 3.4.38, 3.5.24 and 3.6.6, etcd and its proxy refuse that before they check the
+  token, so an expired one causes no warning in the log. Earlier versions never use it for an empty range.
 """
 
 from __future__ import annotations
@@ -25,7 +30,7 @@ _MAX_PROBE_TIMEOUT_SECONDS: Final = 600.0
 
 def probe(key: bytes) -> bytes:
     """Returns a request for a watch of an empty range next to `key`."""
-    empty = pb.WatchCreateRequest(key=key + b"\0\0", range_end=key + b"\0\0")
+    empty = pb.WatchCreateRequest(key=key + b"\0\0", range_end=key + b"\0\0", watch_id=-1, start_revision=-1)
     return pb.WatchRequest(create_request=empty).SerializeToString()
 
 

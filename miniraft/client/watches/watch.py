@@ -9,10 +9,16 @@ from typing import TYPE_CHECKING, NamedTuple
 from miniraft import errors
 from miniraft.client import messages as pb
 from miniraft.client.connection import log
-from miniraft.client.errors import CompactedError, UnavailableError, explain, is_interruption
+from miniraft.client.errors import (
+    CompactedError,
+    PermissionDeniedError,
+    UnavailableError,
+    explain,
+    is_interruption,
+)
 from miniraft.client.keyspace import Keys, KeyValue, to_pair
 from miniraft.client.retry import STALE_TOKEN
-from miniraft.client.rpcs import WATCH
+from miniraft.client.rpcs import RANGE, WATCH
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, BackgroundRequest, within
 from miniraft.client.runtime.sync_or_async import Feed, Item, Mode, sync_or_async
 from miniraft.client.transport.interfaces import RpcFailure
@@ -92,6 +98,29 @@ def cancellation(reason: str) -> RpcFailure:
         known = RpcFailure(Code.UNKNOWN, reason)
         return RpcFailure(Code.INVALID_ARGUMENT, reason) if known.code is Code.UNKNOWN else known
     return RpcFailure(Code.UNAVAILABLE, "the server ended the watch")
+
+
+async def check_token(
+    connection: Connection, create: pb.WatchCreateRequest, response: pb.WatchResponse
+) -> None:
+    """Raises RpcFailure if `response` denies a watch that the user may have with a new token.
+
+    etcd before 3.4.22 and 3.5.6 says "permission denied" for an expired token too. Only those versions give
+    a refusal the request's id instead of -1. A read of the same keys tells the two causes apart.
+    """
+    is_ambiguous = response.watch_id != -1 and response.cancel_reason.endswith(
+        errors.PermissionDenied.message
+    )
+    if not is_ambiguous or not connection.has_password:
+        return
+    count = pb.RangeRequest(key=create.key or b"\0", range_end=create.range_end, count_only=True)
+    try:
+        await connection.call(RANGE, count)
+    except PermissionDeniedError:
+        return
+    except errors.EtcdError as error:
+        raise RpcFailure(error.code, error.message) from None
+    raise RpcFailure(errors.InvalidAuthToken.code, errors.InvalidAuthToken.message)
 
 
 class ResumingFeed(Feed[Mode, Item]):
@@ -239,9 +268,11 @@ class ResumingFeed(Feed[Mode, Item]):
             self._patience -= now() - began
         if message is None:
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
+        response = pb.WatchResponse.FromString(message)
+        await check_token(connection, self._create, response)
         self._created = True
         self._liveness.heard()
-        return pb.WatchResponse.FromString(message)
+        return response
 
     def _drop_stream(self) -> None:
         stream, self._stream, self._created = self._stream, None, False
