@@ -253,22 +253,36 @@ class Connection(NamedTuple):
         return self.login.token or ""
 
     async def _log_in(self, stale: str | None) -> None:
-        """Gets a new token, unless another call has already replaced `stale`."""
-        login = self.login
-        process_id, mine = os.getpid(), self.flag()
+        """Gets a new token, unless another call has already replaced `stale`.
+
+        It waits for a login in progress, but takes its place after `patience`. Otherwise a program's request
+        that hangs behind a load balancer would keep the leases from being renewed.
+        """
+        login, limited = self.login, self.limited(self.timeout)
+        process_id = os.getpid()
         while login is not None and login.token == stale:
+            mine = self.flag()
             try:
                 first = login.in_progress.setdefault(process_id, mine)
-                if first is not mine:
-                    if not await first.wait(min(self.timeout, self.left)):
-                        raise UnavailableError(Code.DEADLINE_EXCEEDED, "no answer to the login in time")
-                elif login.token == stale:
+                if first is not mine and not await limited._wait_for_login(first):
+                    if login.in_progress.get(process_id) is first:
+                        login.in_progress[process_id] = mine
+                    first.set()  # the others wait for the new one
+                if login.in_progress.get(process_id) is mine and login.token == stale:
                     login.token = await self._authenticate(login)
                     return
             finally:
                 if login.in_progress.get(process_id) is mine:
-                    del login.in_progress[process_id]
-                    mine.set()
+                    login.in_progress.pop(process_id, None)
+                mine.set()
+
+    async def _wait_for_login(self, done: Flag) -> bool:
+        """Returns False after `patience`. Raises UnavailableError at the deadline."""
+        left = self.left
+        is_done = await done.wait(min(left, self.patience))
+        if not is_done and left <= self.patience:
+            raise UnavailableError(Code.DEADLINE_EXCEEDED, "no answer to the login in time")
+        return is_done
 
     async def _authenticate(self, login: Login) -> str:
         request = pb.AuthenticateRequest(name=login.user, password=login.password)

@@ -349,3 +349,24 @@ def test_without_wait_for_ready_retries_end_when_no_endpoint_is_reachable():
     assert attempts(refused, refused, refused) == 2
     assert attempts(refused, slow, refused, slow, slow) == 4
     assert attempts(refused, RpcFailure(Code.UNAVAILABLE, errors.NoLeader.message), refused, refused) == 4
+
+
+def test_background_work_replaces_a_login_that_hangs_by_one_other():
+    class Balancer:
+        logins = 0
+
+        async def call(self, *_):
+            self.logins += 1
+            await asyncio.sleep(100 if self.logins == 1 else 0.1)
+            return pb.AuthenticateResponse(token="new").SerializeToString()
+
+    async def main(runtime):
+        balancer = Balancer()
+        foreground = client(balancer, runtime, user="ann", password="x")._connection
+        background = foreground._replace(patience=1)
+        hanging = asyncio.ensure_future(foreground.token())
+        tokens = await asyncio.gather(foreground.token(), *(background.token() for _ in range(5)))
+        assert (set(tokens), balancer.logins) == ({"new"}, 2)
+        hanging.cancel()
+
+    run(main, 1)
