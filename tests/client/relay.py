@@ -1,17 +1,20 @@
-"""A relay in front of a member, which can hold back its responses or act as an HTTP proxy."""
+"""A relay in front of a member, which can delay or hold back data, or act as an HTTP proxy."""
 
 import contextlib
+import queue
 import socket
 import threading
+import time
 
 
 class Relay:
     """Passes connections to `target`. With `proxy_answer`, it expects CONNECT first and answers with that."""
 
-    def __init__(self, target, proxy_answer=None):
+    def __init__(self, target, proxy_answer=None, *, round_trip_seconds=0):
         host, _, port = target.rpartition(":")
         self.target = host, int(port)
         self.proxy_answer = proxy_answer
+        self._round_trip_seconds = round_trip_seconds
         self.requests = []  # the head of each CONNECT
         self.passing = threading.Event()  # while it is clear, responses are held back
         self.passing.set()
@@ -58,7 +61,7 @@ class Relay:
             if self.proxy_answer is None or self._tunnel(near):
                 responses = threading.Thread(target=_copy, args=[far, near, self.passing.wait], daemon=True)
                 responses.start()
-                _copy(near, far, lambda: near not in self._forgotten)
+                _copy(near, far, lambda: near not in self._forgotten, self._round_trip_seconds)
                 responses.join()
         self._ends.discard(near)
 
@@ -71,13 +74,34 @@ class Relay:
         return b" 200 " in self.proxy_answer
 
 
-def _copy(source, destination, may_pass):
+def _copy(source, destination, may_pass, delay_seconds=0):
     with contextlib.suppress(OSError):
-        while data := source.recv(65536):
+        for data in _delayed(source, delay_seconds) if delay_seconds else _chunks(source):
             if may_pass():
                 destination.sendall(data)
     _shut_down(source)
     _shut_down(destination)
+
+
+def _chunks(source):
+    with contextlib.suppress(OSError):
+        while data := source.recv(65536):
+            yield data
+
+
+def _delayed(source, seconds):
+    """Yields each chunk some time after it has arrived. The delays overlap, as on a long link."""
+    in_flight = queue.SimpleQueue()
+
+    def receive():
+        for data in _chunks(source):
+            in_flight.put((time.monotonic() + seconds, data))
+        in_flight.put(None)
+
+    threading.Thread(target=receive, daemon=True).start()
+    for due_at, data in iter(in_flight.get, None):
+        time.sleep(max(due_at - time.monotonic(), 0))
+        yield data
 
 
 def _shut_down(end):

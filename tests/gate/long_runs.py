@@ -65,6 +65,11 @@ TESTERS = (
         (needs.etcd, *needs.programs("haproxy", "nginx")),
     ),
     Tester("operations", ("-m tests.operations",), (needs.etcd, *needs.programs("nginx", "haproxy"))),
+    Tester(
+        "conditions",
+        ("-m tests.operations --mixed",),
+        (needs.etcd, needs.oldest_etcd, *needs.programs("nginx")),
+    ),
     Tester("bloat", ("-m benchmarks.bloat --only {seed}",), (needs.etcd,)),
     Tester("soak", ("-m benchmarks.soak --minutes 5 --scale 0.2 --seed {seed}",)),
 )

@@ -2,8 +2,9 @@
 
     python -m tests.operations --program etcd --members 3 --route nginx
 
-Without options it runs all twelve combinations. `deployment` is the cluster, `application` the program that
-uses it, and `schedule` has the operations. It needs the real etcd and etcdctl, nginx and HAProxy.
+Without options it runs etcd and miniraft in all twelve combinations; `--mixed` has a few runs under harder
+conditions instead. `deployment` is the cluster, `application` the program that uses it, and `schedule` has
+the operations. It needs the real etcd and etcdctl, nginx and HAProxy.
 """
 
 import argparse
@@ -17,9 +18,16 @@ from pathlib import Path
 
 import pytest
 
+from tests.operations.deployment import CONDITIONS
 from tests.operations.schedule import run
 
-_CHOICES = {"program": ("etcd", "miniraft"), "members": ("1", "3"), "route": ("direct", "nginx", "haproxy")}
+_CHOICES = {"members": ("1", "3"), "route": ("direct", "nginx", "haproxy")}
+_PROGRAMS = ("etcd", "miniraft")
+_MIXED = (
+    ("etcd", "3", "direct", ("distant", "restricted", "crowded")),
+    ("miniraft", "3", "direct", ("distant", "restricted", "crowded")),
+    ("early-etcd", "3", "nginx", ("distant", "restricted")),
+)
 _TTL_SECONDS = 10  # the default of both clients
 
 say = partial(print, flush=True)
@@ -27,16 +35,29 @@ say = partial(print, flush=True)
 
 def main():
     parser = argparse.ArgumentParser("python -m tests.operations", description=__doc__.partition("\n")[0])
+    parser.add_argument(
+        "--program",
+        nargs="+",
+        choices=(*_PROGRAMS, "early-etcd"),
+        default=_PROGRAMS,
+        help="early-etcd is 3.4.16; default: the others",
+    )
     for name, choices in _CHOICES.items():
         parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices, help="default: all")
+    meanings = "; ".join(f"{name}: {meaning}" for name, meaning in CONDITIONS.items())
+    parser.add_argument("--conditions", nargs="+", choices=CONDITIONS, default=(), help=meanings)
+    parser.add_argument("--mixed", action="store_true", help="three fixed runs; ignores the other options")
     options = parser.parse_args()
     failed = []
-    for program, members, route in itertools.product(options.program, options.members, options.route):
+    chosen = itertools.product(options.program, options.members, options.route, [options.conditions])
+    for program, members, route, conditions in _MIXED if options.mixed else chosen:
         command = f"{parser.prog} --program {program} --members {members} --route {route}"
+        if conditions:
+            command += f" --conditions {' '.join(conditions)}"
         directory = Path(tempfile.mkdtemp(prefix="miniraft-operations-"))
         say(f"{command}; logs are in {directory} until it has passed")
         try:
-            run(program, int(members), route, directory, ttl=_TTL_SECONDS, report=say)
+            run(program, int(members), route, directory, ttl=_TTL_SECONDS, conditions=conditions, report=say)
         except (pytest.skip.Exception, pytest.fail.Exception) as missing:
             parser.error(missing.msg)
         except Exception:  # noqa: BLE001 (the other combinations still run)

@@ -4,14 +4,17 @@ import contextlib
 import itertools
 import threading
 import traceback
-from collections import Counter
+from collections import Counter, deque
 
 from miniraft.client import LeaseExpiredError, OutcomeUnknownError, UnavailableError, prefix
-from tests.operations.deployment import LOGIN
+from tests.operations.deployment import HOME, LOGIN
 from tests.support.patience import PATIENCE_SECONDS
 
 _PAUSE_SECONDS = 0.05
 _HELD_LOCKS = 3
+_JOB_THREADS = 8
+_JOBS_PER_THREAD = 16
+QUIET_KEY = f"{HOME}quiet"
 
 
 class Application:
@@ -29,8 +32,10 @@ class Application:
         self.turns = Counter()
         self.locks = []
         self._ttl = ttl
+        self._job_threads = _JOB_THREADS if "crowded" in deployment.conditions else 0
+        self._job_numbers = itertools.count()
         self._holders = holders
-        self._key = f"written/{self.name}"
+        self._key = f"{HOME}written/{self.name}"
         self._is_over = threading.Event()
         options = {**LOGIN, **deployment.tls, "auto_sync_interval": None if deployment.proxy else 1}
         # The reader makes few requests, so its token expires.
@@ -38,10 +43,12 @@ class Application:
 
     def __enter__(self):
         self._watch = self.reader.watch(self._key).__enter__()
-        self._mirror = self.reader.mirror(prefix("written/")).__enter__()
-        self.client.idempotent().put(f"taken/{self.name}/0", "")
+        self._mirror = self.reader.mirror(prefix(f"{HOME}written/")).__enter__()
+        self.quiet = self.reader.mirror(QUIET_KEY).__enter__()
+        self.client.idempotent().put(f"{HOME}taken/{self.name}/0", "")
         self.hold_locks()
         roles = (self._write, self._follow, self._contend, self._campaign, self._observe, self._wait_in_queue)
+        roles += (self._do_jobs,) * self._job_threads
         self._threads = [threading.Thread(target=self._run, args=[role], daemon=True) for role in roles]
         for thread in self._threads:
             thread.start()
@@ -60,12 +67,12 @@ class Application:
         self.locks = [lock for lock in self.locks if lock not in lost]
         while len(self.locks) < _HELD_LOCKS:
             self.turns["held"] += 1
-            self.locks.append(self.client.lock(f"held/{self.name}/{self.turns['held']}", ttl=self._ttl))
+            self.locks.append(self.client.lock(f"{HOME}held/{self.name}/{self.turns['held']}", ttl=self._ttl))
             self.locks[-1].acquire()
         return [lock.trouble for lock in lost]
 
     def free_the_waiter(self):
-        self.client.idempotent().delete(f"taken/{self.name}/0")
+        self.client.idempotent().delete(f"{HOME}taken/{self.name}/0")
 
     def behind(self, revision):
         """Returns the names of the writer and the readers that have not passed a revision."""
@@ -96,10 +103,12 @@ class Application:
             self.events += self._watch.read()
 
     def _contend(self):
-        self._take_turns("lock", lambda: self.client.lock("contended", ttl=self._ttl))
+        self._take_turns("lock", lambda: self.client.lock(f"{HOME}contended", ttl=self._ttl))
 
     def _campaign(self):
-        self._take_turns("election", lambda: self.client.election("led").campaign(self.name, ttl=self._ttl))
+        self._take_turns(
+            "election", lambda: self.client.election(f"{HOME}led").campaign(self.name, ttl=self._ttl)
+        )
 
     def _take_turns(self, name, make):
         while True:
@@ -110,13 +119,24 @@ class Application:
                 self.turns[name] += 1
                 place.wait_lost(4 * _PAUSE_SECONDS)
 
+    def _do_jobs(self):
+        """Each has a lock, for a few seconds: long enough for its key to be checked."""
+        locks = deque()
+        while not self._is_over.wait(2 * _PAUSE_SECONDS):
+            with contextlib.suppress(LeaseExpiredError, UnavailableError):
+                lock = self.client.lock(f"{HOME}jobs/{self.name}/{next(self._job_numbers)}", ttl=self._ttl)
+                lock.acquire()
+                locks.append(lock)
+                if len(locks) > _JOBS_PER_THREAD:
+                    locks.popleft().release()
+
     def _observe(self):
-        with self.reader.election("led").observe() as leaders:
+        with self.reader.election(f"{HOME}led").observe() as leaders:
             while leaders.next():
                 self.turns["observer"] += 1
 
     def _wait_in_queue(self):
-        with self.client.lock(f"taken/{self.name}", ttl=self._ttl):
+        with self.client.lock(f"{HOME}taken/{self.name}", ttl=self._ttl):
             self.turns["waiter"] += 1
 
 

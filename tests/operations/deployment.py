@@ -3,18 +3,28 @@
 import contextlib
 from pathlib import Path
 
-from miniraft.client import Client, EtcdError
+from miniraft.client import Client, EtcdError, prefix
 from miniraft.testing.flags import member_flags
 from tests.client.clusters import Cluster
+from tests.client.relay import Relay
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
 from tests.support.proxies import running_haproxy, running_nginx
+from tests.support.real_etcd import early_etcd
 from tests.support.server_under_test import PROGRAMS
 
 TOKEN_TTL_SECONDS = 5
 LOGIN = {"user": "app", "password": "secret"}
+HOME = "app/"  # the prefix of the applications' keys
+CONDITIONS = {
+    "distant": "a round trip to a member takes 50 ms",
+    "restricted": "the user may touch only their own prefix, with a JWT of 5 s",
+    "crowded": "hundreds of short-lived locks beside the long-lived ones",
+}
+_ROUND_TRIP_SECONDS = 0.05
+_PROGRAMS = {**PROGRAMS, "early-etcd": lambda: (str(early_etcd()), "--pre-vote")}
 _FLAGS = (
     *("--heartbeat-interval=50", "--election-timeout=500", "--bcrypt-cost=4", "--client-cert-auth"),
     f"--auth-token-ttl={TOKEN_TTL_SECONDS}",
@@ -25,14 +35,28 @@ _FLAGS = (
 class Deployment(Cluster):
     """`members`, and as many `spares` to replace them. Unlike its base, it cannot be partitioned."""
 
-    def __init__(self, program, directory, size, route):
+    def __init__(self, program, directory, size, route, conditions):
         self.program = program
-        self.command = [*PROGRAMS[program](), *_FLAGS]
+        self.command = [*_PROGRAMS[program](), *_FLAGS]
+        self.conditions = conditions
+        if "restricted" in conditions:
+            secret = directory / "jwt-secret"
+            secret.write_text("only for this test " * 4)
+            self.command.append(
+                f"--auth-token=jwt,priv-key={secret},sign-method=HS256,ttl={TOKEN_TTL_SECONDS}s"
+            )
         self.directory = directory
         self.route = route
         self.members = list("abc"[:size])
         self.spares = list("xyz"[:size])
         self.ports = {name: free_port() for name in self.members + self.spares}
+        self._own_ports = self.ports.copy()
+        self._relays = contextlib.ExitStack()
+        if "distant" in conditions:
+            for name, port in self._own_ports.items():
+                relay = Relay(f"127.0.0.1:{port}", round_trip_seconds=_ROUND_TRIP_SECONDS)
+                self._relays.enter_context(relay)
+                self.ports[name] = int(relay.address.rpartition(":")[2])
         self.peer_urls = {name: f"http://127.0.0.1:{free_port()}" for name in self.ports}
         self.processes = {}
         self.paused = set()
@@ -47,10 +71,7 @@ class Deployment(Cluster):
             for name in self.members:
                 self.start(name)
             self.catch_up()
-            for user in ("root", LOGIN["user"]):
-                self.client.auth.add_user(user, LOGIN["password"])
-                self.client.auth.grant_role(user, "root")
-            self.client.auth.enable()
+            self._enable_authentication()
             if self.route != "direct":
                 self.proxy = stack.enter_context(getattr(self, f"_{self.route}")(free_port()))
             self._running = stack.pop_all()
@@ -59,8 +80,18 @@ class Deployment(Cluster):
     def __exit__(self, *_):
         self._running.close()
 
+    def _enable_authentication(self):
+        auth = self.client.auth
+        for user in ("root", LOGIN["user"]):
+            auth.add_user(user, LOGIN["password"])
+            auth.add_role(user)
+            auth.grant_role(user, user if "restricted" in self.conditions else "root")
+        auth.permit(LOGIN["user"], prefix(HOME), "READWRITE")
+        auth.enable()
+
     def _stop(self):
         self.client.close()
+        self._relays.close()
         for name in list(self.processes):
             self.kill(name)
 
@@ -83,6 +114,7 @@ class Deployment(Cluster):
         peers = {member: self.peer_urls[member] for member in self.members}
         flags = member_flags(name, self.directory / name, self.client_url(name), peers[name], cluster=peers)
         flags += [
+            f"--listen-client-urls=https://127.0.0.1:{self._own_ports[name]}",
             f"--initial-cluster-state={'existing' if name in self.spares else 'new'}",
             f"--trusted-ca-file={self.tls['cacert']}",
             f"--cert-file={self.tls['cert']}",

@@ -4,28 +4,29 @@ import contextlib
 import itertools
 import time
 
-from miniraft.client import Client, EtcdError
+from miniraft.client import Client, EtcdError, prefix
+from miniraft.client.watches.liveness import PROBE_INTERVAL_SECONDS
 from tests.client.clusters import BlockingAsyncClient
-from tests.operations.application import Application, history_problems
-from tests.operations.deployment import LOGIN, Deployment
+from tests.operations.application import QUIET_KEY, Application, history_problems
+from tests.operations.deployment import HOME, LOGIN, Deployment
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
 OPERATIONS = (
-    *("rolling_restart", "kill", "pause", "move_leader", "defragment", "compact"),
+    *("idle", "delete_job_locks", "rolling_restart", "kill", "pause", "move_leader", "defragment", "compact"),
     *("expire_tokens", "rotate_certificates", "replace_members"),
 )
 _CONTROL_LOCKS = 6  # of etcdctl: if it keeps them all, it does so reliably
 _SOLE_PAUSE_SECONDS = 3
 
 
-def run(program, size, route, directory, *, ttl, report=print):
+def run(program, size, route, directory, *, ttl, conditions=(), report=print):
     """Runs all operations on one kind of deployment. Raises AssertionError."""
     holders = {}
     with (
-        Deployment(program, directory, size, route) as deployment,
+        Deployment(program, directory, size, route, conditions) as deployment,
         Application(Client, deployment, ttl, holders) as with_threads,
         Application(BlockingAsyncClient, deployment, ttl, holders) as with_asyncio,
         contextlib.closing(ControlLocks(deployment, ttl)) as controls,
@@ -108,8 +109,20 @@ class Operator:
         turns = [(app, role, app.turns[role]) for app, role in roles]
         self.wait_for_readers()
         self.wait_for(lambda: [(app.name, role) for app, role, count in turns if app.turns[role] == count])
+        revision = self.deployment.put(QUIET_KEY, "")
+        mirrors = [application.quiet for application in self.applications]
+        self.wait_for(
+            lambda: [f"quiet mirror ({mirror.trouble})" for mirror in mirrors if mirror.revision < revision]
+        )
 
     # The operations -------------------------------------------------------------------------------
+    def idle(self):
+        """Until the quiet mirrors have been probed, with tokens that have expired."""
+        time.sleep(PROBE_INTERVAL_SECONDS + 1)
+
+    def delete_job_locks(self):
+        self.deployment.client.idempotent().delete(prefix(f"{HOME}jobs/"))
+
     def rolling_restart(self):
         for name in self.deployment.members:
             self.deployment.processes[name].terminate()

@@ -13,7 +13,7 @@ from tests.support.patience import PATIENCE_SECONDS
 @pytest.mark.timeout(8 * PATIENCE_SECONDS)
 def test_every_operation_on_one_etcd(tmp_path):
     """With a TTL that a busy machine does not use up."""
-    run("etcd", 1, "direct", tmp_path, ttl=30)
+    run("early-etcd", 1, "direct", tmp_path, ttl=30, conditions=("distant", "restricted"))
 
 
 MISTAKES = {  # the version and value of each event, and the writer's outcomes
