@@ -16,16 +16,17 @@ waiting for the compaction.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import chain, islice, takewhile
+from itertools import chain, takewhile
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from miniraft.storage.keyspace.encoding import main_of, revision_key
 from miniraft.storage.steps import PAUSE
 from miniraft.storage.store import StoreDamaged
+from miniraft.storage.watch.index import WATCHERS_PER_EVENT, WatcherIndex
 from miniraft.storage.watch.pauses import MAX_GATHERED_BYTES, Pauses
-from miniraft.storage.watch.range_tree import RangeTree
 from miniraft.storage.watch.stream import EventsMessage, WatcherState, WatchEvent, WatchStream
+from miniraft.storage.watch.sweeps import Lanes, Sweep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -44,13 +45,10 @@ _MAX_PINNED_WAIT_MS = 60_000  # for space in its stream, in total
 MAX_BLOCKING_MS: Final = 2000  # of that, while a compaction is awaited; etcdctl gives up after 5 s
 MAX_UNREAD_MS: Final = 10_000  # in which its client reads nothing
 
-# Limits for one step, beside `Thresholds`. A large revision takes several steps, but only one message.
-_MAX_WATCHERS = 256
-_WATCHERS_PER_EVENT = 16  # assigning an event to so many watchers takes about as long as reading one
+_MAX_WATCHERS = 256  # in one step, beside the limits of `Thresholds`
 
 _EVENT_OVERHEAD_BYTES = 32
 _size_bytes, _with_previous = attrgetter("size_bytes"), attrgetter("with_previous")
-_keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
 
 
 @dataclass(slots=True)
@@ -83,7 +81,8 @@ class WatchHub:
         self._streams: dict[WatchStream, None] = {}
         self._synced = WatcherIndex()
         self._synced_count = 0
-        self._replaying: dict[Watcher, None] = {}  # an ordered set; the first watcher is next
+        self._replaying: dict[Watcher, Sweep] = {}
+        self._lanes = Lanes()
         self._pinning: dict[Watcher, _Pin] = {}  # watchers that were synced, until they are again
         self._reading: Steps[None] | None = None  # a reading of the history that takes several steps
         self._last_message = EventsMessage(0, 0, (), False, False, 0)
@@ -185,7 +184,7 @@ class WatchHub:
         if watcher.state is WatcherState.SYNCED:
             self._leave_synced(watcher)
         elif watcher.state is WatcherState.REPLAYING:
-            del self._replaying[watcher]
+            self._replaying.pop(watcher).remove(watcher)
         self._unpin(watcher)
         watcher.state = WatcherState.ENDED
         if watcher.gathered:
@@ -211,7 +210,9 @@ class WatchHub:
     def join_replay(self, watcher: Watcher) -> None:
         """Makes a watcher read the history from its position on. Its stream must not be full."""
         watcher.state = WatcherState.REPLAYING
-        self._replaying[watcher] = None
+        # A watcher that will be cancelled reads nothing, and need not wait for those that do.
+        lag_revisions = 0 if self._is_compacted(watcher) else self.revision - watcher.next_revision
+        self._replaying[watcher] = self._lanes.add(watcher, lag_revisions)
         if len(self._replaying) == 1 and self.on_replay_due is not None:
             self.on_replay_due()
 
@@ -335,8 +336,7 @@ class WatchHub:
     def replay_step(self) -> bool:
         """Reads a bounded part of the history for some of the watchers that are behind.
 
-        Watchers take turns. Those at similar positions share the reading. Returns whether there is more to
-        do.
+        `sweeps.py` has their order. Returns whether there is more to do.
         """
         if self._reading is None:
             self._reading = self._keyspace.pinned(lambda: self._replay(self._next_group()))
@@ -380,22 +380,25 @@ class WatchHub:
 
         It cancels the watchers whose next revision is compacted.
         """
-        compact_revision = self._keyspace.compact_revision
         group: list[Watcher] = []
-        for watcher in list(islice(self._replaying, _MAX_WATCHERS)):
+        for watcher in self._lanes.next_turn(self._keyspace, _MAX_WATCHERS):
             if watcher.state is WatcherState.ENDED:
                 continue  # a callback has cancelled it when the previous watcher was ended
             if watcher in self._pinning and self._pinning[watcher].until_revision < self.revision:
                 self._unpin(watcher)
-            if watcher.next_revision < compact_revision and watcher not in self._pinning:
-                watcher.stream.end_compacted(watcher, compact_revision)
-            elif not group or 0 <= watcher.next_revision - group[0].next_revision < MAX_REVISIONS:
+            if self._is_compacted(watcher):
+                watcher.stream.end_compacted(watcher, self._keyspace.compact_revision)
+            elif not group or watcher.next_revision - group[0].next_revision < MAX_REVISIONS:
                 group.append(watcher)
         return group
 
+    def _is_compacted(self, watcher: Watcher) -> bool:
+        return watcher.next_revision < self._keyspace.compact_revision and watcher not in self._pinning
+
     def _advance(self, watcher: Watcher, reading: _Reading) -> None:
         """Sends a watcher the events that were read for it, and updates its position."""
-        del self._replaying[watcher]
+        sweep = self._replaying.pop(watcher)
+        sweep.remove(watcher)
         events = reading.found.pop(watcher, None)
         message = self.message(watcher, self.revision, events) if events else None
         if message is not None and not watcher.stream.accepts(message.size_bytes):
@@ -404,54 +407,20 @@ class WatchHub:
         watcher.next_revision = reading.last_revision + 1
         if watcher.next_revision > self.revision:
             self._join_synced(watcher)
-        else:
+        elif watcher.next_revision > sweep.last_revision:
             self.join_replay(watcher)
+        else:
+            self._replaying[watcher] = sweep
+            sweep.add(watcher, is_quiet=message is None)
         if message is not None:
             watcher.stream.queue_events(watcher, message)
-
-
-class WatcherIndex:
-    """Finds the watchers of a key by the keys and ranges that they watch."""
-
-    def __init__(self) -> None:
-        self._by_key: dict[bytes, dict[Watcher, None]] = {}  # ordered sets
-        self._ranges: RangeTree[Watcher] = RangeTree()
-
-    def add(self, watcher: Watcher) -> None:
-        """Adds a watcher, which must not be in the index yet."""
-        if watcher.is_single_key:
-            self._by_key.setdefault(watcher.key, {})[watcher] = None
-        else:
-            self._ranges.add(watcher.key, watcher.end, watcher)
-
-    def remove(self, watcher: Watcher) -> None:
-        """Removes a watcher. Raises KeyError if it is not in the index."""
-        if not watcher.is_single_key:
-            self._ranges.remove(watcher.key, watcher.end, watcher)
-            return
-        same_key = self._by_key[watcher.key]
-        del same_key[watcher]
-        if not same_key:
-            del self._by_key[watcher.key]
-
-    def watching(self, key: bytes) -> list[Watcher]:
-        """Returns the watchers of `key` in a new list."""
-        same_key = self._by_key.get(key)
-        found = list(same_key) if same_key is not None else []
-        if self._ranges:
-            self._ranges.collect(key, found)
-        return found
-
-    def wanting(self, change: Change) -> list[Watcher]:
-        """Returns the watchers of a change's key whose filters accept it."""
-        found = self.watching(change.key)
-        return found and list(filter(_keeps_deletes if change.is_delete else _keeps_puts, found))
 
 
 class _Reading:
     """A part of the history, read for a group of watchers.
 
-    It starts at the position of the first watcher in the group, which is the lowest one.
+    It starts at the position of the first watcher in the group, which is the lowest one. A large revision
+    takes several steps, but only one message.
     """
 
     def __init__(self, keyspace: Keyspace, group: Sequence[Watcher]) -> None:
@@ -512,7 +481,7 @@ class _Reading:
         watchers = [
             watcher for watcher in self._watchers.wanting(change) if revision >= watcher.next_revision
         ]
-        self._events += 1 + len(watchers) // _WATCHERS_PER_EVENT
+        self._events += 1 + len(watchers) // WATCHERS_PER_EVENT
         self._bytes += len(change.pair)
         if watchers:
             event = _event(self._keyspace, revision, change, watchers)

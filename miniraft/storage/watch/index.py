@@ -1,0 +1,53 @@
+"""Finds the watchers of a change."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from miniraft.storage.watch.range_tree import RangeTree
+
+if TYPE_CHECKING:
+    from miniraft.storage.keyspace.results import Change
+    from miniraft.storage.watch.stream import Watcher
+
+WATCHERS_PER_EVENT: Final = 16  # assigning an event to so many watchers takes about as long as reading one
+_keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
+
+
+class WatcherIndex:
+    """Finds the watchers of a key by the keys and ranges that they watch."""
+
+    def __init__(self) -> None:
+        self._by_key: dict[bytes, dict[Watcher, None]] = {}  # ordered sets
+        self._ranges: RangeTree[Watcher] = RangeTree()
+
+    def add(self, watcher: Watcher) -> None:
+        """Adds a watcher, which must not be in the index yet."""
+        if watcher.is_single_key:
+            self._by_key.setdefault(watcher.key, {})[watcher] = None
+        else:
+            self._ranges.add(watcher.key, watcher.end, watcher)
+
+    def remove(self, watcher: Watcher) -> None:
+        """Removes a watcher. Raises KeyError if it is not in the index."""
+        if not watcher.is_single_key:
+            self._ranges.remove(watcher.key, watcher.end, watcher)
+            return
+        same_key = self._by_key[watcher.key]
+        del same_key[watcher]
+        if not same_key:
+            del self._by_key[watcher.key]
+
+    def watching(self, key: bytes) -> list[Watcher]:
+        """Returns the watchers of `key` in a new list."""
+        same_key = self._by_key.get(key)
+        found = list(same_key) if same_key is not None else []
+        if self._ranges:
+            self._ranges.collect(key, found)
+        return found
+
+    def wanting(self, change: Change) -> list[Watcher]:
+        """Returns the watchers of a change's key whose filters accept it."""
+        found = self.watching(change.key)
+        return found and list(filter(_keeps_deletes if change.is_delete else _keeps_puts, found))

@@ -1,0 +1,168 @@
+"""Watchers that are behind share the reading of the history, and none waits for long."""
+
+from random import Random
+
+import pytest
+
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
+from miniraft.storage.watch import hub as hub_module
+from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
+from tests.storage.watch.watching import NOPUT, Client, catch_up, new_hub
+
+REVISIONS = 2000
+STEP = 10
+
+
+@pytest.fixture(autouse=True)
+def short_steps(monkeypatch):
+    monkeypatch.setattr(hub_module, "MAX_REVISIONS", STEP)
+    monkeypatch.setattr(hub_module, "_MAX_WATCHERS", 4)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", STEP)
+
+
+@pytest.fixture
+def aged():
+    keyspace, hub = new_hub()
+    for _ in range(REVISIONS):
+        put(keyspace, b"other")
+    return keyspace, hub, Client(hub)
+
+
+def record_reads(keyspace):
+    reads, history = [], keyspace.history
+
+    def recorded(start, last):
+        for place, change in history(start, last):
+            reads.append(place)
+            yield place, change
+
+    keyspace.history = recorded
+    return reads
+
+
+@pytest.mark.parametrize("one_by_one", [False, True])
+@pytest.mark.parametrize("revisions_apart", [0, 9])
+@pytest.mark.parametrize("kind", ["keys", "ranges", "one key", "filtered"])
+def test_the_history_is_read_a_few_times_for_any_number_of_watches(aged, kind, revisions_apart, one_by_one):
+    keyspace, hub, client = aged
+    shared_key = {"one key": b"config", "filtered": b"other"}.get(kind)
+    keys = [shared_key or b"%03d" % number for number in range(200)]
+    for key in dict.fromkeys(keys):
+        put(keyspace, key)
+    delete(keyspace, b"other")
+    reads = record_reads(keyspace)
+    for number, key in enumerate(keys):
+        end, filters = key + b"/" if kind == "ranges" else b"", [NOPUT] * (kind == "filtered")
+        client.watch(key, end, filters=filters, start_revision=1 + number * revisions_apart)
+        if one_by_one:
+            hub.replay_step()
+    catch_up(hub, client)
+    assert [[key for _, key, _, _ in client.seen(number)] for number in range(200)] == [[key] for key in keys]
+    assert len(reads) < 5 * REVISIONS  # 50 times, if each four watches read it
+
+
+def test_a_step_reads_and_wakes_a_bounded_amount(aged):
+    keyspace, hub, client = aged
+    txn(keyspace, success=[put_operation(b"%d" % number) for number in range(100)])
+    put(keyspace, b"other")
+    watchers = [client.watch(b"50", start_revision=1) for _ in range(30)]
+    reads, has_more = record_reads(keyspace), True
+    while has_more:
+        reads.clear()
+        before = {watcher: watcher.next_revision for watcher in watchers}
+        has_more = hub.replay_step()
+        assert len(reads) <= STEP + 1
+        assert sum(watcher.next_revision != before[watcher] for watcher in watchers) <= 4
+    client.read()
+    assert [client.revisions(number) for number in range(30)] == [[REVISIONS + 2]] * 30
+
+
+def test_a_recent_or_compacted_watch_does_not_wait_for_a_crowd_that_is_far_behind(aged):
+    keyspace, hub, crowd = aged
+    compact(keyspace, 5)
+    for _ in range(100):
+        crowd.watch(b"quiet", start_revision=5)
+    hub.replay_step()
+    client = Client(hub)
+    client.watch(b"other", start_revision=REVISIONS)
+    client.watch(b"other", start_revision=4)
+    for _ in range(2):
+        hub.replay_step()
+    client.read()
+    assert client.revisions(0) == [REVISIONS, REVISIONS + 1]
+    assert client.ended == {1}
+
+
+@pytest.mark.parametrize("arriving_revision", [1, 100, REVISIONS])
+def test_a_steady_arrival_of_watches_starves_none(aged, arriving_revision):
+    keyspace, hub, crowd = aged
+    put(keyspace, b"mine")
+    client = Client(hub)
+    for step in range(3 * REVISIONS // STEP):
+        if step == 20:
+            client.watch(b"mine", start_revision=50)
+        crowd.watch(b"quiet", start_revision=arriving_revision)
+        hub.replay_step()
+    client.read()
+    assert client.revisions() == [REVISIONS + 2]
+
+
+def test_a_watch_that_never_catches_up_does_not_keep_the_next_sweep_waiting(aged):
+    keyspace, hub, client = aged
+    client.watch(b"other", start_revision=5)
+    hub.replay_step()
+    client.watch(b"other", start_revision=2)
+    for _ in range(REVISIONS // STEP + 5):
+        for _ in range(STEP):
+            put(keyspace, b"other")
+        hub.replay_step()
+        client.read()
+    assert client.revisions(1)[:1] == [2]
+
+
+@pytest.mark.parametrize(("compact_revision", "is_cancelled"), [(101, False), (102, True)])
+def test_a_compaction_cancels_a_quiet_watch_only_if_it_passes_the_search(
+    aged, compact_revision, is_cancelled
+):
+    keyspace, hub, client = aged
+    client.watch(b"quiet", start_revision=1)
+    for _ in range(10):
+        hub.replay_step()
+    compact(keyspace, compact_revision)
+    catch_up(hub, client)
+    assert bool(client.ended) is is_cancelled
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_watches_of_rare_keys_get_exactly_their_events(small_streams, seed):
+    random = Random(seed)
+    keyspace, hub = new_hub()
+    client, changes, watchers = Client(hub), [], []
+    for _ in range(600):
+        keys = [b"%03d" % number for number in random.sample(range(200), random.choice([1, 1, 1, 2, 15]))]
+        txn(keyspace, success=[put_operation(key) for key in keys])
+        changes += [("put", key, b"", keyspace.revision) for key in keys]
+        if random.random() < 0.15:
+            first = random.randrange(20)
+            end = random.choice([b"", b"%03d" % (first + 3)])
+            start = random.randint(max(1, keyspace.compact_revision), keyspace.revision)
+            watchers.append(client.watch(b"%03d" % first, end, start_revision=start))
+        if watchers and random.random() < 0.02:
+            client.stream.cancel(random.choice(watchers).watch_id)
+        if random.random() < 0.003:
+            revision = random.randint(max(1, keyspace.compact_revision + 1), keyspace.revision)
+            compact(keyspace, revision, finish=False)
+        keyspace.compact_step(1000)
+        for _ in range(random.randrange(5)):
+            hub.replay_step()
+        client.read(random.randrange(3))
+    catch_up(hub, client)
+    assert hub.slow_watcher_count == 0
+    for watcher in watchers:
+        seen = client.seen(watcher.watch_id)
+        expected = [
+            change
+            for change in changes
+            if watcher.key <= change[1] < watcher.end and change[3] >= watcher.start_revision
+        ]
+        assert seen == (expected[: len(seen)] if watcher.watch_id in client.ended else expected)
