@@ -11,7 +11,7 @@ clients send, and Raft's timers and messages wait no longer than that.
     Window.is_open                  wait_for_window; either way, `Window.hold` then counts the work
                                     wait_for_step, between the steps of a long operation
 
-A ticket whose turn comes too close to its `deadline_ms` is never resolved: the deadline ends its call.
+A ticket whose turn comes too close to its `deadline_ms` yields to all other tickets of its queue.
 """
 
 from __future__ import annotations
@@ -244,7 +244,7 @@ class Scheduler:
         return self._serve_timed(ticket, self._host.now_ms())
 
     def _serve_timed(self, ticket: Ticket, now_ms: int) -> float:
-        if _is_too_late(ticket, now_ms):
+        if _skip_if_late(ticket, now_ms):
             return _MIN_COST_SECONDS
         began = self.clock()
         ticket.resolve(None)
@@ -258,7 +258,7 @@ class Scheduler:
         return seconds
 
     def _serve_window(self, window: Window, ticket: Ticket) -> float:
-        return 0 if _is_too_late(ticket, self._count_wait(ticket)) else window.serve(ticket)
+        return 0 if _skip_if_late(ticket, self._count_wait(ticket)) else window.serve(ticket)
 
     def _count_wait(self, ticket: Ticket) -> int:
         """Records that a ticket's wait is over; returns the current time in milliseconds."""
@@ -296,15 +296,16 @@ class Scheduler:
             ticket.fail(TooManyRequests())
 
 
-def _is_too_late(ticket: Ticket, now_ms: int) -> bool:
-    """Whether queued work is unlikely to end before its deadline.
+def _skip_if_late(ticket: Ticket, now_ms: int) -> bool:
+    """Defers work that is unlikely to end before its deadline, or drops it after that. Returns if it did.
 
     In a long queue, the oldest call is always about to time out, and serving it wastes the work. So a call
-    needs a third as long as it has waited: with a timeout of 2 s, it starts within 1.5 s or not at all. It is
-    not failed early, because its client would only send the next one sooner.
+    needs a third as long as it has waited: with a timeout of 2 s, it starts within 1.5 s, or only when
+    no other work waits. It is not failed early, because its client would only send the next one sooner.
     """
     left_ms = ticket.deadline_ms - now_ms
-    return left_ms < _MAX_MARGIN_MS and left_ms * _WAIT_PER_MARGIN <= now_ms - ticket.since_ms
+    is_late = left_ms < _MAX_MARGIN_MS and left_ms * _WAIT_PER_MARGIN <= now_ms - ticket.since_ms
+    return is_late and (left_ms <= 0 or ticket.defer())
 
 
 def _always() -> bool:

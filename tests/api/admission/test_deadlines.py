@@ -1,12 +1,15 @@
 """Deadlines and timeouts of calls that wait: they neither defeat admission control nor are defeated by it."""
 
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from miniraft.api import services
+from miniraft.api.admission.scheduler import Stage
 from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
+from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
 from tests.api.admission.rig import Connection, Member, put
 
@@ -48,10 +51,34 @@ def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply
     for _ in range(1000):  # five times too many
         calls.append(connection.send(*put(), timeout_ms=400))
         member.run(2)
-    member.finish(*calls)
-    assert sum(call.is_ok for call in calls) == member.keyspace.revision - 1 >= 200
+    patient = [connection.send(*put()) for _ in range(40)]  # other work waits until the last deadline
+    member.finish(*calls, *patient)
+    assert sum(call.is_ok for call in calls) == member.keyspace.revision - 1 - len(patient) >= 200
     assert {call.status.code for call in calls} == {Code.OK, Code.DEADLINE_EXCEEDED}
     member.assert_idle()
+
+
+@pytest.mark.parametrize("queue", ["cpu", "steps", "writes", "urgent_writes", "passwords"])
+@pytest.mark.parametrize("others", [[], ["other"]])
+def test_after_a_stall_work_with_little_time_left_yields_to_other_work_and_is_then_served(queue, others):
+    member, served = Member(), []
+    scheduler, now_ms = member.scheduler, member.host.now_ms()
+    client = scheduler.client(RemoteAddress("10.0.0.1", 1, False))
+    timeouts_ms = {"expired": 4000, "first": 5000, "second": 5000} | dict.fromkeys(others, 60_000)
+    for name, timeout_ms in timeouts_ms.items():
+        deadline_ms = now_ms + timeout_ms
+        if queue == "cpu":
+            ticket = scheduler.wait_for_cpu(client, Stage.START, deadline_ms)
+        elif queue == "steps":
+            ticket = scheduler.wait_for_step(client, 0, deadline_ms)
+        else:
+            ticket = scheduler.wait_for_window(getattr(scheduler, queue), client, 0, now_ms, deadline_ms)
+        ticket.when_done(partial(served.append, name))
+    member.host.spend(4500)
+    scheduler._schedule_run()  # as when a window opens
+    member.run(20)
+    assert served == [*others, "first", "second"]
+    assert scheduler.queued_count == 0
 
 
 def test_a_long_deadline_can_be_used_up_to_its_last_second():
