@@ -40,10 +40,6 @@ class RealAppendFile(AppendFile):
         # after fallocate and ftruncate.
         self._needs_full_sync = True
 
-    @property
-    def descriptor(self) -> int | None:
-        return None if self._unsafe_no_fsync or self._needs_full_sync else self._descriptor
-
     def append(self, data: bytes) -> None:
         written = os.pwrite(self._descriptor, data, self._end)
         if written < len(data):  # a full disk, a limit or a signal: writing on succeeds or raises the reason

@@ -4,7 +4,7 @@ Persists that arrive during a sync are queued, and the next write takes all of t
 write and one sync, however many Persists it holds.
 
 The event loop writes a group to the page cache itself, which takes a few microseconds, and syncs it
-asynchronously (syncs.py). Work that may block is done entirely in a thread: large groups, groups that
+in a thread (syncs.py). Work that may block is done entirely in that thread: large groups, groups that
 follow a slow sync, the start of a segment, snapshot records and the removal of segments.
 """
 
@@ -17,7 +17,7 @@ from functools import partial
 from time import perf_counter
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.datadir.syncs import Syncs, Worker
+from miniraft.datadir.syncs import Worker
 from miniraft.member.effects import Persist, merge
 from miniraft.member.monitoring.counters import StorageMetrics
 
@@ -81,7 +81,6 @@ class LogWriter:
         self._idle = asyncio.Event()
         self._disk_is_slow = False
         self._worker = Worker(self._loop)
-        self._syncs = Syncs(self._loop, self._worker)
 
     def submit(self, work: Persist | _SnapshotJob) -> None:
         """Queues a Persist; `on_durable` reports when it is durable."""
@@ -106,7 +105,6 @@ class LogWriter:
         if self._is_busy and not self._has_failed:
             await self._idle.wait()
         await asyncio.to_thread(self._worker.stop)
-        self._syncs.close()
         with contextlib.suppress(OSError):
             self._log.close()
 
@@ -152,7 +150,7 @@ class LogWriter:
     def _write_group(self, group: Persist) -> None:
         log = self._log
         notify = partial(self._on_durable, group.sequence)
-        if log.file.descriptor is None or log.is_segment_full or self._disk_is_slow or _is_large(group):
+        if log.is_segment_full or self._disk_is_slow or _is_large(group):
             self._in_thread(partial(self._append_and_sync, group, notify))
             return
         began = perf_counter()
@@ -161,13 +159,7 @@ class LogWriter:
         except Exception as error:  # noqa: BLE001 (a member cannot run without a log)
             self._fail(error)
             return
-        written = perf_counter()
-
-        def synced(error: Exception | None) -> None:
-            log.report_sync(error)
-            self._ended(_Written(notify, written - began, perf_counter() - written), error)
-
-        self._syncs.start(log.file.descriptor, synced)
+        self._in_thread(partial(self._sync, notify, perf_counter() - began))
 
     # In the thread ----------------------------------------------------------------------------
     def _in_thread(self, work: Callable[[], _Written]) -> None:
@@ -178,9 +170,12 @@ class LogWriter:
     ) -> _Written:
         began = perf_counter()
         self._log.append(group.hard_state, group.entries, snapshot)
-        written = perf_counter()
+        return self._sync(notify, perf_counter() - began)
+
+    def _sync(self, notify: Callable[[], None], write_seconds: float) -> _Written:
+        began = perf_counter()
         self._log.sync()
-        return _Written(notify, written - began, perf_counter() - written)
+        return _Written(notify, write_seconds, perf_counter() - began)
 
     def _write_snapshot(self, job: _SnapshotJob) -> _Written:
         removed: list[str] = []

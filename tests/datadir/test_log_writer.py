@@ -8,7 +8,6 @@ import pytest
 
 from miniraft.datadir.disk import RealDisk
 from miniraft.datadir.log_writer import _LARGE_BYTES, LogWriter, merge
-from miniraft.datadir.syncs import Syncs
 from miniraft.member.effects import Persist
 from miniraft.member.monitoring.counters import StorageMetrics
 from miniraft.raft.entry import Entry
@@ -217,9 +216,9 @@ class RealDiskHarness(Harness):
 
 def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
     in_thread = []
-    original = LogWriter._in_thread
+    original = LogWriter._append_and_sync
     monkeypatch.setattr(
-        LogWriter, "_in_thread", lambda self, work: (in_thread.append(work), original(self, work))
+        LogWriter, "_append_and_sync", lambda *work: in_thread.append(work) or original(*work)
     )
 
     async def scenario():
@@ -245,20 +244,14 @@ def test_only_what_may_block_is_written_in_the_thread(tmp_path, monkeypatch):
 
 
 def test_a_sync_that_fails_is_final(tmp_path, monkeypatch):
-    start = Syncs.start
-    count = 0
-
-    def failing(syncs, descriptor, done):
-        nonlocal count
-        count += 1
-        failure = OSError(errno.EIO, "Input/output error") if count > 2 else None
-        start(syncs, descriptor, lambda error: done(error or failure))
-
-    monkeypatch.setattr(Syncs, "start", failing)
+    def failing(descriptor):
+        raise OSError(errno.EIO, "Input/output error")
 
     async def scenario():
         harness = RealDiskHarness(tmp_path)
         for sequence in range(1, 4):
+            if sequence == 3:
+                monkeypatch.setattr("miniraft.common.system.sync_data", failing)
             harness.writer.submit(persist(sequence, entries(sequence, 1)))
             await eventually(lambda: harness.durable[-1:] == [sequence] or harness.failures)  # noqa: B023
         harness.writer.submit(persist(4, entries(4, 1)))

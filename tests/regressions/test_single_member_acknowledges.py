@@ -2,9 +2,9 @@
 
 import asyncio
 import contextlib
+import threading
 
 from miniraft.datadir.disk import RealAppendFile
-from miniraft.datadir.syncs import Syncs
 from miniraft.server.server import start_server
 from tests.member.harness import MemoryCluster
 from tests.support.member_processes import Processes, Writer, initial_cluster
@@ -60,8 +60,8 @@ async def _put_during_a_hanging_sync(directory, monkeypatch):
     try:
         await put(server, "before", "1")
         loop = asyncio.get_running_loop()
-        sync_done, release = asyncio.Event(), loop.create_future()
-        append, start = RealAppendFile.append, Syncs.start
+        sync_began, release = asyncio.Event(), threading.Event()
+        append, sync = RealAppendFile.append, RealAppendFile.sync
         written = []  # log data that contains the put; the member's own entries are synced without delay
 
         def append_and_record(file, data):
@@ -69,25 +69,21 @@ async def _put_during_a_hanging_sync(directory, monkeypatch):
             if b"not durable yet" in data:
                 written.append(data)
 
-        def start_and_hang(syncs, descriptor, done):
-            def done_when_released(error):
-                if written:
-                    sync_done.set()
-                    release.add_done_callback(lambda _: done(error))
-                else:
-                    done(error)
-
-            start(syncs, descriptor, done_when_released)
+        def hang_and_sync(file):
+            if written:
+                loop.call_soon_threadsafe(sync_began.set)
+                release.wait(PATIENCE_SECONDS)
+            sync(file)
 
         monkeypatch.setattr(RealAppendFile, "append", append_and_record)
-        monkeypatch.setattr(Syncs, "start", start_and_hang)
+        monkeypatch.setattr(RealAppendFile, "sync", hang_and_sync)
         writing = asyncio.create_task(put(server, "k", "not durable yet"))
         async with asyncio.timeout(PATIENCE_SECONDS):
-            await sync_done.wait()
+            await sync_began.wait()
         await asyncio.sleep(0.05)  # time for a premature reply
         assert not writing.done()
         assert get(server, "k") is None
-        release.set_result(None)
+        release.set()
         await writing
         assert get(server, "k") == "not durable yet"
     finally:

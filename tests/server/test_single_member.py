@@ -113,7 +113,7 @@ def test_a_log_that_cannot_be_written_stops_the_member_and_nothing_is_acknowledg
         def broken(data):
             raise OSError(5, "Input/output error")
 
-        server.node._log_writer._log.file.append = broken
+        server.node._log_writer._log._file.append = broken
         with pytest.raises(EtcdError, match="server stopped"):
             await put(server, "a", "2")
         assert "Input/output error" in server.node.stopped.result()

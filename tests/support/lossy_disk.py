@@ -159,8 +159,6 @@ class LossyDisk:
 class LossyFile:
     """An `AppendFile` of a LossyDisk."""
 
-    descriptor = None
-
     def __init__(self, disk, name, file):
         self.disk = disk
         self.name = name

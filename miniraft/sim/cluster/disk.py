@@ -34,8 +34,6 @@ class _Content:
 class SimFile(AppendFile):
     """A file of a SimDisk."""
 
-    descriptor = None
-
     def __init__(self, disk: SimDisk, name: str, content: _Content) -> None:
         self.name = name
         self._disk = disk

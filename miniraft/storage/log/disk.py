@@ -28,10 +28,6 @@ class AppendFile(Protocol):
 
     name: str
 
-    @property
-    def descriptor(self) -> int | None:
-        """The file descriptor, if calling fdatasync on it is equivalent to `sync`; otherwise None."""
-
     def append(self, data: bytes) -> None:
         """Writes all of `data` at the end of the file. Raises OSError (ENOSPC, EIO, ...)."""
 

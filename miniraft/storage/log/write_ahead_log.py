@@ -109,11 +109,6 @@ class WriteAheadLog:
         self._failure: Exception | None = None
 
     @property
-    def file(self) -> AppendFile:
-        """The current segment's file, which was synced when it was created or opened."""
-        return self._file
-
-    @property
     def segment_free_bytes(self) -> int:
         """How much can be appended before another segment is needed."""
         return self._segment_bytes - self._offset
@@ -170,16 +165,6 @@ class WriteAheadLog:
             self._failure = error
             raise
         self._synced_offset = self._offset
-
-    def report_sync(self, error: Exception | None) -> None:
-        """Records a sync of `file` that ran outside this class: it succeeded (None), or `error` ends the log.
-
-        No records may have been appended since that sync started.
-        """
-        if error is None:
-            self._synced_offset = self._offset
-        else:
-            self._failure = error
 
     def purge(self, snapshot_index: int, keep_segments: int) -> list[str]:
         """Removes segments without entries after `snapshot_index`; returns their names.

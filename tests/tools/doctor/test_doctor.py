@@ -291,8 +291,8 @@ def move_to_a_quick_disk(patient, member, program):
 def with_slow_syncs(program, delay_ms):
     require(shutil.which("strace") is not None, "strace", "install the package strace")
     return (
-        *("strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fdatasync,io_setup"),
-        *("-e", f"inject=fdatasync:delay_enter={1000 * delay_ms}", "-e", "inject=io_setup:error=ENOSYS"),
+        *("strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fdatasync"),
+        *("-e", f"inject=fdatasync:delay_enter={1000 * delay_ms}"),
         *program,
     )
 
