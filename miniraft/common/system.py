@@ -236,6 +236,15 @@ def use_one_malloc_arena() -> None:
             mallopt(arena_max, 1)
 
 
+def trim_heap() -> None:
+    """Returns freed memory to the system. By itself, glibc returns only the end of its heap."""
+    if IS_LINUX:
+        import ctypes
+
+        if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):  # musl has none
+            trim(ctypes.c_size_t(0))
+
+
 def die_with_parent(parent: int) -> None:
     """Lets Linux kill this process when the parent dies. Other systems have no equivalent."""
     if not IS_LINUX:

@@ -19,6 +19,7 @@ from random import SystemRandom
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from miniraft.common.advice import Advice, Cause
+from miniraft.common.system import trim_heap
 from miniraft.common.tasks import Future
 from miniraft.common.version import SERVER_VERSION, lowest_version
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
@@ -59,8 +60,9 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _TICKS_BETWEEN_VERSIONS = 10
+_TICKS_BETWEEN_TRIMS = 10  # often, so that each is short: it holds malloc's lock, which the event loop needs
 _WAIT_FOR_PEERS_SECONDS = 5.0  # a peer that connects later does not shorten the first election timeout
-_WORKER_THREADS = 2  # for hashing passwords
+_WORKER_THREADS = 2  # for hashing passwords and trimming the heap
 
 
 class StopCause(Enum):
@@ -409,6 +411,8 @@ class Node(Driver, PeerEvents):
             self._negotiate_version()
         self._compactor.resume()
         self._shortage.check()
+        if self._ticks % _TICKS_BETWEEN_TRIMS == 0:
+            self._threads.submit(trim_heap)
 
     def _negotiate_version(self) -> None:
         """Proposes the cluster version that all members support, once the versions of all are known."""
