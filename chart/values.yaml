@@ -87,7 +87,7 @@ serviceMonitor:
 view:
   enabled: false
 
-# Of the members
+# Of the members. A memory limit also lowers their bounds on request and response memory.
 resources:
   requests:
     cpu: 100m

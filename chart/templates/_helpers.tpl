@@ -43,7 +43,23 @@ Hence `(.Values.tls).issuerRef`, and defaults in the templates for all values si
 {{/* The number of bytes in a size such as 0.5Gi, which Kubernetes stores as 512Mi */}}
 {{- define "miniraft.bytes" -}}
 {{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
-{{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 }}
+{{- mulf (regexFind "^[0-9.]+([eE][+-]?[0-9]+)?" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 }}
+{{- end }}
+
+{{/*
+The bounds on request and response memory that fit the members' memory limit, by "Sizing memory" in
+docs/reference/limits.md. Responses get half as much as requests, as by default. With 512Mi, 256 MiB are left after the
+base: 1.75 x 112 for requests, and 56 for responses.
+*/}}
+{{- define "miniraft.memoryEnv" -}}
+{{- $limitBytes := ((.Values.resources).limits).memory | default 0 | include "miniraft.text" | include "miniraft.bytes" | int64 }}
+{{- $responseMib := divf (sub (div $limitBytes 1048576) 256) 4.5 | int64 | max 8 }}
+{{- $given := list .Values.extraArgs .Values.extraEnv | toJson | upper | replace "-" "_" }}
+{{- range $name, $mib := dict "MAX_REQUEST_MEMORY_BYTES" (mul 2 $responseMib) "MAX_RESPONSE_MEMORY_BYTES" $responseMib }}
+{{- if and $limitBytes (lt $responseMib 256) (not (contains $name $given)) }}
+- {name: ETCD_{{ $name }}, value: {{ mul $mib 1048576 | quote }}}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{/* The port of the Service for clients */}}

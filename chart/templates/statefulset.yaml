@@ -88,6 +88,7 @@ spec:
             - {name: MINIRAFT_ROOT_PASSWORD_FILE, value: /secrets/root/password}
             {{- end }}
             {{- include "miniraft.clientEnv" "localhost:2379" | nindent 12 }}
+            {{- include "miniraft.memoryEnv" . | nindent 12 }}
             {{- with .Values.extraEnv }}
             {{- include "miniraft.withTextValues" . | nindent 12 }}
             {{- end }}

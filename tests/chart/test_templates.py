@@ -264,3 +264,29 @@ def test_wrong_values_are_refused(helm, values, error):
     done = helm("template", "store", **values)
     assert done.returncode != 0
     assert error in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("limit", "values", "expected_mib"),
+    [
+        (None, {}, []),
+        ("512Mi", {}, [("REQUEST", 112), ("RESPONSE", 56)]),
+        (1 << 30, {}, [("REQUEST", 340), ("RESPONSE", 170)]),
+        ("537e6", {}, [("REQUEST", 112), ("RESPONSE", 56)]),
+        ("200M", {}, [("REQUEST", 16), ("RESPONSE", 8)]),
+        ("1.5Gi", {}, []),
+        ("512Mi", {"extraArgs": ["--max-request-memory-bytes=9000000"]}, [("RESPONSE", 56)]),
+        (
+            "512Mi",
+            {"extraEnv": [{"name": "ETCD_MAX_RESPONSE_MEMORY_BYTES", "value": 9 << 20}]},
+            [("REQUEST", 112), ("RESPONSE", 9)],
+        ),
+    ],
+)
+def test_a_memory_limit_lowers_the_bounds_that_the_user_has_not_set(helm, limit, values, expected_mib):
+    objects = render(helm, OWN_SECRETS, resources={"limits": {"memory": limit}}, **values)
+    (members,) = [item for item in objects.values() if item["kind"] == "StatefulSet"]
+    variables = members["spec"]["template"]["spec"]["containers"][0]["env"]
+    assert [variable for variable in variables if "MEMORY" in variable["name"]] == [
+        {"name": f"ETCD_MAX_{kind}_MEMORY_BYTES", "value": str(mib << 20)} for kind, mib in expected_mib
+    ]
