@@ -88,7 +88,7 @@ class Cluster:
         self.name = name
         self.directory = Path(tempfile.mkdtemp(prefix=f"benchmark-{name}-"))
         self._command = command
-        self._certificate = certificate
+        self.certificate = certificate
         self._shared_ports = shared_ports
         self._flags = flags
         self._held = HeldPorts(4 * size)
@@ -128,8 +128,8 @@ class Cluster:
         peers = {f"m{n}": f"http://127.0.0.1:{port}" for n, port in enumerate(self.advertised_ports)}
         flags = {
             "listen-peer-urls": f"http://127.0.0.1:{ports.peer}",
-            "cert-file": self._certificate.with_suffix(".crt"),
-            "key-file": self._certificate.with_suffix(".key"),
+            "cert-file": self.certificate.with_suffix(".crt"),
+            "key-file": self.certificate.with_suffix(".key"),
             "quota-backend-bytes": 8 << 30,
             "log-level": "warn",
         }

@@ -2,6 +2,7 @@
 
 Each row kills the leader of one cluster again and again. It times the next acknowledged put at a random
 survivor, and counts the elections that took more than one term. A relay before each peer port adds the delay.
+A second table shows how long the watches and leases of a restarted member take to recover.
 """
 
 from __future__ import annotations
@@ -12,18 +13,20 @@ import random
 import statistics
 import tempfile
 import time
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from benchmarks import recovery
 from benchmarks.clusters import READY_TIMEOUT_SECONDS, make_certificate
 from benchmarks.environment import find_etcd, interrupt_on_signals, missing, print_progress, systems
 
 if TYPE_CHECKING:
     from benchmarks.clusters import Cluster
 
+_RESTARTS = 5
 _SETTLE_SECONDS = (
     0.7,
     0.9,
@@ -92,6 +95,24 @@ async def measure(cluster: Cluster, delay_ms: int, kills: int, killed_followers:
     )
 
 
+def print_recovery(clusters: list[Cluster]) -> None:
+    """Starts the clusters, restarts a member of each in turn, and prints the medians."""
+    results: dict[str, list[recovery.Recovery]] = {cluster.name: [] for cluster in clusters}
+    for cluster in clusters:
+        print_progress(f"{cluster.name}: writing {recovery.REVISIONS:,} revisions")
+        cluster.start()
+        recovery.write_history(cluster)
+    for number, cluster in product(range(_RESTARTS), clusters):
+        print_progress(f"{cluster.name}: restart {number + 1} of {_RESTARTS}")
+        results[cluster.name].append(recovery.recover(cluster))
+        recovery.wait_for_expiry(cluster)
+    print(f"\n{'':9}serving, s  recovered, s  slowest, s  leases lost")
+    for name, rounds in results.items():
+        serving, recovered, lost = zip(*rounds, strict=True)
+        medians = f"{statistics.median(serving):10.2f}{statistics.median(recovered):14.2f}"
+        print(f"{name:9}{medians}{max(recovered):12.2f}{sum(lost):13}")
+
+
 def main() -> None:
     """Runs the command."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.failover", description=__doc__)
@@ -121,6 +142,8 @@ def main() -> None:
                     print(
                         asyncio.run(measure(cluster, delay_ms, options.kills, killed_followers)), flush=True
                     )
+        with ExitStack() as stack:
+            print_recovery([stack.enter_context(make()) for make in systems(etcd, certificate).values()])
 
 
 if __name__ == "__main__":

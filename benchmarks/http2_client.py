@@ -7,6 +7,7 @@ settings, and header blocks as encoded by grpc-go.
 from __future__ import annotations
 
 import socket
+import ssl
 import struct
 from collections import deque
 from itertools import chain, cycle
@@ -127,9 +128,11 @@ class DeadlineBlocks:
 class Connection:
     """A connection to a server on 127.0.0.1. Raises ConnectionError when the server closes it."""
 
-    def __init__(self, port: int, workload: Workload) -> None:
+    def __init__(self, port: int, workload: Workload, tls: ssl.SSLContext | None = None) -> None:
         self._socket = socket.create_connection(("127.0.0.1", port))
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            self._socket = tls.wrap_socket(self._socket, server_hostname="127.0.0.1")
         self._socket.setblocking(False)
         self._workload = workload
         self._streams: dict[int, Stream] = {}
@@ -186,7 +189,7 @@ class Connection:
         data = b"".join(self._out)
         try:
             written = self._socket.send(data)
-        except BlockingIOError:
+        except (BlockingIOError, ssl.SSLWantWriteError):
             written = 0
         self._out = [data[written:]] if written < len(data) else []
         return not self._out
@@ -196,7 +199,7 @@ class Connection:
         while True:
             try:
                 arrived = self._socket.recv(READ_BYTES)
-            except BlockingIOError:
+            except (BlockingIOError, ssl.SSLWantReadError):
                 return
             if not arrived:
                 raise ConnectionError("the server closed the connection")
