@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import lmdb
 from google_crc32c import extend
 
-from miniraft.common import system
-from miniraft.datadir.disk import FILE_MODE, sync_directory
+from miniraft.datadir.disk import FILE_MODE
 from miniraft.datadir.keyspace.lmdb_file import CHECKSUM_BYTES, as_os_error
 from miniraft.datadir.keyspace.packing import plain_runs
 from miniraft.member.position import APPLIED_INDEX_KEY, TERM_KEY
@@ -51,14 +50,11 @@ class CommittedState:
         tables: Tables,
         name: str,
         on_end: Callable[[CommittedState], None],
-        *,
-        unsafe_no_fsync: bool,
     ) -> None:
         self._on_end = on_end
         self._environment = environment
         self._tables = tables
         self._name = name
-        self._unsafe_no_fsync = unsafe_no_fsync
         try:
             self._transaction: Any = environment.begin()
         except lmdb.Error as error:
@@ -70,18 +66,17 @@ class CommittedState:
         """Whether the state was used or abandoned."""
         return self._transaction is None
 
-    def copy_to(self, path: Path, *, check: bool = False, sync: bool = True) -> None:
+    def copy_to(self, path: Path, *, check: bool = False) -> None:
         """Copies this state of the store to a new file at `path`, without unused pages. Blocks.
 
-        `check`: verify all checksums first, so that damage is not passed on. `sync`: unnecessary for a copy
-        that is sent and then removed.
+        `check`: verify all checksums first, so that damage is not passed on. The copy is not synced.
         Raises FileExistsError, or OSError including StoreDamaged; no file is left then.
         """
 
         def work() -> None:
             if check:
                 self._hash()
-            self._copy_to(path, sync=sync and not self._unsafe_no_fsync)
+            self._copy_to(path)
 
         self._use(work)
 
@@ -117,13 +112,10 @@ class CommittedState:
             self._transaction = None
             self._on_end(self)
 
-    def _copy_to(self, path: Path, *, sync: bool) -> None:
+    def _copy_to(self, path: Path) -> None:
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
         try:
             self._environment.copyfd(descriptor, compact=True, txn=self._transaction)
-            if sync:
-                system.sync(descriptor)
-                sync_directory(path.parent)
         except BaseException as error:
             # Converted first: once the file is gone, the disk no longer looks full.
             converted = as_os_error(error, Path(self._name)) if isinstance(error, lmdb.Error) else None

@@ -511,7 +511,7 @@ class LmdbStore(CheckedStore):
         """
         try:
             if self._used_bytes <= _COPIED_PAGES * self._file.environment.stat()["psize"]:
-                self.committed_state().copy_to(copy, check=True, sync=False)
+                self.committed_state().copy_to(copy, check=True)
             elif self._used_bytes >= _REWRITTEN_APART_BYTES or is_address_space_limited():
                 rewrite_in_process(self._path, copy)
             else:

@@ -28,7 +28,6 @@ class OpenFile:
         except BaseException:
             self.environment.close()
             raise
-        self._unsafe_no_fsync = unsafe_no_fsync
         self._lock = threading.Lock()  # states end in other threads
         self._states: list[CommittedState] = []
         self._is_replaced = False
@@ -41,9 +40,7 @@ class OpenFile:
 
     def new_state(self, name: str) -> CommittedState:
         """Returns the last committed state. `name`: that of the store, for messages. Raises OSError."""
-        state = CommittedState(
-            self.environment, self.tables, name, self._state_ended, unsafe_no_fsync=self._unsafe_no_fsync
-        )
+        state = CommittedState(self.environment, self.tables, name, self._state_ended)
         with self._lock:
             self._states.append(state)
         return state

@@ -330,5 +330,5 @@ class StoreCommitter:
         if unpacks:
             rewrite(state, path, packs=False)
         else:
-            state.copy_to(path, check=check, sync=False)
+            state.copy_to(path, check=check)
         self._metrics.copy_seconds.observe(perf_counter() - started)
