@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "9aec3d92", "1e4cbeec")
+LAST_RELEASES = ("ddc585ad", "9aec3d92", "6dfc259f")
 
 
 def put(member, key):

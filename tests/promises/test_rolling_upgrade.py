@@ -14,6 +14,7 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
+LAST_RELEASE = "6dfc259f"
 SAME_FORMAT = "ddc585ad"  # the first release with today's directory format
 PREVIOUS_RELEASE = "b5d33a54"  # format 4, the last that does not compress values
 RELEASE_BEFORE = "8ce5d93"
@@ -30,9 +31,11 @@ def old(tmp_path_factory):
     return launcher(export(PREVIOUS_RELEASE, tmp_path_factory.mktemp("previous") / "release"))
 
 
-def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
-    """Each of the two releases sends a snapshot to today's, and receives one."""
-    older = launcher(export(RELEASE_BEFORE, tmp_path / "release"))
+@pytest.mark.parametrize("releases", [(RELEASE_BEFORE, PREVIOUS_RELEASE), (LAST_RELEASE,)], ids="-".join)
+def test_members_are_upgraded_one_at_a_time_under_writes(releases, tmp_path):
+    """Each release sends a snapshot to today's, and receives one."""
+    launchers = [launcher(export(release, tmp_path / release)) for release in releases]
+    older, old = launchers[0], launchers[-1]
     with Processes(tmp_path) as processes:
         members = first, second, third = [processes.new(name) for name in ("n1", "n2", "n3")]
 
@@ -89,8 +92,11 @@ def test_members_are_upgraded_one_at_a_time_under_writes(old, tmp_path):
 
         first.kill()
         start(first, old)
-        assert first.process.wait(PATIENCE_SECONDS) != 0
-        assert f"has the layout {FORMAT.strip()!r}" in first.log()
+        if LAST_RELEASE in releases:  # it has the same format
+            retry_until(lambda: writer.assert_nothing_lost(first) is None, first.log)
+        else:
+            assert first.process.wait(PATIENCE_SECONDS) != 0
+            assert f"has the layout {FORMAT.strip()!r}" in first.log()
 
 
 def test_a_local_cluster_of_the_previous_release_continues(old, tmp_path):
