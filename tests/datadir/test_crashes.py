@@ -1,7 +1,8 @@
 """A crash between any two steps of any change to a data directory, and again during the start after it.
 
 Before each call that changes or syncs a file, the whole tree is copied: that is what a killed process would
-leave. Each copy must open as the old or the new state, without leftovers.
+leave. Each copy must open as the old or the new state, without leftovers. `sync_order` checks that a power
+loss could leave no other state.
 """
 
 import errno
@@ -16,12 +17,14 @@ import pytest
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory, remove_undecided
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.set_aside import FormerData
 from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
 from miniraft.member.start.restore import check_fit
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.log.log_building import METADATA
+from tests.support.sync_order import sync_order
 
 CALLS = ("fsync", "fdatasync", "pwrite", "rename", "replace", "unlink", "mkdir", "rmdir", "open")
 ROOT = Path(__file__).parents[2]
@@ -66,7 +69,12 @@ def crashes(base):
 
         return wrapped
 
-    with pytest.MonkeyPatch.context() as patch:
+    def require_synced_log(_source, target):
+        if target.name == "db":
+            assert not [name for name in order.unsynced(base) if name.endswith(".wal")]
+
+    with sync_order(base) as order, pytest.MonkeyPatch.context() as patch:
+        order.before_rename = require_synced_log
         for name in CALLS:
             if hasattr(os, name):
                 patch.setattr(os, name, copying(getattr(os, name)))
@@ -130,7 +138,7 @@ def states_after(copies, wal, *, twice=False):
     """Returns the states in which the copies start, without repetitions. `twice`: that start crashes too."""
     states = []
     for copy in copies:
-        with crashes(copy) as again:
+        with crashes(copy) if twice else sync_order(copy) as again:
             state = start(copy, wal)
         if twice:
             assert {start(copy, wal) for copy in again} == {state}
@@ -365,3 +373,11 @@ def test_only_the_data_directory_spells_the_keyspaces_path_or_opens_it():
     ]
     words = ('"snap" / "db"', "LmdbStore(", ".prepare_defragmented(", "create_file(")
     assert [(path.name, word) for path in sources for word in words if word in path.read_text()] == []
+
+
+def test_data_that_was_set_aside_does_not_come_back(base, wal):
+    with opened(base, wal) as directory:
+        create(directory, 5)
+    with sync_order(base):
+        FormerData(base / "data", base / wal).set_aside()
+    assert start(base, wal) == "no log"

@@ -17,6 +17,7 @@ from miniraft.storage.store import Bucket
 from miniraft.testing import Etcd
 from tests.promises.stored import files_in, opened, unpack, write_files
 from tests.support.requirements import require
+from tests.support.sync_order import sync_order
 
 # The functions of Python and LMDB that change files
 _WRITING = {"open", "write", "pwrite", "flush", "ftruncate", "mkdir", "rmdir", "unlink", "replace", "rename"}
@@ -66,6 +67,14 @@ def test_an_upgrade_is_finished_after_a_kill_at_any_point(name, tmp_path):
         assert files_in(killed).keys() - {"data/member/wal"} == names, sorted(state)
         for segment in (killed / "wal").iterdir():
             segment.unlink()  # each has reserved 64 MiB
+
+
+@pytest.mark.parametrize("name", ["killed", "joined"])
+def test_an_upgrade_syncs_each_step_before_the_next(name, tmp_path):
+    directory = with_log_elsewhere(1, name, tmp_path)
+    with sync_order(directory):
+        DataDirectory(directory / "data", directory / "wal").release()
+    assert (directory / "data" / "member" / "format").read_text() == FORMAT
 
 
 def forget_wal_dir(root):

@@ -14,8 +14,10 @@ from miniraft.datadir.disk import replace_file
 from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.local import layout
+from miniraft.tools.backup.targets import DirectoryTarget
 from tests.support.etcdctl import run_ours
 from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.sync_order import sync_order
 
 
 @pytest.fixture
@@ -32,13 +34,21 @@ def synced(monkeypatch):
     return found
 
 
-def test_a_saved_snapshot_and_its_export(tmp_path, tmp_path_factory, synced):
+def test_a_saved_snapshot_and_its_export(tmp_path, tmp_path_factory):
     saved, exported = tmp_path / "a.db", tmp_path / "b.db"
-    with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address:
+    with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address, sync_order(tmp_path):
         assert run_ours("--endpoints", address, "snapshot", "save", str(saved)).code == 0
-    with closing(BoltContents(saved)) as contents:
+    with closing(BoltContents(saved)) as contents, sync_order(tmp_path):
         write_snapshot(contents, exported)
-    assert synced == [saved.stat().st_ino, ["a.db"], exported.stat().st_ino, ["a.db", "b.db"]]
+    assert sorted(tmp_path.iterdir()) == [saved, exported]
+
+
+def test_a_backup_in_a_new_directory(tmp_path):
+    with sync_order(tmp_path):
+        target = DirectoryTarget(tmp_path / "backups")
+        system.write_synced(target.scratch / "partial", b"data")
+        target.store(target.scratch / "partial", "a.db")
+    assert target.names() == ["a.db"]
 
 
 def test_the_layout_of_a_local_cluster(tmp_path, synced):
