@@ -51,6 +51,21 @@ REFUSED_TXNS = {
     "an object for an array": b'{"success":{}}',
     "an array for an object": b'{"success":[{"request_put":[]}]}',
 }
+# The cases that etcd's own releases before 3.6 answer differently
+NEED_GATEWAY_2 = {
+    *("an integer with a zero fraction", "an integer with an exponent", "an integer with spaces"),
+    *("base64 without padding", "URL-safe base64", "null", "null for an operation"),
+    *("two operations in one", "two operands", "a field twice"),
+    *("an enum by an unknown name", "an enum by a number as a string"),
+    *("an unknown path", "a trailing slash", "GET", "PUT", "DELETE"),
+}
+
+
+@pytest.fixture(autouse=True)
+def same_gateway(request, pair):
+    has_gateway_2 = post(pair[0].address, "/v3/nothing", b"{}").body.startswith(b"{")
+    if request.node.callspec.id in NEED_GATEWAY_2 and not has_gateway_2:
+        pytest.skip("this etcd has grpc-gateway 1; miniraft follows version 2, as etcd does since 3.6")
 
 
 @pytest.fixture(scope="module")
