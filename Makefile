@@ -160,6 +160,7 @@ build/etcd/bin/etcd: RELEASE = v3.5.30
 build/etcd/old/bin/etcd: RELEASE = v3.4.23
 build/etcd/early/bin/etcd: RELEASE = v3.4.16
 build/etcd/bin/etcd build/etcd/old/bin/etcd build/etcd/early/bin/etcd:
+	@[ "$$(uname -s)" = Linux ] || { echo 'These are Linux programs. Install etcd 3.5, and set MINIRAFT_REAL_ETCD to its directory.' >&2; exit 1; }
 	curl --fail --location --create-dirs --output build/etcd/$(RELEASE).tar.gz \
 		$(ETCD_RELEASES)/$(RELEASE)/etcd-$(RELEASE)-linux-$(ARCHITECTURE).tar.gz
 	mkdir -p $(@D)
