@@ -4,6 +4,7 @@ import contextlib
 import gc
 import importlib
 import os
+import platform
 import signal
 import tempfile
 from pathlib import Path
@@ -25,6 +26,8 @@ for _name in [name for name in os.environ if name.startswith("ETCD") or name == 
 # The real etcd and its tools are written in Go: on one processor and with hardly any garbage collection, a
 # server needs a fifth less processor time, and a command half.
 os.environ |= {"GOMAXPROCS": "1", "GOGC": "off", "GOMEMLIMIT": "200MiB"}
+if platform.machine() in ("aarch64", "arm64"):
+    os.environ["ETCD_UNSUPPORTED_ARCH"] = "arm64"  # or etcd 3.4 exits
 
 # Parsing the system's bundle of certificate authorities takes 0.1 s, in each process that imports aiohttp.
 # Tests create their own authorities.
@@ -48,7 +51,9 @@ if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_I
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 # How long an example takes says more about the machine than about the code.
-settings.register_profile("miniraft", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile(
+    "miniraft", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 settings.load_profile("miniraft")
 # Hypothesis derives most examples from the previous one by a small change, so long sequences mostly repeat
 # each other: of 1,872 requests, 334 were distinct. Under another name, its backend draws each one anew.
@@ -60,6 +65,9 @@ _VARIATIONS = tuple(line for line in _LISTED if line.startswith("tests/"))
 
 def pytest_configure(config):
     config.pluginmanager.register(durations.Plugin(config))
+    if config.getoption("hypothesis_seed") is not None:  # which `derandomize` would override
+        settings.register_profile("seeded", settings.get_profile("miniraft"), derandomize=False)
+        settings.load_profile("seeded")
 
 
 def pytest_sessionstart(session):

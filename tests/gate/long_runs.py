@@ -40,6 +40,7 @@ TESTERS = (
         "simulator",
         _variants("-m miniraft.sim --seed {seed} --runs 20", "", "--self-heal", "", "--auto-defragment"),
     ),
+    Tester("properties", ("-m pytest -q -m 'hypothesis and not programs' --hypothesis-seed {seed}",)),
     Tester("search", ("-m tests.search --minutes 1 --seed {seed}",)),
     Tester("lifecycle", _variants("-m tests.lifecycle --seed {seed} --runs 2", "", "", "--self-heal")),
     Tester(
