@@ -379,5 +379,5 @@ def test_data_that_was_set_aside_does_not_come_back(base, wal):
     with opened(base, wal) as directory:
         create(directory, 5)
     with sync_order(base):
-        FormerData(base / "data", base / wal).set_aside()
+        FormerData(base / "data", base / wal if wal == "log" else None).set_aside()
     assert start(base, wal) == "no log"
