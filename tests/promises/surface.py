@@ -103,6 +103,8 @@ def _output(main, words):
 def _project():
     for target in re.findall(r"^([a-z][\w-]*):", Path("Makefile").read_text(), re.MULTILINE):
         yield f"make {target}"
+    for name in re.findall(r">(miniraft-compose) ", Path("Dockerfile").read_text()):
+        yield f"image {name}"
     for module in _MODULES:
         spec = importlib.util.find_spec(module)
         if spec and (
