@@ -140,7 +140,7 @@ export const DEFINITIONS = [
   {
     name: "Quorum",
     forms: "quorum",
-    text: "The number of voters that make a majority. With fewer running and connected, the cluster accepts no writes.",
+    text: "The number of voters that make a majority. With fewer running and connected, writes and linearizable reads fail.",
   },
   {
     name: "Quota",

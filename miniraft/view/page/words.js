@@ -20,7 +20,7 @@ export function size(bytes) {
 }
 
 export function quorumWords({ alive, total, quorum, canLose, cuts, refusing }) {
-  const lose = refusing.length ? `no access to ${refusing.length}` : canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no writes";
+  const lose = refusing.length ? `no access to ${refusing.length}` : canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no puts or gets";
   const sides = cuts.sides.map((side) => side.members.length).sort((one, other) => other - one);
   const split = sides.length > 1 ? [`split ${sides.join(" + ")}`] : [];
   // Non-breaking spaces keep each word together with its number.

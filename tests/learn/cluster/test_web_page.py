@@ -126,7 +126,7 @@ def test_a_leader_kill_and_a_quorum_loss_are_shown_and_can_be_replayed(page):
     )
 
     press(page, second, "kill")
-    wait_for_text(page, "#quorum-words", "alive 1/3, quorum 2, quorum lost: no writes")
+    wait_for_text(page, "#quorum-words", "alive 1/3, quorum 2, quorum lost: no puts or gets")
     (last,) = set(others) - {second}
     outcome, words = ask(page, "put", last)
     assert outcome == "refused"
