@@ -52,8 +52,8 @@ export const scenarios = [
         say: (c) => `Kill the leader, ${c.leader}.`,
         run: (c) => [kill(c.leader)],
         expect: "Another member leads in the next term, usually within half a second. One or two writes fail at most.",
-        why: "The operating system closes the leader's connections. The survivor with the lowest id requests pre-votes, "
-          + "then votes, and becomes leader once a majority, including itself, has voted for it.",
+        why: "A survivor leads once a majority, including itself, has voted for it. miniraft notices a killed leader at "
+          + 'once, by its closed connections. etcd waits for a random timer, which "A paused leader" shows.',
         seen: anotherLeader,
       },
       {
@@ -136,7 +136,7 @@ export const scenarios = [
         run: (c) => [pause(c.leader)],
         expect: "The heartbeats stop, and the timers run down. The member whose timer ends first stands for election.",
         why: "No connection was closed, so the members only notice missing heartbeats. Each has a random timeout, so "
-          + "that usually one of them starts an election before the others.",
+          + "that usually one of them starts an election before the others. This is plain Raft, as in etcd.",
         seen: anotherLeader,
       },
       {

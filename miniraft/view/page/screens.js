@@ -81,8 +81,8 @@ const putWithOnly = (count) => (now, _before, copies) =>
  */
 const silencing = ({ can }) => (can.includes("pause") ? "pause" : "kill");
 const NO_TIMER =
-  "It did not even wait for its timer: a killed process closes its connections, which it saw at once. " +
-  "The followers then ask in turn, the lowest id first. ";
+  "It did not even wait for its timer: miniraft notices a killed leader at once. " +
+  'etcd waits for a random timer, which the scenario "A paused leader" shows. ';
 
 /** @type {Screen[]} */
 export const SCREENS = [
@@ -120,7 +120,7 @@ export const SCREENS = [
     title: "The leader fails",
     idea:
       "The leader keeps sending heartbeats, and each one refills a follower's timer. When the leader falls silent, " +
-      "the timers run down, and a follower asks the others to vote for it.",
+      "the timers run down. Their lengths are random, so one follower asks for votes first.",
     begins: { size: 3, down: 0 },
     marks: ["heartbeat", "timer", "follows", "request", "vote", "tally"],
     label: (now, _copies, cluster) =>

@@ -39,7 +39,7 @@ export const splitVote = {
       say: (c) => `Pause the leader, ${c.leader}.`,
       run: (c) => [{ command: "pause", member: c.leader }],
       expect: (c) => `${c.others.join(" and ")} both ask for pre-votes, and neither hears of the other.`,
-      why: "Their timers run out. After a kill, they would see its connections close, and let the lower id go first.",
+      why: "Their timers run out, as in etcd. A killed leader would not do: miniraft notices that at once.",
       seen: ({ members }, c) =>
         members.every(({ name, role }) => name === c.leader || role === "pre-candidate") && "both are asking",
     },
