@@ -79,7 +79,7 @@ function drawMoment() {
 function ownCards(present) {
   const { history, cluster, copies } = views;
   const count = rowsThatFit(present.members.length, byId("stage").clientWidth);
-  const keys = playback.live ? latestKeys(history, count, (key) => cluster.source === "playground" || key === byId("key").value) : [];
+  const keys = playback.live ? latestKeys(history, present, count, (key) => cluster.source === "playground" || key === byId("key").value) : [];
   if (connected) copies.update(keys, present, history);
   return copies.cards(keys, present, ["behind"]);
 }
@@ -155,7 +155,7 @@ function initialize(message) {
   playback.history = history;
   document.title = message.folder ? `miniraft cluster: ${message.folder}` : "miniraft cluster";
   const members = new Map(message.members.map((member) => [member.name, member]));
-  views ??= createViews({ source, can, commands, members, arguments: message.arguments, etcdctl: message.etcdctl }, message);
+  views ??= createViews({ source, can, commands, members, size: members.size, arguments: message.arguments, etcdctl: message.etcdctl }, message);
   Object.assign(views, { same, history });
   if (String(can) !== String(views.cluster.can)) {
     views.cluster.can = can;
@@ -200,6 +200,7 @@ function addRecords(message) {
   const writer = JSON.stringify(ask.writer);
   history.add(message.records);
   for (const member of history.listed(Infinity)) cluster.members.set(member.name, { ...member, ...cluster.members.get(member.name) });
+  cluster.size = history.listed(Infinity).length;
   ask.updateWriter(message.writer);
   // Pulses and messages come many times a second, and change only the layer that moves.
   if (history.version !== version || JSON.stringify(ask.writer) !== writer || message.type === "hello") draw();

@@ -23,12 +23,14 @@ const LOOKED_AT = 200; // of the latest writes
 /**
  * Returns the last keys that were put through the page, or by any client if `isWanted`. So the page reads no value
  * that its user has not asked for.
- * @type {(history: History, count: number, isWanted: (key: string) => boolean) => string[]}
+ * @type {(history: History, now: Moment, count: number, isWanted: (key: string) => boolean) => string[]}
  */
-export function latestKeys({ requests, others }, count, isWanted) {
+export function latestKeys({ requests, others }, { members }, count, isWanted) {
   /** @type {{time: number, entry: Entry}[]} */
   const written = others.get("written")?.slice(-LOOKED_AT) ?? [];
-  const ofAny = written.map(({ time, entry }) => ({ ...entry, time }));
+  // The logs also have puts from before the viewer started. Compose restarts it to resize the cluster.
+  const logged = members.flatMap(({ log }) => log?.entries ?? []).map((entry) => ({ time: 0, entry }));
+  const ofAny = [...written, ...logged].map(({ time, entry }) => ({ ...entry, time }));
   const puts = [...requests.slice(-LOOKED_AT), ...ofAny.filter(({ key }) => isWanted(key) && !key.includes("\\"))]
     .filter(({ operation, key }) => operation === "put" && key.length <= LONGEST_KEY)
     .sort((one, other) => other.time - one.time);

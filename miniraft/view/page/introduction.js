@@ -80,15 +80,15 @@ export class Introduction {
   }
 
   get isPossible() {
-    const { members, can } = this.cluster;
-    return isPossible({ uses: USES }, this.cluster) && (members.size === 3 || can.includes("add"));
+    const { size, can } = this.cluster;
+    return isPossible({ uses: USES }, this.cluster) && (size === 3 || can.includes("add"));
   }
 
   /** Why it is not offered, if only the size of the cluster is in the way; otherwise "". */
   get obstacle() {
     if (this.isPossible || !isPossible({ uses: USES }, this.cluster)) return "";
-    const { members, source } = this.cluster;
-    const words = `The introduction needs three members, and this cluster has ${members.size}.`;
+    const { size, source } = this.cluster;
+    const words = `The introduction needs three members, and this cluster has ${size}.`;
     return source === "compose" ? `${words} "docker compose up -d --wait" leaves three, and keeps the keys.` : words;
   }
 

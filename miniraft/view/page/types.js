@@ -87,7 +87,8 @@
 /**
  * What `hello` says of the source.
  * @typedef {object} Cluster
- * @property {Map<string, {name: string, url: string, start?: string}>} members
+ * @property {Map<string, {name: string, url: string, start?: string}>} members also removed ones
+ * @property {number} size the number of members now
  * @property {string} source
  * @property {string[]} can
  * @property {Record<string, string>} commands

@@ -353,3 +353,20 @@ def test_members_come_and_go_without_a_reload(page):
     assert page.locator("[data-node=n4], [data-member=n4], [data-log=n4], option[value=n4]").count() == 0
     assert page.locator("#lanes .label", has_text="n4").count() == 1, "its past stays"
     assert page.evaluate("() => window.notReloaded")
+
+
+def test_an_open_page_follows_a_shrink_under_compose(cluster, browser, tmp_path):
+    """Compose restarts the viewer, and the leader removes the members after that."""
+    endpoint = status(cluster.directory)["members"][0]["client_url"]
+    words = ("--compose", f"--endpoints={endpoint}", "--listen=0")
+    with opened(cluster, browser) as page:
+        put(page, "greeting", "hello")  # before the viewer starts
+        miniraft(cluster.directory, "add", "n4")
+        with running(tmp_path, *words, command="view") as viewer:
+            page.goto(viewer.wait_for("^web url=").partition("=")[2])
+            wait_for_text(page, "#no-introduction", "this cluster has 4")
+            page.locator("[data-copy=n1]", has_text="greeting = hello").wait_for()
+            miniraft(cluster.directory, "remove", "n4")
+            wait_for_text(page, "#quorum-words", "alive 3/3")
+            assert page.locator("#no-introduction").is_hidden()
+            assert page.locator("#scenario option[value=introduction]").count() == 1
