@@ -19,6 +19,7 @@ from miniraft.local.fork_server import ForkServer
 from miniraft.local.layout import WebPort
 from miniraft.local.state import ClusterError
 from miniraft.view.terminal.plain import PlainOutput
+from miniraft.view.terminal.render import HELP
 from miniraft.view.terminal.screen import Screen
 
 if TYPE_CHECKING:
@@ -175,10 +176,11 @@ async def _run(
 ) -> int:
     # Imported while the fork server starts
     from miniraft.learn.cluster.page import served_page
-    from miniraft.learn.cluster.supervisor import Supervisor
+    from miniraft.learn.cluster.supervisor import Supervisor, env_command
 
     supervisor = Supervisor(cluster, parts)
     source = supervisor.source
+    help_ = (f"in another terminal: {env_command(cluster.layout.directory)}", *HELP)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
 
@@ -192,7 +194,7 @@ async def _run(
     async with control_server(supervisor), served_page(source, place, has_keys=has_keys) as notice:
         try:
             view: Screen | PlainOutput = (
-                Screen(source, ask_to_stop, notice) if interactive else PlainOutput(source)
+                Screen(source, ask_to_stop, notice, help_) if interactive else PlainOutput(source)
             )
             await supervisor.start()
             source.observers.append(view.changed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
+import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -373,13 +374,22 @@ async def for_each(groups: Iterable[Iterable[Awaitable[str]]]) -> str:
     return text
 
 
+def env_command(directory: Path) -> str:
+    """Returns the shell line that points a new terminal's etcdctl at the cluster."""
+    # `make cluster` runs .venv/bin/miniraft, which is not on the PATH.
+    started_as = Path(sys.argv[0])
+    is_in_clone = started_as.name == "miniraft" and not started_as.is_absolute()
+    program = shlex.quote(sys.argv[0]) if is_in_clone else "miniraft"
+    return f'eval "$({program} cluster env{_quoted_arguments(directory)})"'
+
+
 def _remedy(directory: Path) -> str:
     """Returns the advice to show when the members refuse the viewer because authentication is on.
 
     `miniraft cluster` takes no password, so it cannot log in itself.
     """
     return (
-        f'authentication is on. After `eval "$(miniraft cluster env{_quoted_arguments(directory)})"`, watch '
+        f"authentication is on. After `{env_command(directory)}`, watch "
         "with `miniraft view --user root`, or turn it off with `etcdctl-py --user root auth disable`"
     )
 

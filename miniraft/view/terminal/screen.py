@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 
 from miniraft.local.state import ClusterError
 from miniraft.view.terminal.prompt import Command, KeyParser
-from miniraft.view.terminal.render import HELP, VIEWER_HELP, render
+from miniraft.view.terminal.render import VIEWER_HELP, render
 from miniraft.view.web.session import carry_out
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from miniraft.view.model.state import ViewEvent
     from miniraft.view.sources.source import Source
@@ -34,7 +34,10 @@ _FUNCTION_KEY = re.compile(r"\x1b(\[[0-9;]*[@-~]|O.)")  # also arrows, and colou
 class Screen:
     """Draws the source's view, and carries out typed commands until the user quits."""
 
-    def __init__(self, source: Source, quit_: Callable[[], None], message: str = "") -> None:
+    def __init__(
+        self, source: Source, quit_: Callable[[], None], message: str = "", help_: Sequence[str] = VIEWER_HELP
+    ) -> None:
+        self._help = help_
         self._source = source
         self._quit = quit_
         self._typed = KeyParser()
@@ -83,7 +86,7 @@ class Screen:
             message=self._typed.hint or self._message,
             colour="NO_COLOR" not in os.environ,
             more=self._source.offer.lines(),
-            help_=HELP if "kill" in self._source.offer.can else VIEWER_HELP,
+            help_=self._help,
         )
         if self._drawn in (None, (size, lines)):
             return

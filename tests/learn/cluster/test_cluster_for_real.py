@@ -352,12 +352,14 @@ def test_the_live_view_in_a_terminal(tmp_path):
     require(shutil.which("tmux") is not None, "tmux", "install it with: apt-get install tmux")
     tmux = Tmux(tmp_path)
     base = free_ports(7)[0] + 1
-    command = f"{sys.executable} -m miniraft cluster --base-port {base}; echo ended with $?; sleep 60"
+    (tmp_path / ".venv").symlink_to(sys.prefix)
+    command = f".venv/bin/miniraft cluster --base-port {base}; echo ended with $?; sleep 60"
     tmux.run("new-session", "-d", "-x", "130", "-y", "36", "-c", str(tmp_path), command)
     try:
         found = tmux.wait_for(r"n(\d) leads in term (\d+); alive 3/3, quorum 2, can lose 1")
         leader, term = found[1], found[2]
         assert "k kill -9" in tmux.screen(), "the keys are on the screen"
+        assert 'in another terminal: eval "$(.venv/bin/miniraft cluster env)"' in tmux.screen()
         tmux.wait_for(r"3 members; in the browser: http://127\.0\.0\.1:\d+/")
         tmux.run("send-keys", "k")
         tmux.wait_for("> k  kill which member")
