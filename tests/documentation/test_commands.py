@@ -22,6 +22,7 @@ from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
+BY_HAND = "Three members with TLS"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
 _IN_NAMESPACE = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -112,13 +113,21 @@ def test_a_whole_page(clone, page):
     ("page", "section"),
     [
         *sections("docs/programming/client.md"),
-        *sections("docs/operating/members.md"),
+        *(found for found in sections("docs/operating/members.md") if found[1] != BY_HAND),
         *sections("docs/operating/certificates.md"),
         *sections("docs/operating/view.md"),
     ],
 )
 def test_an_independent_section(clone, page, section):
     run_page(clone, page, section)
+
+
+def test_three_members_by_hand_as_reached_from_the_readme(clone, tmp_path):
+    """That reader skips the top of the page, and may have `make cluster` running."""
+    section = (ROOT / "docs/operating/members.md").read_text().partition(f"## {BY_HAND}")[2]
+    page = tmp_path / "members.md"
+    page.write_text(f"```sh\nmake cluster\n```\n## {BY_HAND}{section}")
+    run_page(clone, page, BY_HAND)
 
 
 def test_backup_and_restore_with_the_real_tools(clone, tmp_path):
