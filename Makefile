@@ -124,7 +124,8 @@ $(LOWEST)/installed: pyproject.toml
 	touch $@
 
 test-lowest: $(LOWEST)/installed
-	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_the_readme[bash]'
+	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_the_readme[bash]' \
+		'tests/documentation/test_commands.py::test_a_whole_page[docs/learning/guide.md]'
 
 lint: lint-python
 	$(BIN)/python -m tests.check_javascript

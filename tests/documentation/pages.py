@@ -7,7 +7,8 @@ sh       Commands, which are run in order. They have no `#` comments, which zsh 
              <!-- `miniraft` after Ctrl-C -->                 The latest program is stopped first.
 text     The output of the last command in the sh block before it; `…` matches anything.
 console  A transcript: commands after `$ `, each with its whole output. `…` matches anything, and a number any
-         other number, because process ids and the leader differ from run to run.
+         other number, because process ids and the leader differ from run to run. A command must fail if
+         its output begins with `Error: `.
 python   Saved as a file if the first line is a comment with a file name.
 
 Other languages (yaml, ini, ...) are ignored. `sh` and `console` blocks with a title are examples for other
@@ -39,7 +40,10 @@ class Block(NamedTuple):
         """The block's commands, with what its notes expect."""
         if self.kind == "console":
             steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", self.text, re.MULTILINE)
-            return [Command(text, output=output) for text, output in steps]
+            return [
+                Command(text, is_refused=output.startswith("Error: "), output=output)
+                for text, output in steps
+            ]
         found, start = commands(self.text), 0
         for line in filter(None, self.notes.splitlines()):
             note = _NOTE.fullmatch(line)

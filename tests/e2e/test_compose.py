@@ -68,6 +68,34 @@ class Writer(threading.Thread):
             )
 
 
+_STATUS = "docker compose exec view etcdctl-py endpoint status 2>/dev/null"
+_FIND_LEADER = f"$ LEADER=$({_STATUS} | grep true | grep -o 'n[1-3]')\n"
+_AWAIT_NO_LEADER = f"$ until {_STATUS} | grep -q 'no leader'; do sleep 0.2; done\n"
+# What a reader of the README replaces or overlooks, as patterns and their replacements
+_AS_READ = (
+    (r"^(\$ docker compose (?:kill(?= n1$)|pause)) n\d$", rf'{_FIND_LEADER}\1 "$LEADER"'),
+    (r"unpause n\d$", 'unpause "$LEADER"'),
+    (r"kill n2$", 'kill "$([ "$LEADER" = n2 ] && echo n1 || echo n2)"'),
+    (r"^(\$ docker compose (?!exec|logs).*)", r"\1\n…"),  # Compose's progress
+    (r"^(?=.*\nError: )", _AWAIT_NO_LEADER),  # a surviving leader needs some seconds to step down
+    (r"^Error: no leader: (.*)", r"Error: …no leader…\1…"),  # two lines if it quotes the member's own error
+    (r"[0-9a-f]{16}", "…"),  # member ids
+    (r"kB, (true|false)", "kB, …e"),  # on a busy machine, any member may lead
+    (r"\nn\d-1 \| (.*)", r"\1…"),  # the lines of a log are excerpts
+    (r"…+", "…"),
+)
+
+
+def _quick_start(readme):
+    """Returns the README's steps with Docker as a page that holds whichever members are elected."""
+    start, *steps = (block.text for block in blocks(readme) if "Docker" in block.title)
+    transcript = f"$ {start}{''.join(steps)}"
+    for pattern, replacement in _AS_READ:
+        transcript, count = re.subn(pattern, replacement, transcript, flags=re.MULTILINE)
+        assert count, pattern
+    return f"```console\n{transcript}```\n"
+
+
 @pytest.mark.timeout(1800)
 def test_the_commands_of_the_docker_documentation(tmp_path):
     """Runs them in a clone with a user's environment variables and free ports."""
@@ -86,15 +114,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
-        *three, five = (
-            block for block in blocks((clone / "README.md").read_text()) if "Docker" in block.title
-        )
-        # On a busy machine, an election has other causes, and its times have other units.
-        transcript = re.sub(r"(elected leader of term \d+).*", r"\1…", "".join(block.text for block in three))
-        transcript = re.sub(r"(?m)^(n\d-1) +\|", r"\1 …|", transcript)  # Compose's padding varies
-        transcript = re.sub(r"(?m), (tru|fals)e$", ", …e", transcript)  # any member may lead
-        (clone / "quick-start.md").write_text(f"```console\n{transcript}```\n")
-        assert five.text in (clone / "docs/operating/docker.md").read_text()
+        (clone / "quick-start.md").write_text(_quick_start((clone / "README.md").read_text()))
         type_in(clone, environment, clone / "quick-start.md")
         type_in(clone, environment, "docs/operating/docker.md")
     finally:
