@@ -21,7 +21,7 @@ from miniraft.datadir.set_aside import FormerData
 from miniraft.datadir.staging import InDoubtError, NotEmptyError, Staging
 from miniraft.member.position import load_position, store_position
 from miniraft.member.start.restore import check_fit
-from miniraft.raft.state import ConfigState, SnapshotMetadata
+from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.log.log_building import METADATA
 from tests.support.sync_order import sync_order
@@ -195,6 +195,14 @@ def test_a_new_directory(base, wal):
         else:
             assert start(again, wal) == 8
     assert states_after(copies, wal) == ["no log", 7]
+
+
+def test_a_new_directory_is_synced_even_if_it_was_built_without_syncs(base, wal):
+    with sync_order(base), new_directory(base / "data", base / wal) as directory:
+        write(LmdbStore(directory.store_file, unsafe_no_fsync=True), 7)
+        with closing(directory.create_log(METADATA, at(7))) as log:
+            log.append(HardState(2, 0, 7), ())
+    assert start(base, wal) == 7
 
 
 def write_etcds(base, wal):

@@ -2,7 +2,8 @@
 
 1. A file is synced before it, or a directory above it, is renamed.
 2. A rename is synced before the next, unless both move segments between the same two directories.
-3. At the end, all names and contents are synced.
+3. So is the removal of a name that a restart would act on.
+4. At the end, all names and contents are synced.
 
 Random power cuts seldom find a missing sync, because the next one hides it. LMDB syncs in C, so a file counts
 as synced from the time when LMDB opens it, synced or new, with its own syncs on.
@@ -21,6 +22,7 @@ from miniraft.common import system
 from miniraft.datadir.disk import LOCK_FILE_NAME
 
 _open = os.open  # tests replace it
+_MUST_STAY_REMOVED = (".wal", "old-log-in-place", "upgrading.tmp")
 
 
 def _content(path):
@@ -43,7 +45,7 @@ class SyncOrder:
         self._synced = {self._inode(path): _content(path) for path in _tree(base)}
         self._lmdb_inodes = set()
         self._last_move = None
-        self._renamed_in = set()  # directories that were not synced since
+        self._changed_directories = set()  # and not synced since
 
     def _inode(self, path):
         inode = path.stat().st_ino
@@ -69,7 +71,7 @@ class SyncOrder:
             with suppress(FileNotFoundError):  # another thread has removed it
                 if os.path.samestat(path.stat(), os.fstat(descriptor)):
                     self._synced[self._inode(path)] = _content(path)
-                    self._renamed_in.discard(path)
+                    self._changed_directories.discard(path)
 
     def on_rename(self, source, target):
         if not target.is_relative_to(self.base):
@@ -79,13 +81,17 @@ class SyncOrder:
         moves_segment = source.parent != target.parent and source.is_file()
         early = self.unsynced(source)
         if not (moves_segment and move == self._last_move):
-            early += map(str, self._renamed_in)
+            early += map(str, self._changed_directories)
         if early:
             self.violations.append(f"{source.name} became {target.name} before the sync of {early}")
         self._last_move = move
-        self._renamed_in.add(target.parent)
+        self._changed_directories.add(target.parent)
         if moves_segment and source.parent.suffix != ".tmp":  # it must not reappear there
-            self._renamed_in.add(source.parent)
+            self._changed_directories.add(source.parent)
+
+    def on_removal(self, path):
+        if path.is_relative_to(self.base) and path.name.endswith(_MUST_STAY_REMOVED):
+            self._changed_directories.add(path.parent)
 
     def on_lmdb_open(self, path, has_syncs):
         if has_syncs:
@@ -109,6 +115,14 @@ def sync_order(base):
 
         return checked
 
+    def removing(remove):
+        def recorded(path, **options):
+            with lock:
+                remove(path, **options)
+                order.on_removal(path)
+
+        return recorded
+
     def opening(name, *arguments, **options):
         path = Path(os.fsdecode(name))
         is_intact = path.is_relative_to(base) and not (path.exists() and order.unsynced(path))
@@ -126,6 +140,8 @@ def sync_order(base):
                 patch.setattr(os, name, sync, raising=False)
             for name in ("rename", "replace"):
                 patch.setattr(os, name, renaming(getattr(os, name)))
+            for name in ("unlink", "rmdir"):
+                patch.setattr(Path, name, removing(getattr(Path, name)))
             yield order
         assert not order.violations, order.violations
         assert not order.unsynced(base), f"never synced: {order.unsynced(base)}"

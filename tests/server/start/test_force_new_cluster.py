@@ -77,6 +77,12 @@ def test_recovery_can_be_completed_after_a_power_loss_in_any_disk_call(seed):
     assert len(configs) > 2, "recovery was interrupted at different stages"
 
 
+def test_a_completed_recovery_survives_a_power_loss():
+    disk = disk_with_log()
+    force(disk)
+    assert restored(disk.after_power_loss(lambda: False)).applied_snapshot.config == ConfigState((1,))
+
+
 def test_a_disk_error_aborts_the_start():
     disk = disk_with_log()
     disk.fails_in = 2
