@@ -40,6 +40,8 @@ Result = TypeVar("Result")
 _SHORTEST_REQUEST_SECONDS = 0.001
 _SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections with more frequent pings
 _KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
+_COUNT_SECONDS = 2.0  # for each question that counts the members
+_QUICK_COUNT_SECONDS = 0.5  # the same, if a member may really hang
 _MAY_BE_APPLIED = "The write was sent and may still be applied. Check before you repeat it."
 _HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
@@ -77,13 +79,13 @@ class Cluster:
         member._may_count_members = False  # or a command for each endpoint would repeat the count
         return member
 
-    def lost_quorum(self) -> LostQuorum | None:
+    def lost_quorum(self, timeout_seconds: float = _COUNT_SECONDS) -> LostQuorum | None:
         """Asks the endpoints why they have no leader. Returns None if they have one, or do not tell."""
         if not self._may_count_members:
             return None
         from miniraft.cli import quorum
 
-        ask = partial(quorum.ask, self.client, partial(_http_context, self._options))
+        ask = partial(quorum.ask, self.client, partial(_http_context, self._options), timeout_seconds)
         return quorum.explain(in_parallel(ask, self.urls))
 
     def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
@@ -145,7 +147,10 @@ class Cluster:
         )
         if unanswered and not self.in_this_thread:
             found = _diagnose(self._urls, self._options, timed_out=timed_out)
-            if found.lacks_quorum and (lost := self.lost_quorum()):
+            # A member that still waits for its dead leader does not answer a health check either.
+            may_wait = timed_out and any(cause.is_silent for cause in found.causes.values())
+            count_seconds = _COUNT_SECONDS if found.lacks_quorum else _QUICK_COUNT_SECONDS
+            if (found.lacks_quorum or may_wait) and (lost := self.lost_quorum(count_seconds)):
                 found.message = f"no leader: {lost.sentence}"
                 found.notes = (lost.next_step,)
             if isinstance(error, OutcomeUnknownError):

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
     from miniraft.client import Client
 
-_TIMEOUT_SECONDS = 2.0
 _ACTIVE_PEER = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1', re.MULTILINE)
 
 
@@ -27,6 +26,13 @@ class MemberReport(NamedTuple):
     status: pb.StatusResponse
     voters: dict[int, str]  # names by ID
     connected_ids: frozenset[int] | None  # None if it serves no metrics
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether it names a leader that may be alive. A dead one is still named for an election timeout."""
+        if self.connected_ids is None:
+            return bool(self.status.leader)
+        return self.status.leader in {self.status.header.member_id, *self.connected_ids}
 
 
 class LostQuorum(NamedTuple):
@@ -43,9 +49,11 @@ def count_words(count: int, voters: int, state: str = "up") -> str:
     )
 
 
-def ask(client: Client, make_context: Callable[[], ssl.SSLContext], url: str) -> MemberReport | None:
+def ask(
+    client: Client, make_context: Callable[[], ssl.SSLContext], timeout_seconds: float, url: str
+) -> MemberReport | None:
     """Returns the report of the member at a URL, or None if it gives none."""
-    member = client.at(url).within(_TIMEOUT_SECONDS, wait_for_ready=False)
+    member = client.at(url).within(timeout_seconds, wait_for_ready=False)
     try:
         status = member.call(rpcs.STATUS, pb.StatusRequest())
         listed = member.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
@@ -54,7 +62,7 @@ def ask(client: Client, make_context: Callable[[], ssl.SSLContext], url: str) ->
     voters = {voter.ID: printable(voter.name) or f"{voter.ID:x}" for voter in listed if not voter.isLearner}
     connected_ids = None
     with suppress(OSError, ValueError):
-        metrics = read_page(url, "/metrics", _TIMEOUT_SECONDS, make_context)
+        metrics = read_page(url, "/metrics", timeout_seconds, make_context)
         if "etcd_server_has_leader" in metrics:
             connected_ids = frozenset(int(peer_id, 16) for peer_id in _ACTIVE_PEER.findall(metrics))
     return MemberReport(status, voters, connected_ids)
@@ -64,7 +72,7 @@ def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
     """Explains why there is no leader. Returns None if there is one, or if the reports do not tell."""
     reports = [report for report in by_endpoint if report]
     cluster_ids = {report.status.header.cluster_id for report in reports}
-    if len(cluster_ids) != 1 or any(report.status.leader for report in reports):
+    if len(cluster_ids) != 1 or any(report.has_leader for report in reports):
         return None
     voters = max(reports, key=lambda report: report.status.raftIndex).voters
     present_ids = {report.status.header.member_id for report in reports}

@@ -19,6 +19,10 @@ def test_members_are_counted_by_their_endpoints_or_else_by_their_peers():
     assert explain([report(1, {2})]) == ("2 of 5 members are connected; 3 are needed", step)
 
 
+def test_a_leader_that_is_named_but_not_connected_counts_as_missing():
+    assert explain([report(1, {2}, leader=3)]).next_step == "Start or reconnect n3, n4, n5."
+
+
 def test_members_that_are_up_are_not_blamed():
     assert explain([report(number) for number in range(1, 6)]).sentence.startswith(
         "5 of 5 members are up, but"
@@ -27,7 +31,14 @@ def test_members_that_are_up_are_not_blamed():
 
 @pytest.mark.parametrize(
     "reports",
-    [[None], [report(1)], [report(1, set(), leader=3)], [report(1, set()), report(2, set(), cluster_id=2)]],
+    [
+        [None],
+        [report(1)],
+        [report(1, {3}, leader=3)],
+        [report(1, set(), leader=1)],
+        [report(1, leader=3), *[None] * 4],
+        [report(1, set()), report(2, set(), cluster_id=2)],
+    ],
 )
 def test_nothing_is_claimed_without_evidence(reports):
     assert explain(reports) is None
