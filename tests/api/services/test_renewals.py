@@ -123,6 +123,14 @@ def test_leases_are_extended_for_as_long_as_their_renewals_wait(lessor, context)
     assert [lessor.extended_at_a_tick() for _ in range(2)] == [[1, 3], []]
 
 
+def test_an_idle_stream_does_not_extend_the_lease_that_it_has_renewed(lessor, context):
+    client = Client(context, 1)
+    lessor.take(lessor.shared)[1].resolve([AWAITS_ENTRY])
+    lessor.take(lessor.separate)[1].resolve([RENEWED])
+    assert client.ttls == [(1, TTL)]
+    assert [lessor.extended_at_a_tick() for _ in range(3)] == [[], [], []]
+
+
 def test_a_renewal_counts_even_if_its_client_gives_up_before_the_next_tick(lessor, context):
     Client(context, 1)
     lessor.take(lessor.shared)
