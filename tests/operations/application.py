@@ -1,12 +1,13 @@
 """A program that uses all of the client's background work, and catches only the documented errors."""
 
+import asyncio
 import contextlib
 import itertools
 import threading
 import traceback
 from collections import Counter, deque
 
-from miniraft.client import LeaseExpiredError, OutcomeUnknownError, UnavailableError, prefix
+from miniraft.client import Client, LeaseExpiredError, OutcomeUnknownError, UnavailableError, prefix
 from tests.operations.deployment import HOME, LOGIN
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -14,6 +15,7 @@ _PAUSE_SECONDS = 0.05
 _HELD_LOCKS = 3
 _JOB_THREADS = 8
 _JOBS_PER_THREAD = 16
+_BURST_JOBS = 500
 QUIET_KEY = f"{HOME}quiet"
 
 
@@ -70,6 +72,20 @@ class Application:
             self.locks.append(self.client.lock(f"{HOME}held/{self.name}/{self.turns['held']}", ttl=self._ttl))
             self.locks[-1].acquire()
         return [lock.trouble for lock in lost]
+
+    def burst_of_jobs(self):
+        """Their keys are all due for a check while they end. With threads, each would need a connection."""
+
+        async def job(number):
+            async with self.client._part.lock(f"{HOME}burst/{number}", ttl=self._ttl) as lock:
+                ttls = 0.2 + 0.03 * (number % 10) if number % 10 else 1.5
+                assert not await lock.wait_lost(ttls * self._ttl), lock.trouble
+
+        async def all_jobs():
+            await asyncio.gather(*map(job, range(_BURST_JOBS)))
+
+        if self._job_threads and not isinstance(self.client, Client):
+            self.client._wrap(all_jobs())
 
     def free_the_waiter(self):
         self.client.idempotent().delete(f"{HOME}taken/{self.name}/0")

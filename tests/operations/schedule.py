@@ -15,7 +15,8 @@ from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
 
 OPERATIONS = (
-    *("idle", "delete_job_locks", "rolling_restart", "kill", "pause", "move_leader", "defragment", "compact"),
+    *("idle", "burst_of_jobs", "delete_job_locks"),
+    *("rolling_restart", "kill", "pause", "move_leader", "defragment", "compact"),
     *("expire_tokens", "rotate_certificates", "replace_members"),
 )
 _CONTROL_LOCKS = 6  # of etcdctl: if it keeps them all, it does so reliably
@@ -119,6 +120,10 @@ class Operator:
     def idle(self):
         """Until the quiet mirrors have been probed, with tokens that have expired."""
         time.sleep(PROBE_INTERVAL_SECONDS + 1)
+
+    def burst_of_jobs(self):
+        for application in self.applications:
+            application.burst_of_jobs()
 
     def delete_job_locks(self):
         self.deployment.client.idempotent().delete(prefix(f"{HOME}jobs/"))
