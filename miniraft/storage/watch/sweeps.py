@@ -85,9 +85,11 @@ class Sweep:
         self._revision = main_of(self._search_from)
         if keyspace.compact_revision <= self._revision < self.last_revision:
             self._search(keyspace, limit)
-        else:  # their next turn syncs or cancels them
-            self._wake(list(islice(self._quiet, limit)))
-        return []
+            if self._due or main_of(self._search_from) < self.last_revision:
+                return []
+        # They are synced or cancelled in this turn: with one more for each sweep, writes could outrun them.
+        self._wake(list(islice(self._quiet, limit)))
+        return [watcher for _, _, watcher in islice(self._due, limit)]
 
     def _search(self, keyspace: Keyspace, limit: int) -> None:
         """Reads one step of the history, and wakes up to `limit` quiet watchers that have an event in it."""

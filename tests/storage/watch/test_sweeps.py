@@ -166,3 +166,15 @@ def test_watches_of_rare_keys_get_exactly_their_events(small_streams, seed):
             if watcher.key <= change[1] < watcher.end and change[3] >= watcher.start_revision
         ]
         assert seen == (expected[: len(seen)] if watcher.watch_id in client.ended else expected)
+
+
+def test_a_quiet_watch_catches_up_with_writes_that_are_almost_as_fast_as_the_replay():
+    keyspace, hub = new_hub()
+    for _ in range(5 * STEP):
+        put(keyspace, b"other")
+    Client(hub).watch(b"quiet", start_revision=1)
+    for _ in range(50):
+        hub.replay_step()
+        for _ in range(STEP - 2):
+            put(keyspace, b"other")
+    assert hub.slow_watcher_count == 0
