@@ -5,6 +5,7 @@ catch up with the others. A watcher whose last turn found no event is quiet: it 
 sweep's search, which all quiet watchers share, finds a change for it.
 
 A watcher that arrives behind a running sweep waits for the next, so new watchers starve no earlier one.
+That one starts early if the running one has spent more turns on its watchers than a whole search takes.
 Watchers share sweeps only if they are about equally far behind, in one lane, and the lanes take turns.
 
     at revision 100,000, a watch from
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from miniraft.storage.watch.stream import Watcher
 
 _FIRST_LANE_REVISIONS: Final = 16  # each further lane reaches four times as far back
+_MIN_TURNS: Final = 16  # that a sweep gives to watchers before the next may start beside it
 
 
 class Sweep:
@@ -41,6 +43,7 @@ class Sweep:
 
     def __init__(self) -> None:
         self.last_revision = 0  # 0 until the first turn
+        self.turns_left = _MIN_TURNS
         self._revision = 0  # of the last turn
         self._arrivals = count()
         self._due: SortedList[tuple[int, int, Watcher]] = SortedList()  # by revision, then by arrival
@@ -78,9 +81,12 @@ class Sweep:
 
     def next_turn(self, keyspace: Keyspace, limit: int) -> list[Watcher]:
         """Returns up to `limit` watchers, lowest revision first; or none, after one step of the search."""
-        self.last_revision = self.last_revision or keyspace.revision
+        if not self.last_revision:
+            self.last_revision = keyspace.revision
+            self.turns_left += (keyspace.revision - self._due[0][0]) // keyspace.thresholds.step_events
         if self._due and (not self._quiet or self._due[0][0] < main_of(self._search_from)):
             self._revision = self._due[0][0]
+            self.turns_left -= 1
             return [watcher for _, _, watcher in islice(self._due, limit)]
         self._revision = main_of(self._search_from)
         if keyspace.compact_revision <= self._revision < self.last_revision:
@@ -120,7 +126,7 @@ class Lanes:
     """The sweeps of a member. A lane has at most two: the running one, and the next."""
 
     def __init__(self) -> None:
-        self._lanes: dict[int, list[Sweep]] = {}  # in the order of their turns
+        self._lanes: dict[int | Sweep, list[Sweep]] = {}  # in the order of their turns
 
     def add(self, watcher: Watcher, lag_revisions: int) -> Sweep:
         """Adds a watcher that is so many revisions behind to a sweep, and returns that."""
@@ -134,8 +140,11 @@ class Lanes:
 
     def next_turn(self, keyspace: Keyspace, limit: int) -> list[Watcher]:
         """Gives the next lane its turn: see `Sweep.next_turn`."""
-        for number in list(self._lanes):
-            if lane := [sweep for sweep in self._lanes.pop(number) if sweep]:
-                self._lanes[number] = lane
+        for name in list(self._lanes):
+            if lane := [sweep for sweep in self._lanes.pop(name) if sweep]:
+                if len(lane) > 1 and lane[0].turns_left <= 0:
+                    busy = lane.pop(0)
+                    self._lanes[busy] = [busy]  # it continues in a lane of its own
+                self._lanes[name] = lane
                 return lane[0].next_turn(keyspace, limit)
         return []

@@ -178,3 +178,14 @@ def test_a_quiet_watch_catches_up_with_writes_that_are_almost_as_fast_as_the_rep
         for _ in range(STEP - 2):
             put(keyspace, b"other")
     assert hub.slow_watcher_count == 0
+
+
+def test_a_watch_does_not_wait_for_all_events_of_a_sweep_that_it_has_missed(aged):
+    _, hub, crowd = aged
+    busy = [crowd.watch(b"other", start_revision=2) for _ in range(20)]
+    hub.replay_step()
+    late = Client(hub).watch(b"other", start_revision=2)
+    while not late.has_had_events:
+        assert hub.replay_step()
+        crowd.read()
+    assert busy[0].next_revision < REVISIONS // 4
