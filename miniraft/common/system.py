@@ -10,6 +10,7 @@ import os
 import sys
 import time
 from contextlib import contextmanager
+from functools import cache
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -228,21 +229,25 @@ def use_one_malloc_arena() -> None:
 
     With glibc's per-thread arenas, reading the log in a thread at startup permanently costs up to 90 MB.
     """
-    if IS_LINUX:
-        import ctypes
-
-        arena_max = -8  # M_ARENA_MAX
-        if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):  # musl has none
-            mallopt(arena_max, 1)
+    arena_max = -8  # M_ARENA_MAX
+    if mallopt := _glibc_function("mallopt"):
+        mallopt(arena_max, 1)
 
 
 def trim_heap() -> None:
     """Returns freed memory to the system. By itself, glibc returns only the end of its heap."""
-    if IS_LINUX:
-        import ctypes
+    if trim := _glibc_function("malloc_trim"):
+        trim(0)
 
-        if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):  # musl has none
-            trim(ctypes.c_size_t(0))
+
+@cache  # each lookup creates a class, which only the garbage collector frees
+def _glibc_function(name: str) -> Callable[..., int] | None:
+    """Returns None on other systems, and with musl."""
+    if not IS_LINUX:
+        return None
+    import ctypes
+
+    return getattr(ctypes.CDLL(None), name, None)
 
 
 def die_with_parent(parent: int) -> None:

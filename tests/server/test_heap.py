@@ -33,6 +33,7 @@ def test_freed_memory_in_the_middle_of_the_heap_is_returned():
 
 def test_a_c_library_without_malloc_trim_is_no_error(monkeypatch):
     monkeypatch.setattr(ctypes, "CDLL", lambda _: object())
+    monkeypatch.setattr(system, "_glibc_function", system._glibc_function.__wrapped__)  # without the cache
     assert system.trim_heap() is None
 
 
