@@ -53,7 +53,7 @@ base: 1.75 x 112 for requests, and 56 for responses.
 */}}
 {{- define "miniraft.memoryEnv" -}}
 {{- $limitBytes := ((.Values.resources).limits).memory | default 0 | include "miniraft.text" | include "miniraft.bytes" | int64 }}
-{{- $responseMib := divf (sub (div $limitBytes 1048576) 256) 4.5 | int64 | max 8 }}
+{{- $responseMib := divf (sub (div $limitBytes 1048576) 256) 4.5 | int64 | max 24 }}
 {{- $given := list .Values.extraArgs .Values.extraEnv | toJson | upper | replace "-" "_" }}
 {{- range $name, $mib := dict "MAX_REQUEST_MEMORY_BYTES" (mul 2 $responseMib) "MAX_RESPONSE_MEMORY_BYTES" $responseMib }}
 {{- if and $limitBytes (lt $responseMib 256) (not (contains $name $given)) }}

@@ -273,7 +273,7 @@ def test_wrong_values_are_refused(helm, values, error):
         ("512Mi", {}, [("REQUEST", 112), ("RESPONSE", 56)]),
         (1 << 30, {}, [("REQUEST", 340), ("RESPONSE", 170)]),
         ("537e6", {}, [("REQUEST", 112), ("RESPONSE", 56)]),
-        ("200M", {}, [("REQUEST", 16), ("RESPONSE", 8)]),
+        ("200M", {}, [("REQUEST", 48), ("RESPONSE", 24)]),
         ("1.5Gi", {}, []),
         ("512Mi", {"extraArgs": ["--max-request-memory-bytes=9000000"]}, [("RESPONSE", 56)]),
         (
