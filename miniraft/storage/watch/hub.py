@@ -211,7 +211,7 @@ class WatchHub:
         """Makes a watcher read the history from its position on. Its stream must not be full."""
         watcher.state = WatcherState.REPLAYING
         # A watcher that will be cancelled reads nothing, and need not wait for those that do.
-        lag_revisions = 0 if self._is_compacted(watcher) else self.revision - watcher.next_revision
+        lag_revisions = 0 if self._is_compacted(watcher) else self._keyspace.revision - watcher.next_revision
         self._replaying[watcher] = self._lanes.add(watcher, lag_revisions)
         if len(self._replaying) == 1 and self.on_replay_due is not None:
             self.on_replay_due()

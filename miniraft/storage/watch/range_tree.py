@@ -83,9 +83,12 @@ class RangeTree(Generic[Item]):
 
 def _collect(node: _Node[Item] | None, key: bytes, found: list[Item]) -> None:
     while node is not None and (node.last_end is None or key < node.last_end):
-        _collect(node.left, key, found)
+        left = node.left
         if key < node.start:  # the ranges to the right start even later
-            return
+            node = left
+            continue
+        if left is not None and (left.last_end is None or key < left.last_end):  # saves most calls
+            _collect(left, key, found)
         if node.end is None or key < node.end:
             found += node.items
         node = node.right

@@ -17,7 +17,7 @@ Watchers share sweeps only if they are about equally far behind, in one lane, an
 
 from __future__ import annotations
 
-from itertools import count, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from sortedcontainers import SortedList
@@ -45,7 +45,7 @@ class Sweep:
         self.last_revision = 0  # 0 until the first turn
         self.turns_left = _MIN_TURNS
         self._revision = 0  # of the last turn
-        self._arrivals = count()
+        self._arrivals = 0
         self._due: SortedList[tuple[int, int, Watcher]] = SortedList()  # by revision, then by arrival
         self._due_entries: dict[Watcher, tuple[int, int, Watcher]] = {}
         self._quiet: dict[Watcher, None] = {}  # an ordered set
@@ -61,14 +61,14 @@ class Sweep:
 
     def add(self, watcher: Watcher, *, is_quiet: bool = False) -> None:
         """Adds a watcher at its `next_revision`."""
-        position = revision_key(watcher.next_revision)
-        if not self._quiet and is_quiet:
-            self._search_from = position
-        if is_quiet and self._search_from <= position:
+        if is_quiet and not self._quiet:
+            self._search_from = revision_key(watcher.next_revision)
+        if is_quiet and self._search_from <= revision_key(watcher.next_revision):
             self._quiet[watcher] = None
             self._quiet_index.add(watcher)
         else:
-            entry = self._due_entries[watcher] = (watcher.next_revision, next(self._arrivals), watcher)
+            self._arrivals += 1
+            entry = self._due_entries[watcher] = (watcher.next_revision, self._arrivals, watcher)
             self._due.add(entry)
 
     def remove(self, watcher: Watcher) -> None:
@@ -132,8 +132,10 @@ class Lanes:
         """Adds a watcher that is so many revisions behind to a sweep, and returns that."""
         doublings = (lag_revisions // _FIRST_LANE_REVISIONS).bit_length()
         lane = self._lanes.setdefault((doublings + 1) // 2, [])
-        sweep = next((sweep for sweep in lane if sweep.will_reach(watcher.next_revision)), None)
-        if sweep is None:
+        for sweep in lane:
+            if sweep.will_reach(watcher.next_revision):
+                break
+        else:
             lane.append(sweep := Sweep())
         sweep.add(watcher)
         return sweep
