@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
     from miniraft.storage.watch.hub import WatchHub
 
+_PAUSE_PER_OTHER_WORK = 30  # high, so that a few requests are enough for a whole pause
 _STEPS_PER_CHANGE = 6  # a revision is hashed, found in the index and dropped; twice that, to gain ground
 _MAX_EXTRA_REVISIONS = 120_000
 _SLICE_REVISIONS = 2000  # a call ends with its stage of the compaction, and the next stage gets the rest
@@ -64,7 +65,7 @@ class WatchReplayer:
     """Replays history for watchers that have fallen behind, one step at a time.
 
     After each step it pauses for as long as the step took, so that replaying uses at most half of the event
-    loop's time.
+    loop's time. The pause is shorter if the last one was hardly used, as on an idle member.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, hub: WatchHub) -> None:
@@ -72,6 +73,7 @@ class WatchReplayer:
         self._hub = hub
         self._is_stopped = False
         self._is_scheduled = False
+        self._cpu_seconds = 0.0  # of this thread, after the last step
         hub.on_replay_due = self._begin
 
     def stop(self) -> None:
@@ -86,10 +88,12 @@ class WatchReplayer:
     def _step(self) -> None:
         if self._is_stopped:
             return
+        longest_pause_seconds = _PAUSE_PER_OTHER_WORK * (time.thread_time() - self._cpu_seconds)
         began = time.perf_counter()  # uvloop updates its own clock only once per turn
         self._is_scheduled = self._hub.replay_step()
+        self._cpu_seconds = time.thread_time()
         if self._is_scheduled:
-            self._loop.call_later(time.perf_counter() - began, self._step)
+            self._loop.call_later(min(time.perf_counter() - began, longest_pause_seconds), self._step)
 
 
 class CompactionPacer:

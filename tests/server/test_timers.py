@@ -3,7 +3,9 @@
 import asyncio
 from types import SimpleNamespace
 
-from miniraft.server.timers import CompactionPacer, Ticker
+import pytest
+
+from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from tests.storage.keyspace.helpers import compact, new_keyspace, put
 from tests.support.waiting import eventually
 
@@ -106,3 +108,19 @@ def test_a_compaction_ends_in_one_round_with_as_many_writes_as_it_drops():
         put(keyspace, b"k")
     rounds.pop()()
     assert not keyspace.is_compacting
+
+
+@pytest.mark.parametrize(("other_seconds", "pause_seconds"), [(0, 0), (0.001, 0.01), (5, 0.01)])
+def test_a_replay_pauses_for_as_long_as_its_step_unless_the_member_is_idle(
+    monkeypatch, other_seconds, pause_seconds
+):
+    spent, pauses = [1], []
+    clock = SimpleNamespace(thread_time=lambda: sum(spent), perf_counter=lambda: sum(spent))
+    monkeypatch.setattr("miniraft.server.timers.time", clock)
+    loop = SimpleNamespace(call_soon=lambda step: step(), call_later=lambda *timer: pauses.append(timer))
+    hub = SimpleNamespace(replay_step=lambda: spent.append(0.01) or True)
+    WatchReplayer(loop, hub)
+    hub.on_replay_due()
+    spent.append(other_seconds)
+    pauses[0][1]()
+    assert pauses[1][0] == pytest.approx(pause_seconds)
