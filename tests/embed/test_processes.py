@@ -63,7 +63,7 @@ def test_alone_it_keeps_its_data_for_both_kinds_of_client_and_logs(tmp_path, cap
         private = [directory / "embed", directory / "member", MemberDirectory(directory).socket.parent]
         assert {stat.S_IMODE(file.stat().st_mode) for file in private} == {0o700}
     assert member_of(directory) is None
-    assert "ready to serve client requests" in caplog.messages
+    assert "ready to serve client requests (status SERVING)" in caplog.messages
     with pytest.raises(ClosedError):
         etcd.client.get("k")
 
