@@ -12,6 +12,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from miniraft.api.operations import OPERATIONS
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
@@ -144,6 +145,19 @@ def test_streams_check_tokens_and_permissions(grpc_client, member, name):
     assert grpc_client.first_of_stream(name, request_for(name)) == NO_USER
     assert grpc_client.first_of_stream(name, request_for(name), "letters.1") == BAD_TOKEN
     assert grpc_client.first_of_stream(name, request_for(name), member.ann) == DENIED
+
+
+def test_the_services_beyond_the_core_api_need_a_token(grpc_client):
+    leader = {"name": b"x", "key": b"x", "lease": OTHERS_LEASE}
+    values = {"name": b"x", "key": b"x", "leader": leader}
+    for operation in OPERATIONS:
+        if operation.path.startswith(("/etcdserverpb.", "/grpc.health.", "/grpc.reflection.")):
+            continue
+        fields = {name: value for name, value in values.items() if hasattr(operation.request(), name)}
+        call = grpc_client.channel.unary_stream(operation.path, operation.request.SerializeToString)
+        with pytest.raises(grpc.RpcError) as raised:
+            next(call(operation.request(**fields), timeout=PATIENCE_SECONDS))
+        assert raised.value.details() == NO_USER.message, operation.path
 
 
 def test_auth_status_needs_no_token(client, member):
