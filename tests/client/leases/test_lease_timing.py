@@ -2,12 +2,15 @@
 
 import asyncio
 import random
+import time
 
 import pytest
 
 from miniraft.client import LeaseExpiredError
 from miniraft.client import messages as pb
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_REVOKE, MEMBER_LIST
+from miniraft.client.runtime.asynchronous import EventLoop
+from miniraft.client.runtime.threads import Threads
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
 from tests.client.virtual import ADDRESSES, StreamOfCalls, client, run, unavailable
@@ -112,3 +115,14 @@ def test_closing_a_lease_revokes_it_and_wakes_waiters():
         assert server.revoked
 
     run(main, 1)
+
+
+@pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="only Linux has this clock")
+@pytest.mark.parametrize("runtime", [Threads, EventLoop])
+def test_the_time_that_the_machine_is_suspended_counts(runtime, monkeypatch):
+    def after_a_suspension(clock_id, original=time.clock_gettime):
+        return original(clock_id) + (3600 if clock_id == time.CLOCK_BOOTTIME else 0)
+
+    before = runtime().now()
+    monkeypatch.setattr(time, "clock_gettime", after_a_suspension)
+    assert runtime().now() >= before + 3600
