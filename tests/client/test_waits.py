@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from miniraft.client import Client, ClosedError
+from miniraft.client.leases.lease import Lease
+from miniraft.testing import SimulatedEtcd
 from tests.client.calls import CALLS, NEVER_WAIT, public_calls
 from tests.client.injection import INJECTIONS, applies
 from tests.support.patience import PATIENCE_SECONDS
@@ -147,3 +149,45 @@ def test_a_signal_handler_between_any_two_steps_of_a_request(address, error):
                 assert error is ClosedError or client.get_range("no such key").total == 0
     gc.collect()
     assert raised > 50
+
+
+def interrupt_once(monkeypatch, owner, name):
+    """Makes the next call of a function raise KeyboardInterrupt."""
+
+    def interrupt(*_, **__):
+        monkeypatch.undo()
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(owner, name, interrupt)
+
+
+def test_an_interrupt_between_receiving_and_accepting_loses_no_event(monkeypatch):
+    with SimulatedEtcd() as etcd, etcd.client.watch("a") as watch:
+        etcd.client.put("a", "1")
+        interrupt_once(monkeypatch, watch, "_accept")
+        with pytest.raises(KeyboardInterrupt):
+            watch.next(1)
+        assert watch.next(1).text == "1"
+
+
+@pytest.mark.parametrize("step", ["_enter", "_release"])
+@pytest.mark.parametrize("kind", ["lease", "lock"])
+def test_an_interrupt_between_the_requests_of_a_lease_revokes_it(monkeypatch, kind, step):
+    with SimulatedEtcd() as etcd:
+        handle = etcd.client.lease(60) if kind == "lease" else etcd.client.lock("L")
+        interrupt_once(monkeypatch, Lease, step)
+        with pytest.raises(KeyboardInterrupt), handle:
+            pass
+        assert handle.lost
+        etcd.client.close()
+        assert etcd.make_client().leases.list() == ()
+
+
+def test_an_interrupt_while_a_waiter_gives_up_still_takes_it_out_of_the_queue(monkeypatch):
+    with SimulatedEtcd() as etcd:
+        etcd.client.put("L/holder", "")
+        interrupt_once(monkeypatch, Lease, "_release")
+        with pytest.raises(KeyboardInterrupt):
+            etcd.client.lock("L", timeout=0).acquire()
+        etcd.client.close()
+        assert etcd.make_client().leases.list() == ()
