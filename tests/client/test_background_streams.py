@@ -61,6 +61,13 @@ def test_a_transaction_is_serializable_only_if_its_reads_ask_for_it():
     assert is_serializable(transaction(if_=conditions, then=[get("a", serializable=True)]).request)
 
 
+def test_the_read_that_makes_conditions_linearizable_counts_the_keys_of_the_first():
+    (added,) = transaction(if_=[prefix("a").missing]).request.failure
+    assert added.request_range == pb.RangeRequest(key=b"a", range_end=b"b", count_only=True)
+    assert transaction().request == pb.TxnRequest()
+    assert is_serializable(transaction(if_=[key("a").exists], else_=[get("a", serializable=True)]).request)
+
+
 def test_a_transaction_without_operations_has_no_results(etcd):
     revision = etcd.client.put("a", "").revision
     for condition, holds in (key("a").exists, True), (prefix("a").missing, False):

@@ -1,7 +1,9 @@
 """Repeatable requests at slow and dead members, in virtual time; then both transports behind a firewall."""
 
 import math
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -76,6 +78,22 @@ def test_background_work_asks_a_single_endpoint_again_on_new_connections(timings
     assert reconnected == ["http://a.test:1"] * 2
 
 
+def test_a_programs_own_request_asks_a_single_endpoint_once():
+    members = Members([SLOW_TO_BEGIN])
+    with Client("a.test:1", timeout=9, transport=members, runtime=members) as client:
+        assert client.get("a") is None
+
+
+def test_background_work_keeps_its_oldest_and_its_two_newest_calls():
+    members, open_calls = Members([SLOW_TO_BEGIN, *[DEAD] * 8]), []
+    members.reconnect = lambda _: open_calls.append(sum(not call.is_closed for call in members.calls))
+    members.event = lambda: Mock(wait=AsyncMock())  # no backoff
+    with Client("a.test:1", timeout=9, transport=members, runtime=members) as client:
+        client._connection = client._connection._replace(patience=1.5)
+        assert client.get("a") is None
+    assert open_calls == [1, 2, 2, 2, 2]
+
+
 def client_of(members):
     return Client("a.test:1,b.test:1,c.test:1", timeout=9, transport=members, runtime=members)
 
@@ -148,6 +166,26 @@ def test_a_connection_that_was_idle_for_long_is_not_used(connected, monkeypatch)
     for relay in relays:
         relay.forget()
     for module in (sockets, async_sockets):
-        monkeypatch.setattr(module, "clock", lambda before=module.clock: before() + 60)
+        monkeypatch.setattr(module, "clock", lambda before=module.clock: before() + 55)
     client.put("a", "3")
     assert client.get("a").value == b"3"
+
+
+def test_reconnecting_leaves_the_old_connection_of_that_endpoint(connected):
+    client, relays = connected
+    relays[0].forget()
+    client._connection.reconnect(client.endpoints[0])
+    until(lambda: [relay.connections for relay in relays] == [0, 1, 1])
+    client.at(relays[0].address).put("a", "4")
+
+
+def test_a_connection_that_is_lost_during_a_call_closes_all_idle_ones(connected, etcd):
+    client, relays = connected
+    etcd.client.delete("lost")
+    relays[0].passing.clear()
+    with ThreadPoolExecutor() as pool:
+        writing = pool.submit(client.at(relays[0].address).put, "lost", "")
+        until(lambda: etcd.client.get("lost"))
+        relays[0].disconnect()
+        assert isinstance(writing.exception(PATIENCE_SECONDS), OutcomeUnknownError)
+    until(lambda: not any(relay.connections for relay in relays[1:]))

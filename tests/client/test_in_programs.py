@@ -105,6 +105,7 @@ def test_every_error_can_be_pickled_and_copied():
     for kind in vars(errors).values():
         if isinstance(kind, type) and issubclass(kind, EtcdError):
             error = errors.explain(kind(Code.ABORTED, "the server's text"), "a longer text")
+            error.revision = 7  # as for a compaction
             for clone in clones(error):
                 assert (type(clone), str(clone), vars(clone)) == (kind, "a longer text", vars(error))
 

@@ -10,10 +10,15 @@ from miniraft.client import (
     ClosedError,
     EtcdError,
     NoSpaceError,
+    NotFoundError,
     OutcomeUnknownError,
     PermissionDeniedError,
     UnauthenticatedError,
     UnavailableError,
+    get,
+    put,
+    rpcs,
+    transaction,
 )
 from miniraft.client import messages as pb
 from miniraft.client.retry import Retry, Verdict, judge
@@ -191,6 +196,43 @@ def test_no_write_is_applied_twice_and_errors_say_whether_it_was():
     for seed in range(500):
         run(main, seed)
     assert len(seen) == 4, seen
+
+
+class LosesFirstAnswer:
+    attempts = 0
+
+    async def call(self, *_):
+        self.attempts += 1
+        raise unavailable() if self.attempts == 1 else RpcFailure(Code.NOT_FOUND, "the second attempt")
+
+
+def is_repeated(call):
+    async def main(runtime):
+        with pytest.raises((NotFoundError, OutcomeUnknownError)) as error:
+            await call(client(LosesFirstAnswer(), runtime))
+        return error.type is NotFoundError
+
+    return run(main, 1)
+
+
+def test_only_operations_that_write_nothing_are_repeated_unless_declared_idempotent():
+    read, write = get("a"), put("a", "1")
+    assert is_repeated(lambda user: user.get_range("a"))
+    assert is_repeated(lambda user: user.transaction(then=[read], else_=[transaction(then=[read])]))
+    assert is_repeated(lambda user: user.idempotent().delete("a"))
+    assert not is_repeated(lambda user: user.delete("a"))
+    assert not is_repeated(lambda user: user.transaction(then=[read, write], else_=[read]))
+    assert not is_repeated(lambda user: user.transaction(then=[read], else_=[write]))
+    assert not is_repeated(lambda user: user.transaction(then=[transaction(then=[write])]))
+
+
+def test_only_rpcs_that_read_or_are_harmless_twice_are_repeated():
+    reads = ("Range", "Get", "List", "Status", "Hash", "HashKV", "TimeToLive", "Leases", "/Leader", "Check")
+    harmless = ("LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "Alarm", "Authenticate")
+    for rpc in vars(rpcs).values():
+        if isinstance(rpc, rpcs.Rpc):
+            is_safe = rpc.path.endswith(reads + harmless) and rpc is not rpcs.DELETE_RANGE
+            assert is_repeated(lambda user, rpc=rpc: user.call(rpc, pb.StatusRequest())) == is_safe, rpc.path
 
 
 def test_a_write_that_is_always_refused_is_reported_as_not_applied():

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import io
 import os
 import socket
 import ssl
@@ -11,6 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -196,6 +198,46 @@ def test_an_async_client_works_in_several_event_loops(plain):
         first.run(client.close())
 
 
+def test_a_forked_child_shares_neither_sockets_nor_threads_with_its_parent(plain):
+    program = """if True:
+        import asyncio, os, socket, sys, threading
+        from miniraft.client import AsyncClient, Client
+        from miniraft.client.runtime import threads
+
+        def create_connection(*arguments, original=socket.create_connection):
+            connections.append(original(*arguments))
+            return connections[-1]
+
+        def fork_and_block(gate, timeout, original=threads._block):  # as a signal handler might
+            threads._block = original
+            if os.fork() == 0:
+                assert gate.acquire(blocking=False), "it would wait for a thread of its parent"
+                assert not any(connection.getpeername() for connection in connections)
+                asyncio.run(write_and_close())
+                with client.lease(600) as own:
+                    assert own._renewer is not lease._renewer
+                os._exit(0)
+            assert os.wait()[1] == 0
+
+        async def write_and_close():
+            await async_client.put("forked", "child")
+            await async_client.close()
+
+        connections, socket.create_connection = [], create_connection
+        async_client = AsyncClient(sys.argv[1], timeout=60)
+        with Client(sys.argv[1], timeout=60) as client, asyncio.Runner() as loop:
+            with client.lease(600) as lease:
+                loop.run(async_client.get("a"))
+            for thread in set(threading.enumerate()) - {threading.main_thread()}:
+                thread.join()
+            threads._block = fork_and_block
+            threads.Threads().run(threads.ThreadEvent().wait())
+            print(loop.run(async_client.get("forked")).text, client.get("forked").text, len(connections))
+    """
+    done = subprocess.run([sys.executable, "-c", program, plain], capture_output=True, text=True, check=False)
+    assert done.stdout == "child child 2\n", done.stderr
+
+
 def test_grpcio_in_a_forked_child_raises_instead_of_hanging(plain):
     program = """if True:
         import os, sys
@@ -285,6 +327,36 @@ def test_a_proxy_that_fails_is_named(
             client.within(PATIENCE_SECONDS, wait_for_ready=False).put("a", "1")
     assert f"through the proxy in grpc_proxy: {cause}" in str(error.value)
     assert "secret" not in str(error.value)
+
+
+def test_the_first_variable_that_is_set_counts(monkeypatch):
+    for name in ("http_proxy", "HTTPS_PROXY", "https_proxy", "grpc_proxy"):
+        monkeypatch.setenv(name, "proxy.test:3128")
+        assert proxy_for("member.test", 2379).variable == name
+    hosts = {"NO_PROXY": "a.test", "no_proxy": "b.test", "no_grpc_proxy": "c.test"}
+    for name, exempt in hosts.items():
+        monkeypatch.setenv(name, exempt)
+        assert [host for host in hosts.values() if not proxy_for(host, 2379)] == [exempt]
+
+
+def test_later_connections_prefer_the_route_that_worked(monkeypatch):
+    def routes_tried(reachable):
+        def create_connection(address, _timeout):
+            tried.append(address[0].decode())
+            if tried[-1] != reachable:
+                raise ConnectionRefusedError
+            return Mock(recv=io.BytesIO(ESTABLISHED).read)
+
+        tried = []
+        monkeypatch.setattr(socket, "create_connection", create_connection)
+        endpoints.connect("http://member.test:2379", 1)
+        return tried
+
+    monkeypatch.setenv("https_proxy", "proxy.test:3128")
+    assert routes_tried("proxy.test") == ["member.test", "proxy.test"]
+    assert routes_tried("proxy.test") == ["proxy.test"]
+    assert routes_tried("member.test") == ["proxy.test", "member.test"]
+    assert routes_tried("member.test") == ["member.test"]
 
 
 def test_which_members_are_exempt_from_the_proxy(monkeypatch):
