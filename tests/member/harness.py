@@ -10,20 +10,48 @@ from miniraft.member.config import MemberConfig
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import NOTHING, new_cluster, seed_store
 from miniraft.member.start.restore import restore_member
+from miniraft.pb.auth_pb2 import Permission
+from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import PutRequest
-from miniraft.raft.message import InstallSnapshot
+from miniraft.raft.message import AppendEntries, InstallSnapshot
 from miniraft.raft.state import HardState, ProposalDropped, RaftConfig
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 from miniraft.storage.memory_store import MemoryStore
 
+RAFT_SETTINGS = ("max_append_bytes", "max_uncommitted_bytes")
 TICK_MS = 100
 TICKS_TO_TIMEOUT = (5000 + 2 * 1000) // TICK_MS  # of a request: 5 s and two election timeouts, as in etcd
 
 
 def put(key: bytes, value: bytes = b"v") -> bytes:
     return PutRequest(key=key, value=value).SerializeToString()
+
+
+def entries_for(*nodes):
+    """Returns a filter for `MemoryCluster.lose` that drops the entries for these nodes."""
+    receivers = {node.member.member_id for node in nodes}
+    return lambda message: type(message) is AppendEntries and message.receiver in receivers
+
+
+ROOT_TOKEN = b"root.1"
+ANN_TOKEN = b"ann.1"
+
+
+def enable_authentication(*nodes):
+    """Adds root and ann with a token each, without the log. Ann may write the key `own` and read `shown`."""
+    for node in nodes:
+        authorization = node.member.authorization
+        users = authorization.users
+        users.add_role("ann")
+        users.grant_permission("ann", Permission(permType="WRITE", key=b"own"))
+        users.grant_permission("ann", Permission(permType="READ", key=b"shown"))
+        for name in ("root", "ann"):
+            users.add_user(name, b"hash", no_password=False)
+            users.grant_role(name, name)
+            authorization.tokens.create(name, 1, name)
+        authorization.enable()
 
 
 class FakeRaft:
@@ -104,6 +132,14 @@ class Node:
     def put(self, future, key=b"k", value=b"v", now_ms=0):
         self.member.requests.propose(future, RequestKind.PUT, put(key, value), b"", now_ms)
 
+    def propose(self, future, kind, request, header=b""):
+        requests = self.member.requests
+        requests.propose(future, kind, request.SerializeToString(), header, requests.now_ms)
+
+    def change_members(self, future, **change):
+        requests = self.member.requests
+        requests.propose_config_change(future, ConfigChange(**change).SerializeToString(), requests.now_ms)
+
     def commit_store(self):
         commit = self.store.begin_commit()
         if commit is not None:
@@ -113,7 +149,7 @@ class Node:
 
 
 def make_config(initial_state, name, **settings):
-    raft_settings = {key: settings.pop(key) for key in ("max_append_bytes",) if key in settings}
+    raft_settings = {key: settings.pop(key) for key in RAFT_SETTINGS if key in settings}
     return MemberConfig(
         cluster_id=initial_state.cluster_id,
         raft=RaftConfig(initial_state.member_id, **raft_settings),
