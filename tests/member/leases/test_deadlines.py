@@ -55,6 +55,29 @@ def test_a_new_leader_continues_from_the_checkpoint_and_adds_an_election_timeout
     assert [lease_id for _, lease_id in sorted(deadlines.each())] == [2, 1]
 
 
+def test_a_renewal_does_not_take_away_the_time_that_a_new_leader_has_added():
+    timed = LeaseDeadlines([Lease(1, 10)], 0, 1000).find(1)
+    timed.renew(100)
+    assert [timed.remaining_ms(now_ms) for now_ms in (100, 12_000)] == [10_900, 0]
+
+
+def test_a_failed_revocation_is_retried_at_the_given_time():
+    deadlines = LeaseDeadlines([Lease(1, 10)], 0, 0)
+    (timed,) = deadlines.take_ended(10_000, NO_LIMIT)
+    deadlines.try_again(timed, 17_000)
+    assert expired(deadlines, 16_999) == []
+    assert expired(deadlines, 17_000) == [1]
+
+
+def test_an_inherited_or_rarely_renewed_lease_is_checkpointed_after_half_its_ttl():
+    deadlines = LeaseDeadlines([Lease(1, 60)], 0, 0)
+    assert checkpointed(deadlines, 29_999) == {}
+    assert checkpointed(deadlines, 30_000) == {1: 30}
+    deadlines.find(1).renew(50_000)
+    assert checkpointed(deadlines, 79_999) == {}
+    assert checkpointed(deadlines, 80_000) == {1: 30}
+
+
 def test_a_new_leader_spreads_out_expiries():
     count = 3 * MAX_EXPIRIES_PER_SECOND
     deadlines = LeaseDeadlines([Lease(number, 10) for number in range(1, count + 1)], 0, 1000)

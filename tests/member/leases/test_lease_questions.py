@@ -4,11 +4,15 @@ import pytest
 
 from miniraft.api.operations import COMMANDS
 from miniraft.common.tasks import Future, Task
-from miniraft.errors import EtcdError, LeaderReplaced, TimedOut
+from miniraft.errors import EtcdError, LeaderReplaced, NoLeader, TimedOut
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.member.service import Service
-from tests.member.harness import MemoryCluster
+from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
+from miniraft.raft.message import HeartbeatReply
+from tests.member.driven import DrivenCluster, error_of
+from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
+from tests.member.leases.test_outliving_leaders import replace_leader
 from tests.support.memory_service import MemoryMember, VirtualHost
 
 LEADER, FOLLOWER = 1, 2
@@ -134,3 +138,62 @@ def test_only_a_renewal_that_may_wait_is_retried():
     assert ask(service.renew_leases_at_once([7])) == LeaderReplaced.message
     assert ask(service.renew_leases([7])) == [None]
     assert ask(service.renew_leases([7])) == TimedOut.message
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_a_renewal_is_retried_for_seven_seconds_and_then_names_the_cause(has_leader):
+    cluster = DrivenCluster(2)
+    follower = cluster.nodes[1]
+    cluster.do_calls_fail = True
+    if not has_leader:
+        cluster.down = {follower}
+    renewed = cluster.run(follower.service.renew_leases([7]))
+    cluster.tick(TICKS_TO_TIMEOUT - 1)
+    assert not renewed.is_done
+    cluster.tick()
+    assert error_of(renewed) is (TimedOut if has_leader else NoLeader)
+    assert follower.driver.warnings == ["lease-requests-fail"] * has_leader
+    assert len(follower.member.status().errors) == 1
+
+
+def test_a_renewal_outlasts_a_leader_that_stops():
+    cluster = DrivenCluster()
+    leader, follower, successor = cluster.nodes
+    cluster.run(leader.service.grant_lease(7, 60))
+    leader.member.stop()
+    renewed = cluster.run(follower.service.renew_leases([7]))
+    replace_leader(cluster, leader, successor)
+    assert renewed.result() == [LeaseTimes(60, 60)]
+
+
+def test_a_slow_answer_of_the_same_leader_is_awaited():
+    cluster = DrivenCluster(2)
+    cluster.lose = lambda message: type(message) is HeartbeatReply
+    renewed = cluster.run(cluster.nodes[1].service.renew_leases_at_once([7]))
+    cluster.tick(2)
+    cluster.lose = lambda message: False
+    cluster.tick()
+    assert renewed.result() == [None]
+
+
+@pytest.mark.parametrize("number", [0, 1], ids=["leader", "follower"])
+def test_a_renewal_restores_the_ttl_and_a_query_does_not(number):
+    cluster = DrivenCluster(2)
+    service = cluster.nodes[number].service
+    cluster.run(service.grant_lease(7, 60))
+    cluster.tick(5)
+    assert cluster.run(service.lease_time_to_live(7)).result() == LeaseTimes(60, 59)
+    cluster.run(service.renew_leases([7]))
+    assert cluster.run(service.lease_time_to_live(7)).result() == LeaseTimes(60, 60)
+
+
+def test_a_lease_that_is_revoked_while_the_leader_is_being_confirmed_is_not_renewed():
+    cluster = DrivenCluster(2)
+    leader = cluster.nodes[0]
+    cluster.run(leader.service.grant_lease(7, 60))
+    cluster.lose = lambda message: type(message) is HeartbeatReply
+    renewed = cluster.run(leader.service.renew_leases_at_once([7]))
+    cluster.call(leader, "Lease/LeaseRevoke", LeaseRevokeRequest(ID=7)).result()
+    cluster.lose = lambda message: False
+    cluster.tick()
+    assert renewed.result() == [None]
