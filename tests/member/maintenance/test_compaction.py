@@ -1,5 +1,6 @@
 """Compaction of the keyspace and of the log, and snapshots for followers that need compacted entries."""
 
+from miniraft.errors import ServerStopped
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.maintenance.compaction import LogCompactor
@@ -7,6 +8,7 @@ from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.entry import Entry
 from miniraft.raft.log import RaftLog
 from miniraft.raft.state import ConfigState, RaftConfig, SnapshotMetadata
+from miniraft.storage.watch.hub import WatchHub
 from tests.member.harness import MemoryCluster
 
 
@@ -46,6 +48,52 @@ def test_a_physical_compaction_does_not_wait_for_later_ones():
             break
     assert node.answers.result("to 2000").revision == 3001
     assert f"to {revision}" not in node.answers.replies
+
+
+def compacting_physically():
+    """Returns a cluster and its node, where the request `compact` waits for its revisions to be dropped."""
+    cluster = MemoryCluster(1, compaction_batch_revisions=1)
+    node = cluster.elect()
+    for number in range(10):
+        node.put(number)
+    cluster.pump()
+    node.propose("compact", RequestKind.COMPACT, CompactionRequest(revision=10, physical=True))
+    cluster.tick(2)
+    assert "compact" not in node.answers.replies
+    return cluster, node
+
+
+def test_on_a_full_disk_a_physical_compaction_is_answered_early_and_the_status_names_the_cause():
+    cluster, node = compacting_physically()
+    node.member.shortage = "out of space"
+    cluster.tick()
+    assert node.answers.result("compact").revision == 11
+    assert node.member.status().errors == ("out of space",)
+
+
+def test_a_stop_fails_a_physical_compaction_once_and_ends_its_work():
+    cluster, node = compacting_physically()
+    for _ in range(2):
+        node.member.stop()
+        node.member.continue_compaction(1000)
+    cluster.pump()
+    assert node.answers.error("compact") is ServerStopped
+    assert node.member.keyspace.is_compacting
+
+
+def test_a_finished_compaction_leaves_no_work_for_the_driver():
+    cluster, node = compacting_physically()
+    assert node.member.compaction_unfinished
+    cluster.tick(30)
+    assert not node.member.compaction_unfinished
+
+
+def test_the_watches_that_hold_up_a_compaction_learn_how_much_time_has_passed(monkeypatch):
+    cluster = MemoryCluster(1)
+    elapsed_ms = []
+    monkeypatch.setattr(WatchHub, "pass_time", lambda _hub, step_ms: elapsed_ms.append(step_ms))
+    cluster.tick(3)
+    assert sum(elapsed_ms) == cluster.now_ms
 
 
 def test_the_log_is_compacted_only_after_the_store_has_committed():
