@@ -11,9 +11,10 @@ from miniraft.member.identity.recognition import (
     ABSENT_PEER_WAIT_MS,
     ALONE_WAIT_MS,
     Recognition,
+    objection,
 )
 from miniraft.member.membership.member_list import Cluster, MemberInfo
-from miniraft.pb.log_pb2 import PublishMember
+from miniraft.pb.log_pb2 import ConfigChange, PublishMember
 from miniraft.storage.memory_store import MemoryStore
 
 CLUSTER = 0xC1
@@ -237,6 +238,7 @@ def test_the_first_directory_that_is_published_counts_and_another_stops():
         member.cluster.publish(member.store, published)
     assert records_of(Cluster(member.store).members()) == ((1, True, IDS[1], 5),)
     assert "with another data directory" in member.rule.tick(0)
+    assert member.rule.is_rejected
 
 
 def test_only_a_member_that_has_moved_uses_the_addresses_in_its_flags():
@@ -246,3 +248,66 @@ def test_only_a_member_that_has_moved_uses_the_addresses_in_its_flags():
         {2: ("http://b:1",)},
         ["etcdctl member update 1 --peer-urls=http://a:1", "etcdctl member update 2 --peer-urls=http://b:1"],
     )
+
+
+def test_a_first_member_counts_as_new_for_five_minutes_unless_it_was_restored():
+    first, restored = (new(1, (listed(1, OTHER_ID),), lineage=lineage).rule for lineage in (0, 7))
+    for now_ms in (1000, 300_999):
+        first.tick(now_ms)
+    assert first.may_be_expected
+    assert not restored.may_be_expected
+    first.tick(301_000)
+    assert not first.may_be_expected
+
+
+def test_a_directory_is_established_early_only_if_it_is_recorded_and_every_listed_peer_agrees():
+    def stored_by(members, last_peer, *, is_listed=True):
+        member = new(1, members, id=IDS[1])
+        member.meet(One(2))
+        member.meet(last_peer, is_listed=is_listed)
+        for _ in range(2):
+            member.rule.establish_if_all_heard()
+        return [directory.is_established for directory in member.stored]
+
+    assert stored_by(RUNNING, One(3)) == [True]
+    assert stored_by(FRESH, One(3)) == []
+    assert stored_by(RUNNING, One(3), is_listed=False) == []
+    assert stored_by(RUNNING, One(3, (listed(1, OTHER_ID), *RUNNING[1:]))) == []
+
+
+def test_a_peer_that_is_no_longer_starting_is_not_waited_for():
+    member = new(1, RUNNING, id=IDS[1])
+    for is_starting in (True, False):
+        member.rule.note_starting(3, is_starting=is_starting)
+    for now_ms in (0, 2000, 3000):
+        member.rule.tick(now_ms)
+    assert [directory.is_established for directory in member.stored] == [True]
+
+
+def test_a_peer_whose_restore_was_undone_counts_again():
+    member = One(1)
+    member.meet(One(2, lineage=7))
+    assert member.meet(One(2)) is None
+    assert member.meet(One(3, lineage=7)) == (Difference.LINEAGE, False)
+    assert member.meet(One(2, lineage=7)) == (Difference.LINEAGE, True)
+    assert (member.rule.is_rejected, member.rule.is_removed) == (True, False)
+
+
+def test_a_member_with_entries_does_not_take_another_lineage():
+    restored = One(2, (listed(1, 0), *RUNNING[1:]), lineage=7)
+    assert new(1, end=2).meet(restored) == (Difference.LINEAGE, True)
+
+
+@pytest.mark.parametrize("lineage", [0, 7])
+def test_a_peer_tells_a_removed_member_of_its_removal(lineage):
+    member, peer = One(1), One(2, lineage=lineage)
+    peer.cluster.apply(peer.store, ConfigChange(kind="REMOVE", member_id=1))
+    assert member.meet(peer) == (Difference.REMOVED, True)
+    assert member.rule.is_removed
+
+
+def test_a_running_peer_objects_to_the_first_start_of_a_wiped_member_only():
+    own = new(1).rule.introduce(2)
+    urls = ["http://n1:2380"]
+    assert "etcdctl member remove 1" in objection(own, urls, One(2).rule.introduce(1))
+    assert objection(own, urls, One(2, (listed(1, 0), *RUNNING[1:])).rule.introduce(1)) == ""

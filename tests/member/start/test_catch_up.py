@@ -2,8 +2,10 @@
 
 import pytest
 
+from miniraft.member.start.catch_up import CatchUp
 from miniraft.raft.message import AppendEntries, InstallSnapshot, ReadIndex, ReadIndexReply
-from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
+from miniraft.raft.read_index import FAILED, ReadState
+from tests.member.harness import TICKS_TO_TIMEOUT, FakeRaft, MemoryCluster
 
 
 def cluster_with_a_late_member(**settings):
@@ -90,3 +92,15 @@ def test_a_snapshot_catches_it_up():
     assert InstallSnapshot in sent
     assert late.member.is_caught_up
     assert late.member.keyspace.revision == leader.member.keyspace.revision
+
+
+def test_a_failed_request_gives_no_index_and_later_reads_do_not_raise_it():
+    catch_up = CatchUp(lambda: 1, retry_ms=100, timeout_ms=7000)
+    raft = FakeRaft()
+    catch_up.answered([ReadState(1, FAILED), ReadState(2, 5), ReadState(3, 9)], 0)
+    catch_up.ask(raft, 6999)
+    catch_up.applied_up_to(4)
+    assert not catch_up.is_done
+    catch_up.applied_up_to(5)
+    assert catch_up.is_done
+    assert raft.read_contexts == []
