@@ -189,6 +189,26 @@ def test_the_errors_for_each_kind_of_caller(authorization):
         assert actual == expected[name], name
 
 
+def test_roots_outdated_token_can_administer_but_neither_read_nor_write_keys(authorization):
+    root = callers(authorization)["root"]
+    authorization.change_password("root", b"new")
+    assert authorization.users.user("root").password == b"new"
+    assert refusal_of(authorization.check_root, root) is None
+    assert refusal_of(authorization.check_lease_write, root, LEASE) is None
+    for check in (authorization.check_read, authorization.check_write):
+        assert refusal_of(check, root, b"a") == errors.AuthRevisionOld.message
+
+
+def test_enabling_authentication_changes_the_version_as_a_change_of_roles_does(authorization):
+    authorization.disable()
+    versions = {authorization.version}
+    authorization.enable()
+    versions.add(authorization.version)
+    authorization.users.delete_role("r")
+    versions.add(authorization.version)
+    assert len(versions) == 3
+
+
 def test_users_see_themselves_and_their_roles_only(authorization):
     ann = callers(authorization)["ann"]
     assert refusal_of(authorization.check_user_shown, ann, "ann") is None
@@ -263,6 +283,7 @@ LETTERS = AssignToken(letters="letters")
 def token_of(apply, authorization, name="ann"):
     caller = AuthenticatedUser(name, authorization.users.revision)
     assert apply(RequestKind.AUTHENTICATE, header(caller), LETTERS) is None
+    assert apply.result == "letters.5", "a member that lags waits for this index"
     return apply.result
 
 

@@ -217,3 +217,45 @@ def test_a_malformed_revision_is_reported(store):
     store.put(Bucket.AUTH, b"authRevision", b"abc")
     with pytest.raises(ValueError, match="auth/authRevision holds 3 bytes"):
         AuthStore(store)
+
+
+def contents(auth):
+    users = {name: auth.user(name).SerializeToString() for name in auth.users()}
+    roles = {name: [*auth.role_permissions(name)] for name in auth.roles()}
+    return auth.enabled, users, roles
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments"),
+    [
+        ("delete_user", ("ann",)),
+        ("change_password", ("ann", b"new")),
+        ("revoke_role", ("ann", "r")),
+        ("delete_role", ("r",)),
+        ("revoke_permission", ("r", b"a", b"")),
+        ("grant_permission", ("r", Permission(permType=READ, key=b"a"))),
+        ("disable", ()),
+    ],
+)
+def test_each_revocation_outdates_earlier_logins_and_survives_a_restart(auth, store, method, arguments):
+    add_root(auth)
+    auth.add_user("ann", b"old", no_password=False)
+    auth.add_role("r")
+    auth.grant_role("ann", "r")
+    auth.grant_permission("r", Permission(permType=READWRITE, key=b"a"))
+    auth.enable()
+    before = AuthStore(store)
+    getattr(auth, method)(*arguments)
+    after = AuthStore(store)
+    assert contents(auth) == contents(after) != contents(before)
+    assert auth.revision == after.revision == before.revision + 1
+
+
+def test_a_snapshot_replaces_the_permissions_and_takes_later_changes(auth):
+    add_root(auth)
+    assert auth.permissions("root").is_root
+    snapshot = DictStore()
+    auth.load(snapshot)
+    assert auth.permissions("root") is None
+    auth.add_role("r")
+    assert AuthStore(snapshot).roles() == ["r"]

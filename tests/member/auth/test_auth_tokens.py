@@ -12,6 +12,7 @@ from miniraft.errors import EtcdError
 from miniraft.member.auth.jwt_tokens import JwtOptions, JwtTokens
 from miniraft.member.auth.simple_tokens import SimpleTokens, index_of
 from miniraft.member.auth.users import AuthenticatedUser
+from tests.member.harness import TICK_MS, MemoryCluster
 
 ANN = AuthenticatedUser("ann", 7)
 NOW = 1_700_000_000.0
@@ -31,6 +32,16 @@ def test_using_a_token_renews_its_ttl():
     assert len(tokens) == 1
     tokens.advance(2899)
     assert len(tokens) == 0
+
+
+def test_a_member_lets_idle_tokens_expire():
+    cluster = MemoryCluster(1, token_ttl_ms=3 * TICK_MS)
+    tokens = cluster.elect().member.authorization.tokens
+    token = tokens.create("a", 1, "ann")
+    cluster.tick(2)
+    assert tokens.user_of(token) == "ann"
+    cluster.tick()
+    assert tokens.use(token) is None
 
 
 def test_a_token_consists_of_letters_and_a_log_index():

@@ -11,6 +11,7 @@ from miniraft.errors import EtcdError
 from miniraft.member.auth import credentials as module
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
+from miniraft.member.auth.jwt_tokens import JwtOptions
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.server.config.tokens import read_token_options
 from tests.support.dict_store import DictStore
@@ -57,7 +58,7 @@ def test_a_known_token_identifies_its_user_at_the_current_auth_revision(member):
     assert run(member.credentials.identify(token.encode())) == AuthenticatedUser("ann", 2)
 
 
-@pytest.mark.parametrize("token", [b"", b"x", b"x.3", b"\xff\xfe", b"x.y"])
+@pytest.mark.parametrize("token", [b"", b"x", b"x.3", b"x.10", b"\xff\xfe", b"x.y"])
 def test_a_token_that_no_later_entry_can_create_is_refused_immediately(member, token):
     async def scenario():
         with pytest.raises(EtcdError, match="invalid auth token"):
@@ -129,6 +130,7 @@ def test_the_hashing_queue_is_bounded(member, monkeypatch):
     outcomes = asyncio.run(scenario())
     assert [isinstance(outcome, EtcdError) for outcome in outcomes] == [False, False, True, True]
     assert outcomes[-1].message == "etcdserver: too many requests"
+    assert run(member.credentials.hash_password("p" * 72)), "the queue has space again"
 
 
 def test_tokens_have_sixteen_random_letters(member):
@@ -150,3 +152,16 @@ def test_the_auth_token_flag_is_parsed(tmp_path):
     options = read_token_options(f"jwt,sign-method=HS512,priv-key={key},ttl=1m30s")
     assert (options.kind, options.jwt.method, options.jwt.ttl_seconds) == ("jwt", "HS512", 90.0)
     assert read_token_options(f"jwt,sign-method=HS256,priv-key={key}").jwt.ttl_seconds == 300.0
+
+
+def test_a_signed_token_keeps_its_auth_revision_and_expires_by_the_wall_clock(monkeypatch):
+    member = FakeMember(CredentialSettings(jwt=JwtOptions("HS256", 60.0, private_key=b"secret")))
+    credentials = member.credentials
+    token = credentials.signed_token(AuthenticatedUser("ann", 1)).encode()
+    member.authorization.users.add_role("r")
+    assert run(credentials.identify(token)) == AuthenticatedUser("ann", 1)
+    assert credentials.user_of(token) == "ann"
+    expiry_seconds = LoopHost().unix_seconds() + 60
+    monkeypatch.setattr(LoopHost, "unix_seconds", lambda _host: expiry_seconds)
+    assert error_message(credentials.identify(token)) == "etcdserver: invalid auth token"
+    assert credentials.user_of(token) == ""
