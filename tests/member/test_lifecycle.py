@@ -13,7 +13,7 @@ from miniraft.member.proposals import encode_proposal
 from miniraft.member.start.restore import restore_member
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.message import AppendEntries
-from miniraft.raft.state import HardState
+from miniraft.raft.state import HardState, InvariantViolation
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 from tests.member.harness import TICKS_TO_TIMEOUT, MemoryCluster
@@ -90,6 +90,7 @@ def test_removed_member_stops_after_the_others_know(number):
     assert not removed.stopped
     cluster.tick(11 if number else 51)  # a leader stays longer: its successor may need its vote
     assert removed.stopped == REMOVED
+    assert [effects.is_removed for effects in removed.effects if effects.stop_reason] == [True]
     others = [node for node in cluster.nodes if node is not removed]
     assert all(len(node.member.cluster.members()) == 2 and not node.stopped for node in others)
     cluster.tick(40)
@@ -118,8 +119,8 @@ def test_a_removed_member_that_is_started_again_stops_by_itself():
     for now_ms in range(0, 6000, 100):
         restarted.tick(now_ms)
         reasons.append(restarted.drain().stop_reason)
-    assert reasons[0] == ""  # peers that have not learned of the removal may still need its vote
-    assert REMOVED in reasons
+    # For five election timeouts, peers that have not learned of the removal can get its vote.
+    assert reasons[:50] == [""] * 49 + [REMOVED]
 
 
 # Stopping ----------------------------------------------------------------------------------
@@ -188,3 +189,47 @@ def test_entries_of_a_stopped_member_stay_unapplied():
     node.member.raft.propose([b"x"])
     cluster.pump()
     assert load_position(node.store) == before
+
+
+def test_a_stopped_member_neither_writes_nor_applies_nor_compacts_its_log():
+    cluster = MemoryCluster(1, snapshot_count=1, catchup_entries=0)
+    node = cluster.elect()
+    node.put("committed")
+    cluster.step(node)
+    node.member.stop()
+    node.commit_store()
+    effects = node.member.drain()
+    assert (effects.persist, effects.compacted_snapshot) == (None, None)
+    assert node.member.keyspace.revision == 1
+
+
+def test_stop_also_fails_confirmed_reads_and_later_changes_and_renewals():
+    cluster = MemoryCluster(3)
+    leader = cluster.elect()
+    requests = leader.member.requests
+    leader.hold_log = True
+    leader.put("write")
+    cluster.pump()
+    requests.read_index("confirmed", cluster.now_ms)
+    cluster.pump()
+    requests.read_index("queued", cluster.now_ms)
+    leader.member.stop()
+    leader.change_members("change", kind="REMOVE", member_id=77)
+    requests.ask_about_leases("renewal", [7], cluster.now_ms, renew=True)
+    leader.put("late write")
+    requests.read_index("late read", cluster.now_ms)
+    requests.transfer_leadership("move", 77, cluster.now_ms)
+    leader.member.stop()
+    cluster.pump()
+    assert [*map(leader.answers.error, leader.answers.replies)] == [errors.ServerStopped] * 8
+
+
+def test_an_invariant_that_is_violated_during_a_drain_stops_the_member(monkeypatch):
+    def violate(_raft):
+        raise InvariantViolation("the log has a gap")
+
+    member = MemoryCluster(1).nodes[0].member
+    monkeypatch.setattr(type(member.raft), "ready", violate)
+    effects = member.drain()
+    assert "the log has a gap" in effects.stop_reason
+    assert not effects.is_removed

@@ -1,5 +1,7 @@
 """Long requests are applied in steps, with heartbeats and other requests in between."""
 
+import pytest
+
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import (
     DeleteRangeRequest,
@@ -9,6 +11,7 @@ from miniraft.pb.rpc_pb2 import (
     RangeRequest,
 )
 from miniraft.raft.message import CommitNotice
+from miniraft.storage.thresholds import Thresholds
 from tests.member.harness import MemoryCluster
 
 KEYS = 5000
@@ -109,6 +112,45 @@ def test_entries_go_to_the_disk_before_earlier_ones_are_applied():
     cluster.step(leader)
     cluster.step(follower)
     assert follower.effects[-1].persist.entries
+    assert follower.effects[-1].is_unfinished
     assert count(follower) == 0
     cluster.step(follower)
     assert count(follower) == 1
+
+
+def test_a_long_write_is_logged_after_two_election_timeouts_but_a_backlog_is_not():
+    cluster = MemoryCluster(1, thresholds=Thresholds(step_keys=1, step_entries=1))
+    node = cluster.elect()
+
+    def logged_in(tick_count):
+        causes = []
+        for _ in range(tick_count):
+            cluster.step(node)
+            node.member.tick(cluster.now_ms)
+            causes += [line.cause for line in node.member.stalls.lines]
+        return causes
+
+    for number in range(30):
+        node.put(number, b"k%d" % number)
+    assert logged_in(60) == []
+    node.propose("long", RequestKind.DELETE_RANGE, DeleteRangeRequest(**EVERYTHING))
+    assert logged_in(20) == []
+    assert logged_in(1) == ["long-apply"]
+    assert node.member.status().errors == ()
+
+
+@pytest.mark.parametrize("put_count", [0, 1, 2])
+def test_only_the_entries_before_a_long_write_count_as_applied_during_it(put_count):
+    cluster = MemoryCluster(1, thresholds=Thresholds(step_keys=1))
+    node = cluster.elect()
+    for number in range(5):
+        node.put(object(), b"k%d" % number)
+    cluster.pump()
+    before = node.member.raft.applied
+    for number in range(put_count):
+        node.put(number)
+    begin(cluster, node, RequestKind.DELETE_RANGE, DeleteRangeRequest(**EVERYTHING))
+    assert node.member.raft.applied == before + put_count
+    node.member.requests.read_index("read", cluster.now_ms)
+    cluster.pump()
+    assert [*node.answers.replies][-2:] == ["long", "read"]

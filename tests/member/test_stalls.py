@@ -252,17 +252,18 @@ def test_a_follower_says_that_its_forwarded_writes_are_lost(was_queued):
         follower.requests.writes.time_out({"lost": cluster.now_ms}, follower.raft)
     cluster.tick(1 if was_queued else TICKS_TO_TIMEOUT)
     assert "forwarded to the leader time out" in errors_of(cluster.nodes[1])
+    assert "forwarded-writes-time-out" in [line.cause for line in cluster.nodes[1].member.stalls.lines]
 
 
 @pytest.mark.parametrize(
-    ("settings", "text"),
+    ("settings", "cause", "text"),
     [
-        ({"max_buffered_bytes": 1}, "take too much memory"),
-        ({"limits": Limits(max_unstored_bytes=1)}, "wait for a commit of the keyspace"),
-        ({"limits": Limits(max_unapplied_entries=-1)}, "not applied yet"),
+        ({"max_buffered_bytes": 1}, "too-much-pending", "take too much memory"),
+        ({"limits": Limits(max_unstored_bytes=1)}, "too-much-unstored", "wait for a commit of the keyspace"),
+        ({"limits": Limits(max_unapplied_entries=-1)}, "too-much-unapplied", "not applied yet"),
     ],
 )
-def test_each_limit_that_refuses_writes_is_logged(settings, text):
+def test_each_limit_that_refuses_writes_is_logged(settings, cause, text):
     cluster = MemoryCluster(1, **settings)
     cluster.tick(2)
     cluster.nodes[0].put("refused", now_ms=cluster.now_ms)
@@ -270,6 +271,7 @@ def test_each_limit_that_refuses_writes_is_logged(settings, text):
     stalls = cluster.nodes[0].member.stalls
     stalls.tick()
     assert text in " ".join(line.message for line in stalls.lines)
+    assert [line.cause for line in stalls.lines] == [cause]
 
 
 def test_a_write_that_is_timed_out_early_is_answered_once():
@@ -312,3 +314,49 @@ def test_a_hung_commit_delays_an_acknowledgement_for_an_election_timeout_and_is_
         released.append(backpressure.filter([]))
     assert released == [[]] * 9 + [[reply]] + [[]] * 10
     assert "a commit of the keyspace does not end" in errors_of(follower)
+
+
+def warnings_in(cluster, tick_count):
+    """Returns the causes that each node logs in this time."""
+    causes = [[] for _ in cluster.nodes]
+    for _ in range(tick_count):
+        cluster.tick()
+        for found, node in zip(causes, cluster.nodes, strict=True):
+            found += [line.cause for line in node.member.stalls.lines]
+    return causes
+
+
+def test_a_hung_disk_is_logged_on_both_sides_after_two_election_timeouts():
+    cluster = MemoryCluster(2)
+    leader = cluster.elect()
+    cluster.nodes[1].hold_log = True
+    leader.put("stuck", now_ms=cluster.now_ms)
+    cluster.pump()
+    assert warnings_in(cluster, 19) == [[], []]
+    assert warnings_in(cluster, 2) == [["no-majority-acknowledges"], ["wal-sync-stalled"]]
+
+
+def test_lost_entries_are_logged_with_the_same_cause_in_both_directions():
+    for cluster, _ in (without_bulk_path(unreached=slice(1, 2)), with_lost_forwards(1)):
+        assert warnings_in(cluster, GIVE_WAY_TICKS) == [[], ["entries-do-not-arrive"], []]
+
+
+def test_a_leader_near_its_limit_of_uncommitted_entries_logs_that_but_is_healthy():
+    cluster = MemoryCluster(1, max_uncommitted_bytes=10_000)
+    leader = cluster.elect()
+    leader.hold_log = True
+    leader.put("below", value=bytes(8500))
+    assert warnings_in(cluster, 2) == [[]]
+    leader.put("near", value=bytes(600))
+    assert warnings_in(cluster, 2) == [["too-much-uncommitted"]]
+    assert errors_of(leader) == ""
+
+
+def test_a_cause_that_comes_and_goes_is_also_logged_only_once_a_minute():
+    stalls, logged = Stalls(), []
+    for tick in range(601):
+        if tick % 10 == 0:
+            stalls.note("disk", "it hangs")
+        stalls.tick()
+        logged += [(tick, line.level) for line in stalls.lines]
+    assert logged == [(0, "warn"), (3, "info"), (600, "warn")]

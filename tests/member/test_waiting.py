@@ -275,3 +275,25 @@ def test_a_round_is_retried_immediately_only_with_a_different_leader(reads):
     assert raft.read_contexts == [1, 2]
     reads.answered([ReadState(2, 5)], 0)
     assert reads.take_applied(5) == ["a"]
+
+
+def test_only_the_failure_of_the_latest_attempt_hastens_the_retry():
+    raft = FakeRaft()
+    reads = ReadRequests(iter(range(1, 10)).__next__, timeout_ms=7000, retry_ms=500)
+    reads.add("a", 0)
+    reads.ask(raft, 0)
+    reads.answered([ReadState(1, -1)], 0)
+    assert reads
+    reads.ask(raft, 50)
+    reads.answered([ReadState(1, -1)], 50)
+    reads.ask(raft, 100)
+    assert raft.read_contexts == [1, 2]
+
+
+def test_neither_a_foreign_nor_a_repeated_response_confirms_a_round(reads):
+    reads.add("a", 0)
+    reads.ask(FakeRaft(), 0)
+    reads.answered([ReadState(2, 3), ReadState(1, 5), ReadState(1, 6)], 0)
+    assert reads.take_applied(4) == []
+    assert reads.take_applied(5) == ["a"]
+    assert reads.take_expired(100) == []

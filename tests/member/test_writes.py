@@ -290,3 +290,74 @@ def test_a_failed_command_is_answered_with_its_error():
     assert node.answers.error("a").message == errors.KeyNotFound.message
     assert node.answers.result("b").succeeded
     assert node.member.keyspace.revision == 1
+
+
+def test_the_default_limits_are_the_documented_ones():
+    config = MemoryCluster(1).nodes[0].config
+    limits = config.limits
+    mib = 1024 * 1024
+    assert config.max_buffered_bytes == 256 * mib
+    assert config.catchup_bytes == 64 * mib
+    assert limits.max_unstored_bytes == 256 * mib
+    assert limits.max_unapplied_entries == 5000
+    assert limits.max_request_bytes == 1.5 * mib
+    assert limits.max_txn_operations == 128
+    assert limits.effective_quota_bytes == 2048 * mib
+    assert limits.effective_uncompressed_quota_bytes == 8 * 2048 * mib
+    assert limits.effective_max_response_bytes == 2048 * mib - 1
+    assert Limits(quota_backend_bytes=mib).effective_max_response_bytes == 256 * mib
+    assert Limits(quota_backend_bytes=500 * mib).effective_max_response_bytes == 500 * mib
+
+
+def test_a_write_at_a_limit_is_applied_and_one_beyond_it_never_is():
+    limits = Limits(max_request_bytes=len(put(b"k", b"v")), max_unapplied_entries=1)
+    cluster = MemoryCluster(3, limits=limits)
+    leader = cluster.elect()
+    leader.hold_log = True
+    leader.put("large", value=b"vv")
+    leader.change_members("change", kind="ADD_LEARNER", member_id=77, peer_urls=["http://n4:2380"])
+    for number in range(3):
+        leader.put(number)
+        cluster.pump()
+    cluster.release(leader)
+    assert leader.answers.error("large") is leader.answers.error("change") is errors.RequestTooLarge
+    assert [*map(leader.answers.error, range(3))] == [None, None, errors.TooManyRequests]
+    assert leader.member.keyspace.revision == 3
+
+
+def test_answered_writes_do_not_count_as_pending():
+    cluster = MemoryCluster(1, max_buffered_bytes=1000)
+    node = cluster.elect()
+    for number in range(3):
+        node.put(number, value=bytes(600))
+        cluster.pump()
+    assert node.answers.result(2).revision == 4
+
+
+@pytest.mark.parametrize("is_withdrawn", [False, True], ids=["timed out", "withdrawn"])
+def test_a_write_that_ends_while_there_is_no_leader_is_answered_and_never_proposed(is_withdrawn):
+    cluster = MemoryCluster(3)
+    node = cluster.nodes[0]
+    node.put("a")
+    if is_withdrawn:
+        node.member.requests.writes.withdraw("a")
+    else:
+        node.member.requests.writes.time_out({"a": 0}, node.member.raft)
+    cluster.tick()
+    assert node.answers.error("a") is (errors.DeadlineExceeded if is_withdrawn else errors.TimedOut)
+    assert node.member.stalls.texts == []
+    cluster.elect()
+    assert value_of(node) is None
+
+
+def test_a_leaders_own_entry_is_appended_only_in_its_term():
+    cluster = MemoryCluster(2)
+    leader, follower = cluster.elect().member, cluster.nodes[1].member
+    term = leader.raft.term
+
+    def is_appended(member, term):
+        return member.requests.writes.append_own(member.raft, RequestKind.PUT, put(b"k"), term) != 0
+
+    assert not is_appended(follower, term)
+    assert not is_appended(leader, term - 1)
+    assert is_appended(leader, term)
