@@ -21,6 +21,7 @@ from miniraft.pb.rpc_pb2 import (
     PutResponse,
     RangeRequest,
     RangeResponse,
+    TxnRequest,
     WatchRequest,
     WatchResponse,
 )
@@ -302,3 +303,21 @@ def test_durations_do_not_pile_up_until_they_are_scraped(client):
     )
     assert [len(histogram._values) < 1000 for histogram in histograms] == [True, True]
     assert [histogram.settle().count for histogram in histograms] == [2000, 2000]
+
+
+@pytest.mark.parametrize(
+    ("path", "write"),
+    [
+        (PUT, PutRequest(key=b"k")),
+        ("/etcdserverpb.KV/Txn", TxnRequest(success=[{"request_put": {"key": b"k"}}])),
+        (LOCK, LockRequest(name=b"l", lease=7)),
+    ],
+    ids=["put", "txn", "lock"],
+)
+def test_a_full_disk_refuses_each_kind_of_put_before_it_is_proposed(client, path, write):
+    service = client.service
+    service.has_space, service.hold_writes = False, True
+    service.member.is_full, service.member.shortage = True, "no space"
+    client.call(path, write)
+    assert service.held == []
+    assert "this member is out of space" in client.errors[0].message

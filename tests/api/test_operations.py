@@ -199,3 +199,24 @@ def test_by_json(api, operation, path, prefix):
     assert "unexpected" not in body.get("message", "")
     if path in BEFORE_ETCD_3_4:
         assert "header" in body or body["message"] == "etcdserver: requested lease not found"
+
+
+def names_of(flag):
+    return {operation.path.rpartition(".")[2] for operation in OPERATIONS if getattr(operation, flag)}
+
+
+def test_a_member_that_is_starting_answers_only_viewers():
+    assert names_of("before_ready") == {"Observer/Observe", "Observer/Cut"}
+
+
+def test_the_calls_that_keep_a_cluster_working_are_urgent():
+    assert names_of("is_urgent") >= {
+        *(f"Cluster/Member{change}" for change in ("Add", "Remove", "Update", "Promote")),
+        *("Lease/LeaseKeepAlive", "Lease/LeaseRevoke", "KV/Compact", "Health/Check"),
+        *("Maintenance/Status", "Maintenance/Alarm", "Maintenance/MoveLeader"),
+    }
+
+
+def test_an_extra_connection_may_read_and_take_backups_but_not_wait():
+    assert names_of("is_finite") == {"KV/RangeStream", "Maintenance/Snapshot"}
+    assert names_of("is_long") >= {"Watch/Watch", "Lease/LeaseKeepAlive", "Lock/Lock", "Election/Campaign"}
