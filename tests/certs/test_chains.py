@@ -1,0 +1,176 @@
+"""Go's rules for certificate chains, in handshakes in memory. test_same_as_etcd.py compares with etcd."""
+
+import datetime as dt
+import ssl
+from ipaddress import ip_address, ip_network
+from types import SimpleNamespace
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from miniraft.certs import contexts
+from miniraft.certs.chains import CLIENT, SERVER
+from miniraft.server.tls.context import TlsLimits, TlsOptions, client_context, server_context
+from tests.server.tls.test_handshake import shake_hands
+
+NOW = dt.datetime.now(dt.UTC)
+CA = x509.BasicConstraints(ca=True, path_length=None)
+LAST_CA = x509.BasicConstraints(ca=True, path_length=0)
+# OpenSSL refuses a leaf with this usage, which leaves the decision to miniraft's own rules.
+ANY = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE])
+FOR_MAIL = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.EMAIL_PROTECTION])
+ONLY_ENCIPHERS = x509.KeyUsage(False, False, True, False, False, False, False, False, False)
+UNKNOWN_CRITICAL = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.99999.1"), b"\5\0")
+LOCALHOST, DOMAIN, WILDCARD = map(x509.DNSName, ("localhost", "b.a.test", "*.a.test"))
+LOOPBACK = x509.IPAddress(ip_network("127.0.0.0/8"))
+
+
+class Certificate:
+    def __init__(self, name, issuer, extensions, *, days=(-1, 1), digest=hashes.SHA256, new_key=None):
+        self.key = new_key() if new_key else ec.generate_private_key(ec.SECP256R1())
+        self.name = x509.Name.from_rfc4514_string(f"CN={name}")
+        issuer = issuer or self
+        validity = (NOW + dt.timedelta(days=day) for day in days)
+        builder = x509.CertificateBuilder(issuer.name, self.name, self.key.public_key(), 1, *validity)
+        for extension in extensions:
+            builder = builder.add_extension(extension, critical=extension is UNKNOWN_CRITICAL)
+        self.pem = builder.sign(issuer.key, digest()).public_bytes(Encoding.PEM)
+
+
+def write_chain(directory, *, leaf=(ANY,), middle=(CA,), root=(CA,), names=(), forged="", **options):
+    """Returns the files of a leaf with its intermediate CA, of its key, and of the trusted root.
+
+    `forged` names the issuer that is replaced by a namesake. `of_leaf` and so on are options for one of them.
+    """
+    issuer, made = None, {}
+    leaf = (*leaf, x509.SubjectAlternativeName([LOCALHOST, *names]))
+    for name, extensions in (("root", root), ("middle", middle), ("leaf", leaf)):
+        made[name] = Certificate(name, issuer, extensions, **options.get(f"of_{name}", {}))
+        issuer = Certificate(name, None, extensions) if name == forged else made[name]
+    files = [directory / name for name in ("chain.pem", "key.pem", "root.pem")]
+    files[0].write_bytes(made["leaf"].pem + made["middle"].pem)
+    files[1].write_bytes(made["leaf"].key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    files[2].write_bytes(made["root"].pem)
+    return [*map(str, files)]
+
+
+@pytest.fixture(scope="module")
+def accepted_as(tmp_path_factory):
+    """Returns the roles, of CLIENT and SERVER, in which a member accepts a chain."""
+    own_cert, own_key, _ = write_chain(tmp_path_factory.mktemp("own"), leaf=())
+    directory = tmp_path_factory.mktemp("other")
+
+    def accepted_as(version="TLS1.3", **form):
+        cert, key, root = write_chain(directory, **form)
+        tls = TlsOptions(own_cert, own_key, root, True, limits=TlsLimits(max_version=version))
+        ends = {
+            CLIENT: (server_context(tls), presenting(ssl.PROTOCOL_TLS_CLIENT, cert, key)),
+            SERVER: (presenting(ssl.PROTOCOL_TLS_SERVER, cert, key), client_context(tls)),
+        }
+        return {role for role in ends if is_verified(*ends[role])}
+
+    return accepted_as
+
+
+def presenting(protocol, cert, key):
+    context = ssl.SSLContext(protocol)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    context.load_cert_chain(cert, key)
+    return context
+
+
+def is_verified(server, client):
+    try:
+        shake_hands(server, client)
+    except ssl.SSLCertVerificationError:
+        return False
+    return True
+
+
+def permitting(tree, name):
+    return {"root": (CA, x509.NameConstraints([LOCALHOST, tree], None)), "names": [name]}
+
+
+def excluding(tree, name, issuer="root"):
+    return {issuer: (CA, x509.NameConstraints(None, [tree])), "names": [name]}
+
+
+def address(text):
+    return x509.IPAddress(ip_address(text))
+
+
+VALID = {
+    "any-usage": {},
+    "any-usage-in-tls-1.2": {"version": "TLS1.2"},
+    "any-usage-of-intermediate": {"leaf": (), "middle": (CA, ANY)},
+    "key-encipherment-only": {"leaf": (ONLY_ENCIPHERS,)},
+    "longest-allowed-path": {"middle": (LAST_CA,)},
+    "permitted-subdomain": permitting(DOMAIN, x509.DNSName("C.B.a.test")),
+    "permitted-address": permitting(LOOPBACK, address("127.0.0.1")),
+    "name-not-excluded": excluding(DOMAIN, x509.DNSName("c.a.test")),
+}
+INVALID = {
+    "forged-leaf": {"forged": "middle"},
+    "forged-intermediate": {"forged": "root"},
+    "expired": {"of_leaf": {"days": (-2, -1)}},
+    "expired-root": {"of_root": {"days": (-2, -1)}},
+    "intermediate-not-yet-valid": {"of_middle": {"days": (1, 2)}},
+    "for-mail": {"leaf": (FOR_MAIL,)},
+    "root-for-mail": {"root": (CA, FOR_MAIL)},
+    "issued-by-a-leaf": {"middle": (x509.BasicConstraints(ca=False, path_length=None),)},
+    "root-without-basic-constraints": {"root": (ANY,)},
+    "root-may-not-sign": {"root": (CA, ONLY_ENCIPHERS)},
+    "path-too-long": {"root": (LAST_CA,)},
+    "unknown-critical-extension": {"root": (CA, UNKNOWN_CRITICAL)},
+    "policy-required": {"middle": (CA, x509.PolicyConstraints(0, None))},
+    "weak-hash": {"of_leaf": {"digest": hashes.SHA224}},
+    "weak-rsa-key": {"of_root": {"new_key": lambda: rsa.generate_private_key(65537, 1024)}},
+    "unknown-curve": {"of_root": {"new_key": lambda: ec.generate_private_key(ec.SECP256K1())}},
+    "name-not-permitted": permitting(DOMAIN, x509.DNSName("cb.a.test")),
+    "address-not-permitted": permitting(LOOPBACK, address("10.0.0.1")),
+    "mail-not-permitted": permitting(x509.RFC822Name("a.test"), x509.RFC822Name("a@b.test")),
+    "subject-not-permitted": permitting(x509.DirectoryName(x509.Name.from_rfc4514_string("O=a")), LOCALHOST),
+    "name-excluded": excluding(x509.DNSName("B.a.test"), DOMAIN),
+    "address-excluded": excluding(LOOPBACK, address("127.0.0.1")),
+    "mapped-address-excluded": excluding(LOOPBACK, address("::ffff:127.0.0.1")),
+    # OpenSSL alone would accept these.
+    "wildcard-over-excluded": excluding(DOMAIN, WILDCARD) | {"leaf": ()},
+    "dot-after-excluded": excluding(DOMAIN, x509.DNSName("b.a.test."), "middle") | {"leaf": ()},
+}
+
+
+@pytest.mark.parametrize("form", VALID)
+def test_a_chain_that_only_go_accepts_is_accepted(accepted_as, form):
+    assert accepted_as(**VALID[form]) == {CLIENT, SERVER}
+
+
+@pytest.mark.parametrize("form", INVALID)
+def test_an_invalid_chain_is_refused(accepted_as, form):
+    assert accepted_as(**INVALID[form]) == set()
+
+
+@pytest.mark.parametrize("role", [CLIENT, SERVER], ids=["client", "server"])
+def test_a_certificate_is_accepted_only_in_its_role(accepted_as, role):
+    assert accepted_as(leaf=(x509.ExtendedKeyUsage([role]), ONLY_ENCIPHERS)) == {role}
+
+
+def test_without_the_message_callback_only_unusual_certificates_are_refused(accepted_as, monkeypatch):
+    monkeypatch.setattr(contexts, "_ssl", SimpleNamespace(_SSLContext=object))
+    assert accepted_as(leaf=()) == {CLIENT, SERVER}
+    assert accepted_as(leaf=(ANY,)) == set()
+
+
+def test_a_handshake_fails_if_its_chain_cannot_be_read(accepted_as, monkeypatch):
+    def hide_chain_afterwards(connection, do_handshake=ssl.SSLObject.do_handshake):
+        do_handshake(connection)
+        if isinstance(connection, contexts.Connection):
+            connection._sslobj = SimpleNamespace(context=connection.context)
+
+    monkeypatch.setattr(ssl.SSLObject, "do_handshake", hide_chain_afterwards)
+    with pytest.raises(AttributeError, match="get_verified_chain"):
+        accepted_as(leaf=())
