@@ -2,6 +2,8 @@
 
 import asyncio
 import errno
+from contextlib import asynccontextmanager, closing
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -16,13 +18,15 @@ from miniraft.raft.message import (
     ReadIndexReply,
     RequestVote,
 )
+from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import link, link_reporter
-from miniraft.server.peers.dialing import BULK, CALL_KEY
+from miniraft.server.peers.dialing import BULK, CALL_KEY, MESSAGES, SERVICE, dial
 from miniraft.server.peers.handshake import LocalMember, RefusalKind
+from miniraft.server.peers.protocols import PROTOBUF
 from miniraft.server.peers.questions import QuestionChannel
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import End, bulk_stream, member, pair
+from tests.support.peer_ends import End, bulk_stream, connected, member, pair
 from tests.support.waiting import eventually
 
 APPEND = AppendEntries(1, 2, 1, 0, 0, 0, [Entry(1, 1, 0, bytes(1_000_000))])
@@ -125,10 +129,15 @@ def test_a_member_whose_peer_port_is_unreachable_logs_the_cause(tmp_path, monkey
     asyncio.run(scenario())
 
 
-def test_each_part_of_a_large_message_is_a_sign_of_life_once(tmp_path):
+@pytest.mark.parametrize("connection", ["bulk", "control"])
+def test_each_part_of_a_large_message_is_a_sign_of_life_once(tmp_path, monkeypatch, connection):
+    monkeypatch.setattr(link.PeerLink, "_request_echo", lambda *_: None)
+
     async def scenario():
         async with pair(tmp_path) as (one, two):
             call = (await bulk_stream(one, two)).call
+            if connection == "control":
+                call = one.transport._links[2]._stream
             one.transport.send(CONTROL)
             await eventually(lambda: two.messages == CONTROL)
             assert two.transport.receiving_from() == set()
@@ -163,5 +172,55 @@ def test_a_question_on_another_connection_needs_the_key_of_an_open_stream(tmp_pa
             with pytest.raises(PeerUnreachableError, match="only members"):
                 await channel.ask(ASK_LEASES, b"ab", timeout_ms, ((CALL_KEY, key),))
             other.close()
+
+    asyncio.run(scenario())
+
+
+@asynccontextmanager
+async def called_by_hand(directory):
+    """Yields members 1 and 2, and a function that opens a stream of member 2 to member 1."""
+
+    async def open_stream(method, member_id=2):
+        hello = two.local.hello(1, b"key")
+        hello.member_id = member_id
+        call = Call(connection.http, SERVICE + method)
+        call.send_message(PROTOBUF.encode_hello(hello))
+        await call.read()
+        return call
+
+    async with End(directory / "1", 1) as one, End(directory / "2", 2) as two:
+        two.local.call_keys.add(b"key")
+        two.transport.admit = AsyncMock()  # so that it needs no link of its own
+        one.transport.set_members([two.member])
+        await eventually(lambda: connected(one, two))
+        with closing(await dial(one.url, one.tls)) as connection:
+            yield one, two, open_stream
+
+
+def test_a_bulk_stream_belongs_to_the_member_and_the_process_of_its_control_stream(tmp_path):
+    async def scenario():
+        async with called_by_hand(tmp_path) as (_, _, open_stream):
+            await open_stream(MESSAGES)
+            with pytest.raises(CallError, match="call key"):
+                await open_stream(BULK, member_id=3)
+            earlier = await open_stream(BULK)
+            await open_stream(MESSAGES)
+            assert "replaced by a newer call" in earlier.status.message
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("first", "last"), [(MESSAGES, BULK), (BULK, MESSAGES)])
+def test_a_peer_counts_as_disconnected_only_after_both_its_streams_have_ended(tmp_path, first, last):
+    async def scenario():
+        async with called_by_hand(tmp_path) as (one, two, open_stream):
+            streams = {method: await open_stream(method) for method in (MESSAGES, BULK)}
+            two.server.stop()
+            await eventually(lambda: not connected(one, two))
+            for method in (first, last):
+                assert one.disconnected == []
+                streams[method].end_requests()
+                assert await streams[method].read() is None
+            assert one.disconnected == [2]
 
     asyncio.run(scenario())

@@ -10,11 +10,22 @@ import pytest
 from miniraft.member.host import PeerUnreachableError
 from miniraft.server.config.assembly import peer_tls
 from miniraft.server.config.settings import ServerConfig
-from miniraft.server.peers.dialing import dial
+from miniraft.server.network.calls import CallError
+from miniraft.server.peers.dialing import (
+    CONFIRM,
+    CUT,
+    DESCRIBE,
+    INSTALL_SNAPSHOT,
+    MESSAGES,
+    PROVE,
+    SERVICE,
+    dial,
+)
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.start.self_signed import with_self_signed
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import CertificateAuthority, Issued
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd
 from tests.support.waiting import eventually
@@ -308,5 +319,25 @@ def test_renewed_certificates_are_used_without_a_restart(tmp_path, caplog):
         reply = await describe_peer(two.url, mutual_tls(new, "one"), 3000)
         assert reply.member_name == "m2"
         await two.close()
+
+    asyncio.run(scenario())
+
+
+def test_a_caller_without_an_allowed_name_is_refused_every_call_except_prove(tmp_path):
+    ca = CertificateAuthority(tmp_path / "ca")
+
+    async def scenario():
+        one = End(tmp_path / "1", 1, tls=mutual_tls(ca, "one", allowed_common_names=("one",)))
+        await one.start(HTTPS)
+        connection = await dial(one.url, mutual_tls(ca, "other"))
+        timeout_ms = int(PATIENCE_SECONDS * 1000)
+        try:
+            for method in (DESCRIBE, CONFIRM, CUT, MESSAGES, INSTALL_SNAPSHOT):
+                with pytest.raises(CallError, match="--peer-cert-allowed-cn"):
+                    await connection.ask(SERVICE + method, b"", timeout_ms)
+            await connection.ask(SERVICE + PROVE, b"", timeout_ms)
+        finally:
+            connection.transport.abort()
+            await one.close()
 
     asyncio.run(scenario())
