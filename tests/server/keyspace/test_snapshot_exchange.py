@@ -1,0 +1,145 @@
+"""The order of the steps in which a snapshot is sent and installed. The parts that do them are mocks."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock, call
+
+import pytest
+
+from miniraft.pb.peer_pb2 import KeyspaceAnswer, KeyspaceQuestion
+from miniraft.raft.message import InstallSnapshot
+from miniraft.raft.state import ConfigState, SnapshotMetadata
+from miniraft.server.keyspace import snapshot_exchange
+from miniraft.storage.store import StoreDamaged
+from tests.support.waiting import eventually, run_with_timeout
+
+
+def snapshot(index):
+    return InstallSnapshot(1, 2, 3, SnapshotMetadata(index, 3, ConfigState((1, 2), ())))
+
+
+@pytest.fixture
+def parts(monkeypatch, logged):
+    monkeypatch.setattr(snapshot_exchange, "Keyspace", Mock())
+    parts = Mock()
+    parts.committer.pause = AsyncMock()
+    parts.committer.copy_to = AsyncMock(return_value=snapshot(10).snapshot)
+    parts.log.submit_snapshot.side_effect = lambda _metadata, on_durable: on_durable([])
+    return parts
+
+
+@pytest.fixture
+def exchange(parts):
+    exchange = snapshot_exchange.SnapshotExchange(
+        parts.member, parts.directory, parts.committer, parts.log, Mock(), drain=parts.drain, fail=parts.fail
+    )
+    exchange.transport = parts.transport
+    parts.member.receive.side_effect = lambda messages: exchange.install(messages[0].snapshot)
+    return exchange
+
+
+# Installing -----------------------------------------------------------------------------------
+def test_the_log_and_the_commits_wait_while_the_keyspace_is_replaced(parts, exchange):
+    async def install(index):
+        exchange.received(snapshot(index), parts.file)
+        parts.reset_mock()
+        assert exchange.postpone(f"after {index}")
+        await eventually(lambda: parts.committer.resume.called)
+        assert [name for name, *_ in parts.mock_calls] == [
+            *("directory.keep_received", "log.submit_snapshot", "committer.pause", "directory.put_in_place"),
+            *("directory.open_keyspace", "member.snapshot_installed", "member.store.close"),
+            *("committer.resume", "log.submit", "drain"),
+        ]
+        assert parts.log.submit.call_args == call(f"after {index}")
+        assert not exchange.postpone("later")
+
+    for index in (10, 20):
+        run_with_timeout(install(index))
+
+
+@pytest.mark.parametrize("step", ["directory.open_keyspace", "member.snapshot_installed"])
+@pytest.mark.parametrize("error", [OSError, RuntimeError])
+def test_a_failed_installation_stops_the_member_and_its_log(parts, exchange, step, error):
+    async def scenario():
+        exchange.received(snapshot(10), parts.file)
+        await eventually(lambda: parts.fail.called)
+
+    parts.configure_mock(**{f"{step}.side_effect": error})
+    run_with_timeout(scenario())
+    assert exchange.postpone("later")
+    assert not parts.committer.resume.called
+
+
+def test_a_damaged_snapshot_is_closed_and_counts_as_a_damaged_keyspace(parts, exchange):
+    async def scenario():
+        exchange.received(snapshot(10), parts.file)
+        await eventually(lambda: parts.fail.called)
+
+    damage = snapshot_exchange.Keyspace.side_effect = StoreDamaged("db", "a wrong checksum")
+    run_with_timeout(scenario())
+    assert parts.committer.store.failure is damage
+    assert parts.directory.open_keyspace().close.called
+
+
+def test_an_unwanted_snapshot_is_removed_and_cannot_be_installed_later(parts, exchange):
+    async def scenario():
+        exchange.received(snapshot(10), parts.file)
+        await eventually(lambda: parts.file.unlink.called)
+        exchange.install(snapshot(10).snapshot)
+        assert parts.fail.called
+
+    parts.member.receive.side_effect = None
+    run_with_timeout(scenario())
+
+
+def test_a_stop_gives_up_the_last_commit_only_during_an_installation(parts, exchange):
+    async def scenario():
+        await exchange.close()
+        assert not parts.committer.freeze.called
+        exchange.received(snapshot(10), parts.file)
+        await exchange.close()
+        assert parts.committer.freeze.called
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(scenario())
+
+
+# Sending --------------------------------------------------------------------------------------
+def send(exchange, index, is_over):
+    async def scenario():
+        exchange.send([snapshot(index)])
+        await eventually(is_over)
+
+    run_with_timeout(scenario())
+
+
+@pytest.mark.parametrize(("index", "reads_packed_values"), [(9, True), (10, False)])
+def test_a_checked_copy_is_sent_with_its_own_position(parts, exchange, index, reads_packed_values):
+    parts.transport.statistics_of().reads_packed_values = reads_packed_values
+    send(exchange, index, lambda: parts.committer.copy_to.called)
+    file = parts.directory.next_outgoing_file()
+    parts.committer.copy_to.assert_called_once_with(file, check=True, is_plain=not reads_packed_values)
+    parts.transport.send_snapshot.assert_called_once_with(snapshot(10), file)
+    assert not parts.transport.events.on_snapshot_sent.called
+
+
+def test_a_copy_that_is_too_old_is_removed_and_reported_as_failed(parts, exchange):
+    reported = parts.transport.events.on_snapshot_sent
+    send(exchange, 11, lambda: reported.called or parts.transport.send_snapshot.called)
+    reported.assert_called_once_with(2, False)
+    assert parts.directory.next_outgoing_file().unlink.called
+
+
+def test_a_member_gets_one_copy_of_the_keyspace_at_a_time(parts, exchange):
+    async def ask():
+        question = KeyspaceQuestion(member_id=2).SerializeToString()
+        return KeyspaceAnswer.FromString(await exchange.answer(question)).error
+
+    async def scenario():
+        for is_sent in (False, True):
+            transfer = parts.transport.send_snapshot.return_value = asyncio.Future()
+            answers = asyncio.gather(ask(), ask())
+            asyncio.get_running_loop().call_soon(transfer.set_result, is_sent)
+            first_error, second_error = await answers
+            assert (not first_error, second_error) == (is_sent, "a copy is already being sent")
+
+    run_with_timeout(scenario())
