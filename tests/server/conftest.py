@@ -1,8 +1,12 @@
 """Fixtures for the tests of the server."""
 
+import asyncio
+
 import pytest
 
 from miniraft.server.reporting import log
+from miniraft.server.server import start_server
+from tests.support.servers import single_config
 
 
 @pytest.fixture
@@ -13,3 +17,24 @@ def logged(monkeypatch):
         log, "event", lambda level, message, **fields: events.append((level, message, fields))
     )
     return events
+
+
+@pytest.fixture
+def on_loop():
+    """Runs a coroutine on the test's event loop, which stands still between two calls."""
+    with asyncio.Runner() as runner:
+        yield runner.run
+
+
+@pytest.fixture
+def start_member(on_loop, tmp_path):
+    """Starts a cluster of one on that loop, and stops it after the test."""
+    servers = []
+
+    def start(**flags):
+        servers.append(on_loop(start_server(single_config(tmp_path, unsafe_no_fsync=True, **flags))))
+        return servers[-1]
+
+    yield start
+    for server in servers:
+        on_loop(server.stop(hand_over=False))

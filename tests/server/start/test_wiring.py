@@ -1,0 +1,106 @@
+"""What a start passes to the parts of a member, and what a stop ends."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from miniraft.member.maintenance.defragmentation import Defragmenter
+from miniraft.server import server as server_module
+from miniraft.server.server import RunningServer, StartError
+from miniraft.server.start import client_listeners
+from miniraft.storage.store import StoreDamaged
+from tests.support.free_ports import free_port
+from tests.support.servers import single_config
+from tests.support.waiting import eventually
+
+
+def spy_on(monkeypatch, module, name):
+    spy = Mock(wraps=getattr(module, name))
+    monkeypatch.setattr(module, name, spy)
+    return spy
+
+
+def test_both_client_listeners_share_the_memory_that_the_flags_allow(start_member, monkeypatch):
+    created = spy_on(monkeypatch, client_listeners, "ClientApi")
+    start_member(
+        listen_client_http_urls=("http://127.0.0.1:0",),
+        max_request_memory_bytes=20_000_000,
+        max_response_memory_bytes=10_000_000,
+    )
+    of_grpc, of_http = (call.kwargs for call in created.call_args_list)
+    assert of_grpc == of_http
+    assert of_grpc["scheduler"].memory.limit_bytes == 20_000_000
+    assert of_grpc["memory"].limit_bytes == 10_000_000
+
+
+def test_a_member_at_a_known_address_gives_peers_time_to_object(on_loop, tmp_path, monkeypatch):
+    restored = spy_on(monkeypatch, server_module, "restore_member")
+    monkeypatch.setattr(server_module, "wait_until_ready", waited := AsyncMock(return_value=False))
+    urls = (f"http://127.0.0.1:{free_port()}",)
+    config = single_config(
+        tmp_path, listen_peer_urls=urls, initial_advertise_peer_urls=urls, unsafe_no_fsync=True
+    )
+    for alone_wait_ms in (0, 400):  # the first start, and a restart
+        server = RunningServer(config)
+        on_loop(server.prepare())
+        is_serving = on_loop(server.serve())
+        on_loop(server.stop())
+        assert not is_serving
+        assert restored.call_args.args[0].alone_wait_ms == alone_wait_ms
+        assert waited.call_args.kwargs == {"has_known_address": True}
+
+
+def test_a_change_of_the_directorys_identity_survives_a_restart(start_member, on_loop):
+    server = start_member()
+    recognition = server.node.member.recognition
+    changed = recognition.directory._replace(lineage=7, is_established=True)
+    assert recognition.store_identity(changed)
+    on_loop(server.stop())
+    assert start_member().node.member.recognition.directory == changed
+
+
+def test_a_rejected_member_that_has_served_keeps_its_data(start_member, on_loop, tmp_path):
+    server = start_member()
+    server.node.member.recognition.is_rejected = True
+    server.node.on_rejected("its old cluster has called")
+    assert server.node.stopped.done()
+    on_loop(server.stop())
+    assert [*tmp_path.rglob("*.wal")]
+
+
+@pytest.mark.parametrize("has_met_a_peer", [False, True])
+def test_a_rejected_new_directory_is_emptied_unless_it_may_have_voted(on_loop, tmp_path, has_met_a_peer):
+    server = RunningServer(single_config(tmp_path, unsafe_no_fsync=True))
+    on_loop(server.prepare())
+    server.node.member.recognition.is_rejected = True
+    server.node.transport.local.met = {2: 200} if has_met_a_peer else {}
+    on_loop(server.stop())
+    assert any(tmp_path.rglob("*.wal")) is has_met_a_peer
+
+
+def test_a_rejected_directory_from_an_earlier_run_stays(start_member, on_loop, tmp_path):
+    on_loop(start_member().stop())
+    server = RunningServer(single_config(tmp_path, unsafe_no_fsync=True))
+    on_loop(server.prepare())
+    server.node.member.recognition.is_rejected = True
+    on_loop(server.stop())
+    assert any(tmp_path.rglob("*.wal"))
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+def test_automatic_defragmentation_runs_only_with_its_flag(start_member, on_loop, monkeypatch, is_on):
+    monkeypatch.setattr(Defragmenter, "run", AsyncMock())
+    server = start_member(auto_defragment=is_on)
+    assert Defragmenter.run.called is is_on
+    on_loop(server.stop())
+    on_loop(eventually(lambda: len(asyncio.all_tasks()) == 1, "the end of all background work"))
+
+
+def test_a_start_gives_up_if_the_disk_damages_every_copy_of_the_keyspace(start_member, monkeypatch):
+    damage = StoreDamaged("db", "a wrong checksum")
+    monkeypatch.setattr(server_module, "bootstrap", AsyncMock(side_effect=[damage] * 10))
+    monkeypatch.setattr(server_module, "replace_keyspace", replaced := AsyncMock())
+    with pytest.raises(StartError, match="a wrong checksum"):
+        start_member()
+    assert replaced.call_count == 3

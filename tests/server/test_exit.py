@@ -1,0 +1,93 @@
+"""What the process does when its member stops: hand over, start again or exit. The member is a mock."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from miniraft.server import server as server_module
+from miniraft.server.config.settings import ServerConfig
+from miniraft.server.node import StopCause
+from miniraft.server.server import StartError, run_server
+from miniraft.storage.store import StoreDamaged
+from tests.support.waiting import run_with_timeout
+
+
+class Run:
+    """Stands in for a `RunningServer`. Once it serves, it stops for `cause`, or else gets a signal."""
+
+    def __init__(self, cause=None, damage=None, *, rejoins=False):
+        self.node = Mock(stop_cause=cause, damage=damage)
+        self.placement = Mock(goes_on_after=lambda _: rejoins)
+        self.prepare = AsyncMock()
+        self.how_to_add = str
+        self.hand_overs = []
+
+    async def serve(self):
+        if self.node.stop_cause:
+            self.node.stopped.set_result("a reason")
+        else:
+            asyncio.get_running_loop().call_soon(self.signal.set)
+        return True
+
+    async def stop(self, *, hand_over=True):
+        self.hand_overs.append(hand_over)
+
+
+@pytest.fixture
+def exit_code_of(monkeypatch, logged):
+    for name in ("StopSignals", "use_one_malloc_arena", "tune_collection", "notify_systemd", "gc"):
+        monkeypatch.setattr(server_module, name, Mock())
+
+    def exit_code_of(*runs, **flags):
+        remaining = iter(runs)
+        signal = server_module.StopSignals().requested = asyncio.Event()
+
+        def next_run(config, damage, _placement):
+            run = next(remaining)
+            run.config, run.known_damage, run.signal = config, damage, signal
+            run.node.stopped = asyncio.Future()
+            return run
+
+        monkeypatch.setattr(server_module, "RunningServer", next_run)
+        return run_with_timeout(run_server(ServerConfig(**flags)))
+
+    return exit_code_of
+
+
+def test_after_a_signal_a_member_hands_over_and_does_not_start_again(exit_code_of):
+    run = Run(rejoins=True)
+    assert (exit_code_of(run), run.hand_overs) == (0, [True])
+    assert [call.args for call in server_module.notify_systemd.mock_calls] == [("READY=1",), ("STOPPING=1",)]
+
+
+@pytest.mark.parametrize("step", ["prepare", "serve"])
+def test_a_signal_ends_a_start_that_waits(exit_code_of, step):
+    async def wait_for_ever():
+        run.signal.set()
+        await asyncio.Future()
+
+    run = Run()
+    setattr(run, step, wait_for_ever)
+    assert exit_code_of(run) == 0
+
+
+@pytest.mark.parametrize("cause", StopCause)
+def test_a_removal_is_no_failure(exit_code_of, cause):
+    run = Run(cause)
+    assert (exit_code_of(run), run.hand_overs) == (int(cause is StopCause.FAILURE), [False])
+
+
+def test_a_failed_start_exits_with_1(exit_code_of):
+    run = Run()
+    run.prepare.side_effect = StartError
+    assert exit_code_of(run) == 1
+
+
+def test_damage_is_passed_to_the_next_run_only_and_a_rejoining_member_forces_no_new_cluster(exit_code_of):
+    damage = StoreDamaged("db", "a wrong checksum")
+    runs = [Run(StopCause.FAILURE, damage), Run(StopCause.REMOVED, rejoins=True), Run()]
+    assert exit_code_of(*runs, force_new_cluster=True) == 0
+    assert [run.known_damage for run in runs] == [None, damage, None]
+    assert all(len(run.hand_overs) == 1 for run in runs)
+    assert not runs[-1].config.force_new_cluster

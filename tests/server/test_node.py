@@ -1,0 +1,150 @@
+"""A real member gets the events of its transport, clock and disk, and does no I/O after a failure."""
+
+import asyncio
+import time
+from unittest.mock import Mock
+
+import pytest
+
+from miniraft.client import AsyncClient, NoSpaceError
+from miniraft.datadir import space
+from miniraft.errors import ServerStopped
+from miniraft.member.effects import Effects
+from miniraft.raft.message import Heartbeat, InstallSnapshot
+from miniraft.server.keyspace import shortage
+from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
+from miniraft.server.node import StopCause
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.servers import put
+from tests.support.waiting import eventually
+
+PEER = 7
+NO_TICKS = {"heartbeat_interval_ms": 1_000_000, "election_timeout_ms": 10_000_000}
+
+
+def test_the_events_of_the_transport_reach_the_member_at_once(start_member, monkeypatch):
+    node = start_member().node
+    for event, arguments in (
+        ("connected", [PEER]),
+        ("unreachable", [PEER]),
+        ("disconnected", [PEER]),
+        ("snapshot_sent", [PEER, False]),
+        ("snapshot_sent", [PEER, True]),
+    ):
+        with monkeypatch.context() as patch:
+            patch.setattr(node.member, f"report_{event}", report := Mock())
+            patch.setattr(node, "wake", wake := Mock())
+            getattr(node, f"on_{event}")(*arguments)
+        report.assert_called_once_with(*arguments)
+        assert wake.called, event
+
+
+def test_a_part_of_a_large_message_is_reported_before_the_tick(start_member, on_loop):
+    node, calls = start_member().node, []
+    node.transport.receiving_from = lambda: {PEER}
+    node.member.report_receiving = node.member.tick = calls.append
+    on_loop(eventually(lambda: calls))
+    assert calls[0] == PEER
+
+
+def test_only_the_leader_is_trusted_until_there_has_been_none_for_an_election_timeout(start_member):
+    node = start_member().node
+    node.service.ticks_without_leader = node.member.raft.settings.election_ticks - 1
+    assert node.trusts(node.member.raft.leader)
+    assert not node.trusts(PEER)
+    node.service.ticks_without_leader += 1
+    assert node.trusts(PEER)
+
+
+def test_timeouts_use_the_monotonic_clock_and_tokens_the_wall_clock(start_member, monkeypatch):
+    node = start_member().node
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "monotonic", lambda: 5.0)
+        patch.setattr(time, "time", lambda: 9.0)
+        assert (node.now_ms(), node.unix_seconds()) == (5000, 9)
+
+
+def test_a_snapshot_is_sent_apart_from_the_messages_around_it(start_member, on_loop, monkeypatch):
+    node = start_member(**NO_TICKS).node
+    heartbeat, snapshot = Heartbeat(1, PEER, 1, 0), InstallSnapshot(1, PEER, 1, node.member.applied_snapshot)
+    monkeypatch.setattr(SnapshotExchange, "send", Mock())
+    node.transport.send = Mock()
+    carry_out(on_loop, node, messages=[heartbeat, snapshot, heartbeat])
+    SnapshotExchange.send.assert_called_once_with([snapshot])
+    node.transport.send.assert_called_once_with([heartbeat, heartbeat])
+
+
+def carry_out(on_loop, node, **effects):
+    """Has the node carry out these effects as the member's next ones."""
+
+    def drain():
+        del node.member.drain
+        return Effects(**effects)
+
+    node.member.drain = drain
+    node.wake()
+    on_loop(asyncio.sleep(0))
+
+
+# Failures -------------------------------------------------------------------------------------
+def test_a_failed_member_answers_its_requests_but_sends_and_commits_nothing(start_member, on_loop, tmp_path):
+    server = start_member(backend_batch_interval_seconds=1000)
+    node = server.node
+    on_loop(put(server, "k", "half applied"))
+    carry_out(on_loop, node, stop_reason="an entry cannot be applied")
+    node.fail("a consequence", StopCause.REMOVED)
+    assert (node.stopped.result(), node.stop_cause) == ("an entry cannot be applied", StopCause.FAILURE)
+    node.transport.send = Mock()
+    broken, reply = Mock(deliver=Mock(side_effect=RuntimeError)), Mock()
+    carry_out(on_loop, node, messages=[Heartbeat(1, PEER, 1, 0)], replies=[broken, reply])
+    assert (reply.deliver.call_count, node.transport.send.call_count) == (1, 0)
+    for future in (node.in_thread(int), node.call_peer(PEER, "", b"", 1000)):
+        with pytest.raises(ServerStopped):
+            future.result()
+    on_loop(server.stop())
+    assert b"half applied" not in (tmp_path / "m1/member/snap/db").read_bytes()
+
+
+@pytest.mark.parametrize(
+    ("is_rejected", "is_removed", "cause"),
+    [
+        (True, True, StopCause.REPORTED_REMOVED),
+        (False, False, StopCause.REPORTED_REMOVED),
+        (True, False, StopCause.FAILURE),
+    ],
+    ids=["removed", "removed-by-an-earlier-release", "replaced"],
+)
+def test_a_member_stops_when_a_peer_reports_its_removal(start_member, is_rejected, is_removed, cause):
+    node = start_member().node
+    node.member.recognition.is_rejected = is_rejected
+    node.member.recognition.is_removed = is_removed
+    node.on_removed(PEER, "removed")
+    assert node.stop_cause is cause
+
+
+# A full disk ----------------------------------------------------------------------------------
+def test_a_full_disk_refuses_only_puts_raises_no_alarm_and_ends_by_itself(start_member, on_loop, monkeypatch):
+    async def scenario():
+        async with AsyncClient(server.client_urls[0], timeout=PATIENCE_SECONDS) as client:
+            await client.put("k", "v")
+            with monkeypatch.context() as patch:
+                patch.setattr(space, "free_disk_bytes", lambda _: 1 << 20)
+                await eventually(lambda: member.is_full)
+                with pytest.raises(NoSpaceError, match="this member is out of space"):
+                    await client.put("k", "refused")
+                assert any("No space left" in error for error in member.status().errors)
+                assert await client.get("k")
+                assert await client.delete("k")
+            await eventually(lambda: not member.is_full)
+            await client.put("k", "v")
+
+    server = start_member()
+    member = server.node.member
+    on_loop(scenario())
+
+
+def test_the_space_for_the_wal_is_checked_after_a_write_too(start_member, on_loop, monkeypatch):
+    server = start_member(**NO_TICKS)
+    monkeypatch.setattr(shortage, "KEPT_LOG_BYTES", 1 << 70)
+    on_loop(put(server, "k", "v"))
+    assert server.node.member.is_full
