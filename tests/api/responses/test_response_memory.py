@@ -16,10 +16,11 @@ import pytest
 from google.protobuf.json_format import MessageToJson
 
 from miniraft.api.application import ClientApi
+from miniraft.api.direct import DirectStreamCall
 from miniraft.api.metrics.counters import Metrics
 from miniraft.api.responses import memory as memory_module
 from miniraft.api.responses import reservations
-from miniraft.api.responses.memory import STALL_MS, ResponseMemory, ResponseNotRead
+from miniraft.api.responses.memory import STALL_MS, Holder, ResponseMemory, ResponseNotRead
 from miniraft.api.services.maintenance import MAX_BACKUPS
 from miniraft.errors import Code
 from miniraft.http.exchange import RemoteAddress
@@ -265,6 +266,58 @@ def test_single_large_values_wait_too(kind, name, request_):
         client.read()
     member.run()
     assert [client.values() for client in clients] == [1] * len(clients)
+    member.assert_idle()
+
+
+def take_all_memory(member):
+    """Returns a function that frees it again."""
+    holders = [Holder(), Holder()]
+    assert member.memory.reserve(holders[0], LIMIT_BYTES)
+    while member.memory.reserve(holders[-1], MEDIUM_BYTES):
+        holders.append(Holder())
+    return lambda: [member.memory.ended(holder) for holder in holders]
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_each_kind_of_large_response_waits_before_it_is_built_or_anything_is_written(member, name):
+    request, free = REQUESTS[name](member, 0), take_all_memory(member)
+    revision = member.keyspace.revision
+    client = Grpc(member).send(*request)
+    member.run(0)
+    assert (member.memory.waiting_count, member.keyspace.revision) == (1, revision)
+    assert len(client.output) < VALUE_BYTES
+    free()
+    member.run(0)
+    assert len(client.output) // VALUE_BYTES == KEYS
+    member.assert_idle()
+
+
+def test_only_a_new_event_that_grpc_watches_share_does_not_wait(member):
+    free, request = take_all_memory(member), rpc.WatchRequest(create_request={**ALL, "prev_kv": True})
+    clients = [kind(member).send("Watch/Watch", request) for kind in (Grpc, Json)]
+    member.run(0)
+    delete(member.keyspace, b"k/01")
+    member.run(0)
+    assert [len(client.output) > VALUE_BYTES for client in clients] == [True, False]
+    delete(member.keyspace, b"k/02", b"k/04")  # too long for one step
+    member.run(0)
+    assert member.memory.waiting_count == 2
+    free()
+    member.run(0)
+    assert [client.values() for client in clients] == [3, 3]
+
+
+def test_a_stream_waits_once_for_all_its_watches_and_returns_memory_that_they_no_longer_need(member):
+    free = take_all_memory(member)
+    stream = DirectStreamCall(member.api.context, "/etcdserverpb.Watch/Watch", lambda _: None, lambda _: None)
+    for watch_id in (1, 2):
+        creation = {**ALL, "start_revision": 1, "watch_id": watch_id}
+        stream.add_request(rpc.WatchRequest(create_request=creation).SerializeToString())
+    member.run(0)
+    assert member.memory.waiting_count == 1
+    for watch_id in (1, 2):
+        stream.add_request(rpc.WatchRequest(cancel_request={"watch_id": watch_id}).SerializeToString())
+    free()
     member.assert_idle()
 
 
