@@ -1,7 +1,9 @@
 """How a client finds out that the key of a lock is gone: by reads, and by one watch stream."""
 
 import asyncio
+import gc
 import itertools
+import weakref
 
 import pytest
 
@@ -134,6 +136,29 @@ async def test_one_stream_watches_each_held_key_once_and_ends_with_the_last(clie
     assert len(tap.streams(WATCH)) == 1
     assert not tap.open_streams()
     assert not background_tasks()
+
+
+@tapped
+async def test_each_of_a_series_of_locks_is_watched_as_soon_as_the_first(client, tap):
+    locks = await acquire(client)
+    for _ in range(4):
+        await asyncio.sleep(0.15)
+        assert tap.open_streams(WATCH)
+        await locks[-1].release()
+        locks += await acquire(client)
+
+
+@tapped
+async def test_a_long_held_lock_keeps_no_released_ones_in_memory(client):
+    _held, released = await acquire(client, 2)
+    await asyncio.sleep(1)
+    await released.release()
+    ticket = weakref.ref(released._ticket)
+    del released
+    await acquire(client)
+    await asyncio.sleep(TTL)
+    gc.collect()
+    assert ticket() is None
 
 
 @tapped

@@ -13,6 +13,7 @@ from miniraft.client.rpcs import (
     LEASE_GRANT,
     LEASE_KEEP_ALIVE,
     LEASE_REVOKE,
+    RANGE,
     TXN,
     WATCH,
 )
@@ -49,6 +50,7 @@ async def test_waiters_take_turns_in_order_and_each_watches_only_the_one_before(
         watched = [request.message.create_request.key for request in tap.sent(WATCH)]
         assert watched == [holder.key, locks[0].key, locks[1].key]
         assert len(tap.open_streams(WATCH)) == 3
+        assert not await client.transaction(if_=[locks[0].held])
     for lock, wait in zip(locks, waits, strict=True):
         await asyncio.wait_for(wait, 0.1)
         assert [other for other in locks if not other.lost] == [lock]
@@ -68,6 +70,19 @@ async def test_a_lost_response_changes_neither_the_key_nor_the_token(client, tap
         pair = await operator.get(lock.key)
         assert (pair.version, pair.create_revision) == (1, lock.token)
     assert len(tap.sent(LEASE_GRANT)) == 1
+
+
+@tapped
+async def test_a_waiter_is_woken_only_by_a_deletion_and_then_watches_its_own_key(client, tap, operator):
+    lock = client.lock("L", ttl=60)
+    async with operator.election("L").campaign("a") as leadership:
+        waiting = await pending(lock.acquire())
+        await leadership.proclaim("b")
+        await asyncio.sleep(0.5)
+        assert len(tap.streams(WATCH)) == 1
+    await waiting
+    await operator.delete(lock.key)
+    assert await lock.wait_lost(0.5)
 
 
 @tapped
@@ -189,9 +204,32 @@ async def test_a_waiter_times_out_at_most_a_second_late_and_leaves_the_queue(cli
         with pytest.raises(TimeoutError, match="within 2 s"):
             await waiting
         assert 2 <= now() - began <= 3
+        assert not tap.open_streams(WATCH)
         tap.heal()
         await asyncio.sleep(4)
         assert await queue(operator) == [holder.key]
+
+
+@pytest.mark.parametrize("is_key_deleted", [False, True], ids=["in the queue", "rejoining"])
+@tapped
+async def test_a_waiter_times_out_while_its_requests_fail(client, tap, operator, is_key_deleted):
+    lock = client.lock("L", timeout=2)
+    async with operator.lock("L"):
+        waiting = await pending(lock.acquire())
+        tap.on_request[LEASE_GRANT if is_key_deleted else TXN] = fail(REFUSED)
+        if is_key_deleted:
+            await operator.delete(lock.key)
+    with pytest.raises(TimeoutError, match=r"not acquired within 2 s: .*Connection refused"):
+        await asyncio.wait_for(waiting, 2)
+
+
+@tapped
+async def test_a_cancellation_just_after_the_timeout_stays_a_cancellation(client, tap):
+    tap.on_request[ALL] = hang
+    waiting = await pending(client.lock("L", timeout=1).acquire(), 1.2)
+    waiting.cancel()
+    await asyncio.wait([waiting])
+    assert waiting.cancelled()
 
 
 @tapped
@@ -281,3 +319,15 @@ async def test_an_observer_sees_each_leader_once_and_no_other_candidate(client, 
         waiting = await pending(leaders.next())
     assert await waiting is None
     assert not tap.open_streams()
+
+
+@tapped
+async def test_an_observer_reads_the_candidates_once_and_not_after_closing(client, tap, operator):
+    closed = client.election("L").observe()
+    await closed.close()
+    assert await closed.next() is None
+    async with client.election("L").observe() as leaders:
+        for value in "ab":
+            await operator.put("L/1", value)
+            assert (await leaders.next(1)).text == value
+    assert len(tap.sent(RANGE)) == 1

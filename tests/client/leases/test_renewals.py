@@ -23,8 +23,10 @@ from miniraft.client.rpcs import (
 from tests.client.tap import (
     ALL,
     BROKEN,
+    DROP,
     REFUSED,
     background_tasks,
+    change,
     delay,
     fail,
     hang,
@@ -104,7 +106,7 @@ async def test_a_put_with_a_ttl_keeps_its_lease_if_it_may_have_been_applied(clie
     tap.on_response[PUT] = fail(BROKEN)
     for writer, error in (client, OutcomeUnknownError), (client.idempotent(), UnavailableError):
         with pytest.raises(error):
-            await writer.within(1).put("a", "1", ttl=60)
+            await writer.within(0.5).put("a", "1", ttl=1)
         assert await operator.get("a")
 
 
@@ -194,6 +196,65 @@ async def test_a_lock_survives_an_outage_of_nearly_two_thirds_of_its_ttl(client,
         tap.heal()
         assert not await lock.wait_lost(6)
         assert lock.trouble == ""
+
+
+@tapped
+async def test_a_member_that_renews_one_lease_per_round_trip_is_not_silent(client, tap):
+    tap.on_response[LEASE_KEEP_ALIVE] = delay(0.2)
+    leases = await asyncio.gather(*(open_lease(client) for _ in range(5)))
+    await asyncio.sleep(5.5)
+    assert [renewal_intervals(tap, lease) for lease in leases] == [[2, 2]] * 5
+    assert len(tap.streams(LEASE_KEEP_ALIVE)) == 1
+
+
+@tapped
+async def test_leases_that_come_and_go_do_not_hide_that_a_stream_is_silent(client, tap):
+    tap.on_request[LEASE_KEEP_ALIVE] = once(hang)
+    async with client.lease(TTL):
+        for _ in range(5):
+            async with client.lease(TTL):
+                await asyncio.sleep(0.2)
+        assert len(tap.streams(LEASE_KEEP_ALIVE)) == 2
+
+
+@tapped
+async def test_a_renewal_that_falls_due_is_sent_while_another_is_unanswered(client, tap):
+    async def drop_the_first(answer):
+        return DROP if first.id == answer.ID else None
+
+    first, second = await open_lease(client, 24), await open_lease(client, 33)
+    await asyncio.sleep(1)
+    tap.on_response[LEASE_KEEP_ALIVE] = drop_the_first
+    await asyncio.sleep(11)
+    assert second.remaining > 29
+
+
+@tapped
+async def test_an_answer_for_another_lease_is_ignored(client, tap):
+    tap.on_response[LEASE_KEEP_ALIVE] = once(change(ID=7, TTL=-1))
+    async with client.lease(TTL) as lease:
+        assert not await lease.wait_lost(TTL + 1)
+
+
+@tapped
+async def test_a_lease_that_the_user_may_not_renew_leaves_the_others_renewed_together(client, tap):
+    leases = await asyncio.gather(*(open_lease(client) for _ in range(3)))
+    tap.on_request[LEASE_KEEP_ALIVE] = fail(errors.PermissionDenied, lambda asked: leases[1].id == asked.ID)
+    await asyncio.sleep(1)
+    assert [lease.lost for lease in leases] == [False, True, False]
+    tap.on_response[LEASE_KEEP_ALIVE] = delay(0.3)
+    await asyncio.sleep(2)
+    first, second = tap.sent(LEASE_KEEP_ALIVE)[-2:]
+    assert first.at == second.at
+
+
+@tapped
+async def test_a_lock_whose_key_can_be_read_is_lost_without_renewals(client, tap):
+    tap.on_request[LEASE_KEEP_ALIVE] = hang
+    began = now()
+    async with client.election("L").campaign("a", ttl=TTL) as leadership:
+        await leadership.wait_lost()
+        assert now() - began == pytest.approx(TTL, abs=0.001)
 
 
 @tapped
