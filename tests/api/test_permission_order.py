@@ -190,6 +190,20 @@ def test_deleting_a_role_takes_its_permissions_from_its_users(member):
     assert member.refusals == [PermissionDenied.message]
 
 
+@pytest.mark.parametrize(
+    ("is_accepted", "token_of", "refusals"),
+    [(True, None, []), (False, None, [UserNameEmpty.message]), (True, "ada", [PermissionDenied.message])],
+)
+def test_a_certificate_names_the_user_only_with_its_flag_and_without_a_token(
+    member, monkeypatch, is_accepted, token_of, refusals
+):
+    monkeypatch.setattr("miniraft.api.call.base.Call.client_certificate", lambda _: b"root")
+    monkeypatch.setattr("miniraft.api.call.base.common_name", bytes.decode)
+    member.service.credentials.accepts_certificates = is_accepted
+    member.ask("Maintenance/Defragment", {}, token_of)
+    assert (member.refusals, member.host.defragmented) == (refusals, not refusals)
+
+
 # On a member that is behind -------------------------------------------------------------------
 @pytest.mark.parametrize(("name", "fields"), CHANGES + CHANGES_CHECKED_AT_APPLY + LINEARIZABLE_READS)
 def test_a_member_catches_up_before_it_trusts_a_token(member, name, fields):

@@ -81,6 +81,22 @@ def test_after_a_stall_work_with_little_time_left_yields_to_other_work_and_is_th
     assert scheduler.queued_count == 0
 
 
+@pytest.mark.parametrize(
+    ("timeout_ms", "waited_ms", "yields"),
+    [(2000, 1499, False), (2000, 1500, True), (30_000, 29_000, False), (30_000, 29_001, True)],
+)
+def test_work_yields_in_the_last_quarter_of_its_timeout_or_its_last_second(timeout_ms, waited_ms, yields):
+    member, served = Member(), []
+    client = member.scheduler.client(RemoteAddress("10.0.0.1", 1, False))
+    for name, deadline_ms in (("first", timeout_ms), ("patient", 60_000)):
+        member.scheduler.wait_for_cpu(client, Stage.START, deadline_ms).when_done(
+            partial(served.append, name)
+        )
+    member.host.spend(waited_ms)
+    member.turn()
+    assert served[0] == ("patient" if yields else "first")
+
+
 def test_a_long_deadline_can_be_used_up_to_its_last_second():
     member = Member(write_window=1, max_write_window=1)
     member.service.hold_writes = True

@@ -1,5 +1,7 @@
 """Whose requests are refused when memory is short, at the exact bounds of docs/reference/limits.md."""
 
+import weakref
+
 import pytest
 
 from miniraft.api.admission.clients import Client
@@ -59,6 +61,18 @@ def test_an_upload_gives_way_if_it_grows_by_less_than_64_kib_in_3_seconds(memory
     memory.now_ms = 3000
     assert not memory.admits(800 * KIB)
     assert memory.refused == [stalled]
+
+
+def test_a_refused_upload_displaces_no_other_and_its_connection_is_forgotten(memory):
+    older = memory.upload(100 * KIB)
+    memory.add(older.client, 750 * KIB)  # complete requests
+    memory.resize(Upload(older.client, lambda _: None), KIB)
+    assert memory.refused == []
+    memory.release(older)
+    memory.add(older.client, -750 * KIB)
+    client = weakref.ref(older.client)
+    older.client = None
+    assert client() is None
 
 
 def test_an_upload_that_does_not_grow_displaces_nothing(memory):

@@ -111,6 +111,8 @@ def test_a_turn_parses_a_bounded_amount_of_queued_input_however_cheap_it_is():
     assert all(gate.holds(bytes(64 * KIB)) for gate in gates)
     member.turn()
     assert 1024 * KIB <= sum(map(len, parsed)) <= 1088 * KIB
+    member.turn()
+    assert 2048 * KIB <= sum(map(len, parsed)) <= 2176 * KIB
 
 
 def test_clients_share_by_cost_not_by_requests_or_by_calls_in_flight():
@@ -247,6 +249,20 @@ def test_the_window_counts_what_writes_cost(write, count):
     assert len(member.service.held) == count
 
 
+def test_queued_writes_cost_one_timer_and_fill_a_free_window_over_several_turns():
+    member = Member(write_window=100, max_write_window=100, burst_seconds=0, slice_seconds=0)
+    held, connection = member.service.held, Connection(member)
+    member.service.hold_writes = True
+    for _ in range(200):
+        connection.send(*put())
+    member.run(300)
+    assert len(member.host.timers) == 1
+    while held:
+        held.pop().fail(TooManyRequests())
+    member.run(300)
+    assert len(held) == 100
+
+
 def test_reads_do_not_wait_for_writes_that_are_stuck():
     member = Member(write_window=1)
     member.service.hold_writes = True
@@ -370,6 +386,7 @@ def test_a_write_waits_for_a_minute_at_most():
     member.skip(4)
     assert queued.status.message == TooManyRequests.message
     assert len(member.service.held) == 1
+    assert (member.scheduler.queued_count, member.scheduler.monitor.refused_count) == (0, 1)
 
 
 def test_a_watch_that_is_cancelled_while_it_is_queued_never_opens():

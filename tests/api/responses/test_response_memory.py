@@ -307,6 +307,15 @@ def test_only_a_new_event_that_grpc_watches_share_does_not_wait(member):
     assert [client.values() for client in clients] == [3, 3]
 
 
+def test_watches_that_wait_together_all_catch_up(member):
+    free, request = take_all_memory(member), REQUESTS["long revision"](member, 0)
+    clients = [Grpc(member).send(*request) for _ in range(3)]
+    member.run(0)
+    free()
+    member.run(0)
+    assert [len(client.output) // VALUE_BYTES for client in clients] == [KEYS] * 3
+
+
 def test_a_stream_waits_once_for_all_its_watches_and_returns_memory_that_they_no_longer_need(member):
     free = take_all_memory(member)
     stream = DirectStreamCall(member.api.context, "/etcdserverpb.Watch/Watch", lambda _: None, lambda _: None)
