@@ -1,6 +1,7 @@
 """Which connections count as extra ones, and when they are closed. Time and connections are simulated."""
 
 import asyncio
+import weakref
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -60,10 +61,24 @@ def test_extra_connections_are_closed_gracefully_and_after_30_seconds_by_force_e
     assert member.admits_at(30)
 
 
+def test_a_slot_that_shrinks_frees_each_descriptor_once(member):
+    for descriptors_left in (0, 0, 1):  # a connection may close before the end of its handshake is reported
+        member.slots.shrink(member.regular[0], descriptors_left)
+    for _ in range(1 + Shares.of(member.limit).spare):
+        member.connect()
+    assert not member.slots.admit_connection()
+
+
+def test_a_closed_extra_connection_is_forgotten(member):
+    slot = weakref.ref(member.slots.take(1))
+    member.slots.shrink(slot(), 0)
+    assert slot() is None
+
+
 def test_the_oldest_extra_connection_gets_a_slot_that_becomes_free(member):
     async def scenario():
         closed, older, newer = (member.connect() for _ in range(3))
-        for slot in (closed, member.regular[0], member.regular[0]):
+        for slot in (closed, member.regular[0]):
             member.slots.shrink(slot, 0)
         member.slots.shrink(newer, 1)  # as after a TLS handshake
         assert member.slots.may_stay(older.connection.remote)
