@@ -222,3 +222,19 @@ def test_becoming_leader_clears_the_disconnect_of_the_previous_leader():
         raft.tick()
         assert raft.ticks < 100
     assert started[0].reason == "timeout"
+
+
+def test_a_leader_that_is_elected_again_has_forgotten_its_transfer():
+    raft = lead(member())
+    raft.transfer_leadership(2)
+    step(raft, Heartbeat, term=2)
+    lead(raft).propose([b"accepted"])
+    assert not of_type(TimeoutNow, ack(raft, 2, raft.last_index))
+
+
+@pytest.mark.parametrize(("disconnected", "continues"), [(2, False), (3, True)])
+def test_a_transfer_ends_only_if_its_target_disconnects(disconnected, continues):
+    raft = lead(member())
+    raft.transfer_leadership(2)
+    raft.report_disconnected(disconnected)
+    assert bool(of_type(TimeoutNow, ack(raft, 2, 1))) == continues

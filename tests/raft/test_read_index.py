@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from miniraft.raft.message import Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
 from miniraft.raft.read_index import FAILED, ReadState
 from tests.raft.single import ack, drain, lead, member, of_type, receive, step
@@ -68,3 +70,16 @@ def test_a_read_that_was_forwarded_in_an_earlier_term_needs_a_round():
     ack(raft, 2, raft.last_index)
     assert of_type(ReadIndexReply, step(raft, ReadIndex, 3, term=raft.term, context=1))
     assert not of_type(ReadIndexReply, step(raft, ReadIndex, 3, term=raft.term - 1, context=2))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [lambda raft: raft.campaign(), lambda raft: receive(raft, Heartbeat, term=2)],
+    ids=["no leader", "the same leader in a later term"],
+)
+def test_a_forwarded_read_fails_as_soon_as_its_term_ends(change):
+    raft = member()
+    step(raft, Heartbeat, term=1)
+    raft.read_index(7)
+    change(raft)
+    assert raft.ready().read_states == [(7, FAILED)]

@@ -240,3 +240,10 @@ def test_a_start_takes_the_second_last_change_as_committed():
     entries = [Entry(1, index, kind, b"") for index, kind in enumerate((0, 1, 0, 1), start=1)]
     restored = RestoredState(HardState(1, 0, 0), SnapshotMetadata(0, 0, CONFIG), entries, 0, CONFIG)
     assert Raft(RaftConfig(1), restored, random.Random(1)).committed == 2
+
+
+def test_a_vote_in_the_term_of_the_snapshot_survives_a_restart():
+    restored = RestoredState(
+        HardState(term=2, vote=3, commit=5), SnapshotMetadata(5, 2, CONFIG), [], 5, CONFIG
+    )
+    assert Raft(RaftConfig(1), restored, random.Random(1)).vote == 3

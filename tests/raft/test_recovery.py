@@ -8,17 +8,21 @@ from miniraft.raft.message import (
     AppendEntries,
     AppendEntriesReply,
     Heartbeat,
+    HeartbeatReply,
     InstallSnapshot,
+    ProgressQuery,
     RecoveryReply,
     RecoveryRequest,
     RequestVote,
     RequestVoteReply,
     TimeoutNow,
+    VoteResult,
 )
-from miniraft.raft.observation import MajorityForgot, RecoveryStarted
+from miniraft.raft.observation import MajorityForgot, RecoveryFinished, RecoveryStarted
 from miniraft.raft.read_index import FAILED
 from miniraft.raft.state import ConfigChangeKind, OtherHistory, SnapshotMetadata
 from tests.raft.harness import Cluster, entries_of
+from tests.raft.single import ack, drain, lead, member, of_type, receive, step
 
 ELECTIONS = 80  # ticks: enough for several
 
@@ -124,8 +128,8 @@ def test_a_forgotten_vote_elects_nobody_once_the_member_counts_again():
 
 def test_a_copy_is_not_elected_while_a_voter_that_may_hold_its_vote_is_absent():
     cluster = started(1, 2, 3, 4, 5)
-    for member in (1, 2, 3):
-        restart(cluster, member, is_told=False)
+    for member_id in (1, 2, 3):
+        restart(cluster, member_id, is_told=False)
     restart(cluster, 5)
     cluster.cut(4)
     cluster.tick(ELECTIONS, members=[5])
@@ -177,11 +181,11 @@ def test_two_members_lose_nothing():
 @pytest.mark.parametrize("is_newest_told", [True, False])
 def test_copies_of_all_wait_for_all_and_continue_from_the_newest(is_newest_told):
     cluster, disks = started(1, 2, 3), {}
-    for member in (1, 2, 3):
-        disks[member] = back_up(cluster, member)
-        cluster.propose(1, f"after {member}")
-    for member, disk in disks.items():
-        restart(cluster, member, disk, is_told=member != 3 or is_newest_told)
+    for member_id in (1, 2, 3):
+        disks[member_id] = back_up(cluster, member_id)
+        cluster.propose(1, f"after {member_id}")
+    for member_id, disk in disks.items():
+        restart(cluster, member_id, disk, is_told=member_id != 3 or is_newest_told)
     end = cluster[3].last_index
     cluster.cut(3)
     cluster.tick(ELECTIONS)
@@ -300,3 +304,114 @@ def test_a_copy_that_is_told_does_not_acknowledge_the_snapshot_that_it_was_insta
     raft.recover(witness=2)
     raft.snapshot_installed(snapshot)
     assert not raft.ready().messages_after_persist
+
+
+def test_a_copy_confirms_nothing_until_its_leader_knows():
+    raft = member()
+    raft.recover()
+    step(raft, Heartbeat, term=1)
+    assert raft.leader == 2
+    assert step(raft, ProgressQuery, term=1) == []
+    raft.read_index(7)
+    ready = raft.ready()
+    assert not ready.messages
+    assert ready.read_states == [(7, FAILED)]
+
+
+def test_a_copy_asks_for_pre_votes_even_if_they_are_turned_off():
+    raft = member(pre_vote=False)
+    raft.recover()
+    raft.campaign()
+    assert (raft.role, raft.term) == ("pre-candidate", 0)
+
+
+def test_a_vote_counts_in_full_in_the_campaign_after_the_voter_has_recovered():
+    raft = member()
+    for result, role in ((VoteResult.GRANTED_WHILE_RECOVERING, "candidate"), (VoteResult.GRANTED, "leader")):
+        raft.campaign()
+        step(raft, RequestVoteReply, term=raft.term, campaign_term=raft.term, result=result)
+        assert raft.role == role
+
+
+def test_a_heartbeat_names_the_last_acknowledged_entry():
+    raft = lead(member(term=4))
+    ack(raft, 2, 1)
+    raft.tick()
+    heartbeat, _ = of_type(Heartbeat, drain(raft))
+    assert (heartbeat.match_index, heartbeat.match_term) == (1, 5)
+
+
+def test_each_recovery_gets_one_barrier_of_its_own():
+    raft = lead(member())
+    sent = [message for nonce in (7, 7, 8) for message in step(raft, RecoveryRequest, term=1, nonce=nonce)]
+    assert [(reply.nonce, reply.barrier) for reply in of_type(RecoveryReply, sent)] == [
+        (7, 2),
+        (7, 2),
+        (8, 3),
+    ]
+
+
+@pytest.fixture
+def leader_of_a_copy():
+    """Member 2 recovers. Its barrier, entry 2, is committed by member 3."""
+    raft = lead(member())
+    step(raft, RecoveryRequest, term=1, nonce=7)
+    ack(raft, 3, 2)
+    raft.tick()
+    drain(raft)
+    return raft
+
+
+@pytest.mark.parametrize(("confirming", "answers"), [(2, []), (3, [(7, 2)])])
+def test_a_copy_that_lacks_its_barrier_confirms_no_read(leader_of_a_copy, confirming, answers):
+    raft = leader_of_a_copy
+    raft.read_index(7)
+    drain(raft)
+    receive(raft, HeartbeatReply, confirming, term=1, read_round=1)
+    raft.tick()
+    assert list(raft.ready().read_states) == answers
+
+
+def test_what_a_copy_has_confirmed_counts_as_soon_as_it_has_recovered(leader_of_a_copy):
+    raft = leader_of_a_copy
+    raft.propose([b"put"])
+    raft.read_index(7)
+    drain(raft)
+    ack(raft, 2, 3)
+    step(raft, HeartbeatReply, term=1, read_round=1)
+    assert raft.committed == 2
+    raft.tick()
+    assert (raft.committed, raft.ready().read_states) == (3, [(7, 2)])
+
+
+def test_a_copy_can_be_removed(leader_of_a_copy):
+    leader_of_a_copy.apply_config_change(ConfigChangeKind.REMOVE, 2)
+    leader_of_a_copy.tick()
+    assert not leader_of_a_copy.barriers
+
+
+def test_a_leader_that_is_elected_again_has_forgotten_who_recovered(leader_of_a_copy):
+    step(leader_of_a_copy, Heartbeat, 3, term=2)
+    raft = lead(leader_of_a_copy)
+    ack(raft, 2, 3)
+    assert raft.committed == 3
+
+
+def test_a_leader_with_a_committed_change_does_not_take_its_voters_for_all():
+    raft = lead(member(voters=(1, 2)))
+    ack(raft, 2, 1)
+    step(raft, RecoveryRequest, term=1, nonce=7)
+    raft.propose_config_change(b"change")
+    raft.propose([b"put"])
+    drain(raft)
+    for index in (3, 4):
+        receive(raft, AppendEntriesReply, term=1, match_index=index)
+    assert raft.committed == 3
+
+
+def test_the_leader_and_the_followers_report_the_end_of_their_recovery():
+    cluster = started(1, 2, 3)
+    for member_id in cluster.hosts:
+        restart(cluster, member_id)
+    cluster.tick(ELECTIONS)
+    assert [len(of_type(RecoveryFinished, host.observations)) for host in cluster.hosts.values()] == [1, 1, 1]

@@ -284,3 +284,42 @@ def test_proposing_nothing_does_nothing():
     raft = lead(member())
     raft.propose([])
     assert raft.last_index == 1
+
+
+def test_a_rejection_beyond_the_leaders_log_is_ignored():
+    raft = lead(member())
+    ack(raft, 2, 1)
+    raft.propose([b"in flight"])
+    drain(raft)
+    assert step(raft, AppendEntriesRejection, term=1, previous_index=3) == []
+
+
+def test_followers_learn_of_a_commit_that_had_waited_for_the_leaders_disk():
+    raft = lead(member())
+    ack(raft, 2, 1)
+    raft.propose([b"put"])
+    write = raft.ready()
+    ack(raft, 2, 2)
+    raft.persisted(write.sequence)
+    assert [notice.commit for notice in of_type(CommitNotice, drain(raft))] == [2]
+
+
+@pytest.mark.parametrize("commit", [0, 2])
+def test_a_conflict_in_the_middle_of_a_message_replaces_only_the_rest(commit):
+    raft = member(entries_of(1, 1, 1, 1), term=1, commit=commit)
+    entries = entries_of(1, 1, 2, first=2)
+    receive(raft, AppendEntries, term=2, previous_index=1, previous_term=1, entries=entries)
+    assert raft.durable == 3
+    assert raft.ready().entries == entries_of(2, first=4)
+
+
+def test_a_follower_with_a_full_window_is_asked_without_more_entries():
+    raft = lead(member(max_inflight_appends=1))
+    ack(raft, 2, 1)
+    for payload in (b"in flight", b"held back"):
+        raft.propose([payload])
+        drain(raft)
+    raft.tick()
+    raft.tick()
+    [question] = of_type(AppendEntries, drain(raft))
+    assert not question.entries

@@ -193,3 +193,50 @@ def test_nothing_is_kept_for_a_follower_that_will_not_need_it(end):
         receive(raft, Heartbeat, term=9)
     raft.tick()
     assert raft.first_index == 13
+
+
+def test_a_follower_installs_one_snapshot_after_another():
+    raft = member()
+    for index in (5, 9):
+        snapshot = SnapshotMetadata(index, 1, CONFIG)
+        receive(raft, InstallSnapshot, term=1, snapshot=snapshot)
+        assert raft.ready().snapshot == snapshot
+        raft.snapshot_installed(snapshot)
+        assert [reply.match_index for reply in drain(raft)] == [index]
+
+
+def test_a_snapshot_of_a_later_term_than_its_sender_is_ignored():
+    raft = member(term=1)
+    receive(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(5, 2, CONFIG))
+    assert raft.ready() is None
+
+
+def test_lost_messages_do_not_restart_a_snapshot_transfer():
+    raft = leader_with_compacted_log()
+    raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
+    assert of_type(InstallSnapshot, reject_with_empty_log(raft))
+    raft.report_unreachable(3)
+    assert raft.replication.followers[3].state == "snapshot"
+
+
+def test_a_failed_snapshot_is_sent_again_only_after_a_heartbeat_reply():
+    raft = leader_with_compacted_log()
+    raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
+    reject_with_empty_log(raft)
+    raft.report_snapshot_sent(3, succeeded=False)
+    raft.tick()
+    assert not of_type(InstallSnapshot, drain(raft))
+    assert of_type(InstallSnapshot, step(raft, HeartbeatReply, 3, term=1))
+
+
+def test_entries_are_kept_for_a_snapshot_however_long_the_leader_has_run():
+    raft = leader_with_compacted_log(snapshot_catchup_ticks=5)
+    for _ in range(9):
+        raft.tick()
+    raft.snapshot_available(SnapshotMetadata(4, 1, CONFIG))
+    reject_with_empty_log(raft)
+    raft.propose([b"kept"])
+    drain(raft)
+    ack(raft, 2, 5)
+    raft.compact(5)
+    assert raft.first_index == 5

@@ -5,8 +5,10 @@ from random import Random
 
 import pytest
 
+from miniraft.raft.message import RequestVote, VoteResult
 from miniraft.raft.succession import TURN_TICKS
 from tests.raft.harness import Cluster
+from tests.raft.single import drain, step
 
 
 def led_by_first(count, **settings):
@@ -141,3 +143,30 @@ def test_without_pre_vote_a_timeout_after_a_disconnect_raises_the_term():
     kill(cluster, 1, 3)
     cluster.tick(2 * cluster[2].settings.election_ticks - 1)
     assert outcome(cluster) == (0, 2)
+
+
+def test_the_leaders_next_message_ends_the_doubt():
+    cluster = led_by_first(3)
+    cluster[3].report_disconnected(1)
+    cluster.tick(members=[1])
+    [reply] = step(cluster[3], RequestVote, term=2, last_index=1, last_term=1, pre_vote=True)
+    assert reply.result == VoteResult.LEADER_ALIVE
+
+
+def test_each_early_request_waits_for_one_turn():
+    voter = led_by_first(3)[3]
+    for _ in range(2):
+        sent = step(voter, RequestVote, term=2, last_index=1, last_term=1, pre_vote=True, saw_disconnect=True)
+        for _ in range(TURN_TICKS):
+            assert sent == []
+            voter.tick()
+            sent = drain(voter)
+        assert [reply.result for reply in sent] == [VoteResult.LEADER_ALIVE]
+
+
+def test_a_successor_defends_its_leadership():
+    cluster = led_by_first(3)
+    kill(cluster, 1)
+    cluster.settle()
+    [reply] = step(cluster[2], RequestVote, 3, term=3, last_index=2, last_term=2, pre_vote=True)
+    assert reply.result == VoteResult.LEADER_ALIVE
