@@ -67,6 +67,7 @@ def test_it_is_refused_before_anything_is_read_or_written(member, name):
     with at_most(MAX_BYTES):  # half of the response
         client = ask(member, *request)
     assert f"--max-response-bytes is {MAX_BYTES}: ask for fewer keys" in error_of(client)
+    assert "the request reads about" in error_of(client)
     assert member.keyspace.revision == revision
     member.assert_idle()
 
@@ -85,6 +86,7 @@ def test_the_gateway_refuses_it_too(member):
         ("KV/Range", rpc.RangeRequest(**ALL, limit=9, sort_target="VALUE", sort_order="DESCEND"), 9),
         ("KV/Range", rpc.RangeRequest(**ALL, min_mod_revision=KEYS), 2),
         ("KV/Range", rpc.RangeRequest(**ALL, keys_only=True), 0),
+        ("KV/Range", rpc.RangeRequest(**ALL, count_only=True, revision=KEYS), 0),
         ("KV/Txn", rpc.TxnRequest(success=[{"request_range": {**ALL, "count_only": True}}]), 0),
         ("KV/DeleteRange", rpc.DeleteRangeRequest(**ALL), 0),
         ("KV/RangeStream", LIST, KEYS),
@@ -103,6 +105,11 @@ def test_a_transaction_that_reads_its_own_put_many_times_is_applied_without_its_
         client = ask(member, "KV/Txn", request)
     assert "the write was applied" in error_of(client, Code.UNKNOWN)
     assert member.keyspace.key_count == KEYS + 2
+
+
+def test_a_read_whose_keys_have_grown_since_the_estimate_is_refused(member, monkeypatch):
+    monkeypatch.setattr(member.keyspace, "preview", lambda *_: (0, 0))
+    assert "the response is too large" in error_of(ask(member, *REQUESTS["reading txn"]()))
 
 
 @pytest.mark.parametrize("name", ["writing txn", "delete"])
