@@ -122,7 +122,7 @@ INVALID = {
     "intermediate-not-yet-valid": {"of_middle": {"days": (1, 2)}},
     "for-mail": {"leaf": (FOR_MAIL,)},
     "root-for-mail": {"root": (CA, FOR_MAIL)},
-    "issued-by-a-leaf": {"middle": (x509.BasicConstraints(ca=False, path_length=None),)},
+    "issued-by-a-leaf": {"root": (x509.BasicConstraints(ca=False, path_length=None),)},
     "root-without-basic-constraints": {"root": (ANY,)},
     "root-may-not-sign": {"root": (CA, ONLY_ENCIPHERS)},
     "path-too-long": {"root": (LAST_CA,)},

@@ -14,11 +14,13 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
+from miniraft.server.tls import context as tls_context
 from miniraft.server.tls.context import TlsOptions, server_context
 from miniraft.server.tls.handshake import CertificateRules, HandshakeRefused, enforce_rules
+from miniraft.server.tls.reloading import ReloadingContext
 from tests.support.certificates import CertificateAuthority, Issued
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 
 @pytest.fixture
@@ -205,3 +207,30 @@ def test_an_unreadable_crl_refuses_all_clients(ca, tmp_path):
         crl_file.unlink()
         assert not call(address, ca, client)[0]
         assert str(nth_refusal(refused, 2)).startswith(f"open {crl_file}: no such file or directory")
+
+
+@pytest.mark.parametrize("has_ca_file", [False, True])
+def test_the_systems_cas_are_trusted_only_without_a_ca_file(ca, tmp_path, monkeypatch, has_ca_file):
+    public_ca = CertificateAuthority(tmp_path / "public", "public")
+    monkeypatch.setenv("SSL_CERT_FILE", public_ca.cert_file)
+    own = public_ca.issue("server")
+    server = server_context(TlsOptions(own.cert_file, own.key_file))
+    caller = tls_context.client_context(TlsOptions(trusted_ca_file=ca.cert_file if has_ca_file else ""))
+    with pytest.raises(ssl.SSLCertVerificationError) if has_ca_file else contextlib.nullcontext():
+        shake_hands(server, caller)
+
+
+def test_a_replaced_ca_file_is_loaded_without_a_restart(ca):
+    async def reload():
+        earlier = reloading.context
+        following = asyncio.create_task(reloading.follow_files(0))
+        await eventually(lambda: reloading.context is not earlier)
+        following.cancel()
+
+    own, client = ca.issue("server"), client_context(ca, ca.issue("client"))
+    reloading = ReloadingContext(TlsOptions(own.cert_file, own.key_file, ca.cert_file, True))
+    shake_hands(reloading.context, client)
+    CertificateAuthority(ca.directory, "the successor of the test ca")
+    asyncio.run(reload())
+    with pytest.raises(ssl.SSLCertVerificationError):
+        shake_hands(reloading.context, client)
