@@ -8,6 +8,7 @@ import pytest
 
 from miniraft.client import AsyncClient, NoSpaceError
 from miniraft.datadir import space
+from miniraft.datadir.log_writer import LogWriter
 from miniraft.errors import ServerStopped
 from miniraft.member.effects import Effects
 from miniraft.raft.message import Heartbeat, InstallSnapshot
@@ -72,6 +73,15 @@ def test_a_snapshot_is_sent_apart_from_the_messages_around_it(start_member, on_l
     carry_out(on_loop, node, messages=[heartbeat, snapshot, heartbeat])
     SnapshotExchange.send.assert_called_once_with([snapshot])
     node.transport.send.assert_called_once_with([heartbeat, heartbeat])
+
+
+def test_nothing_is_written_to_the_log_while_a_snapshot_is_installed(start_member, on_loop, monkeypatch):
+    node = start_member(**NO_TICKS).node
+    monkeypatch.setattr(SnapshotExchange, "postpone", Mock(return_value=True))
+    monkeypatch.setattr(LogWriter, "submit", Mock())
+    carry_out(on_loop, node, persist=Mock())
+    assert SnapshotExchange.postpone.called
+    assert not LogWriter.submit.called
 
 
 def carry_out(on_loop, node, **effects):

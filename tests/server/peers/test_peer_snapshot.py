@@ -5,6 +5,8 @@ import hashlib
 import os
 import resource
 import threading
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -17,7 +19,7 @@ from miniraft.server.peers import snapshots
 from miniraft.server.peers.snapshots import receive_snapshot_file
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, join, pair
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, run_with_timeout
 
 METADATA = SnapshotMetadata(100, 3, ConfigState((1, 2), (3,)))
 
@@ -207,6 +209,7 @@ def test_the_hash_is_checked(tmp_path):
     [
         ([chunk(data=b"abc"), chunk(sha256=b"\0" * 32)], 3, "SHA-256 mismatch"),
         ([chunk(data=b"ab")], 3, "ended after 2 of 3 bytes"),
+        ([chunk(data=b"ab"), chunk(sha256=hashlib.sha256(b"ab").digest())], 3, "ended after 2 of 3 bytes"),
         ([chunk(data=b"abc")], 3, "ended after 3 of 3 bytes"),
         ([chunk(data=b"abcd")], 3, "more data than the 3 bytes"),
         ([chunk(sha256=b"\0" * 32), chunk(data=b"a")], 3, "data after the hash"),
@@ -222,3 +225,33 @@ def test_damaged_data_is_refused_and_removed(tmp_path, chunks, total_bytes, comp
 def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(tmp_path):
     with pytest.raises(EtcdError, match="does not fit on the disk"):
         receive(tmp_path, [], 2**60)
+
+
+def test_a_snapshot_leaves_space_for_the_log(tmp_path, monkeypatch):
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=4096, f_frsize=4096))
+    with pytest.raises(EtcdError, match="does not fit on the disk"):
+        receive(tmp_path, [], 1)
+
+
+def test_a_received_file_is_private_complete_and_synced_despite_short_writes(tmp_path, monkeypatch):
+    write, synced = os.write, []
+    monkeypatch.setattr(os, "write", lambda descriptor, data: write(descriptor, data[:1]))
+    monkeypatch.setattr(snapshots.system, "sync", lambda descriptor: synced.append(os.fstat(descriptor)))
+    assert receive(tmp_path, [chunk(data=b"abc"), chunk(sha256=hashlib.sha256(b"abc").digest())], 3) == b"abc"
+    assert [(file.st_size, file.st_mode & 0o777) for file in synced] == [(3, 0o600)]
+
+
+def test_a_receiver_gives_up_on_a_silent_sender(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshots, "_STALL_SECONDS", 0)
+    silent = SimpleNamespace(read=asyncio.Future)
+    with pytest.raises(EtcdError, match="stalled"):
+        run_with_timeout(receive_snapshot_file(silent, tmp_path, 1, 3, Histogram((1.0,))))
+
+
+@pytest.mark.parametrize("error", [None, ConnectionResetError], ids=["unconfirmed", "broken"])
+def test_a_transfer_fails_unless_the_receiver_confirms_it(tmp_path, monkeypatch, error):
+    call = Mock(read=AsyncMock(return_value=None), drain=AsyncMock(), check=Mock(side_effect=error))
+    monkeypatch.setattr(snapshots, "Call", lambda *_: call)
+    file = data_file(tmp_path, 10)
+    with pytest.raises(error or ConnectionError):
+        asyncio.run(snapshots.send_snapshot_file(Mock(), peer_pb2.Hello(), snapshot_message(), file))
