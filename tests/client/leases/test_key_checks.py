@@ -78,6 +78,15 @@ async def test_a_key_is_read_every_third_of_the_ttl_and_trusted_from_the_request
 
 
 @tapped
+async def test_a_new_holder_trusts_its_key_from_the_request_that_confirmed_its_turn(client, tap):
+    tap.on_request = {WATCH: hang, RANGE: hang}
+    tap.on_response[TXN] = delay(1)
+    (lock,) = await acquire(client)
+    await lock.wait_lost()
+    assert now() - tap.sent(TXN)[-1].at == pytest.approx(TTL, abs=0.001)
+
+
+@tapped
 async def test_a_key_that_may_not_be_read_ends_only_its_own_lock(client, tap):
     tap.on_request[WATCH] = hang
     locks = await acquire(client, 5)

@@ -19,6 +19,7 @@ from miniraft.client.rpcs import (
 )
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
+from miniraft.testing import SimulatedEtcd
 from tests.client.tap import (
     ALL,
     BROKEN,
@@ -269,12 +270,21 @@ async def test_a_block_whose_lock_was_lost_raises_but_hides_no_other_error(clien
     assert len(tap.sent(LEASE_REVOKE)) == 1
 
 
+def test_a_blocking_clients_block_whose_lock_was_lost_raises_but_hides_no_other_error():
+    with SimulatedEtcd() as etcd:
+        with pytest.raises(LeaseExpiredError), etcd.client.lock("L") as lock:
+            etcd.client.delete(lock.key)
+        with pytest.raises(KeyError), etcd.client.lock("L") as lock:
+            raise KeyError(etcd.client.delete(lock.key))
+
+
 @tapped
 async def test_a_release_during_an_outage_ends_in_time_and_revokes_in_the_background(client, tap, operator):
     async with client.within(2).lock("L", ttl=60):
         began = now()
         tap.on_request[ALL] = fail(REFUSED)
     assert now() - began <= 2
+    await asyncio.sleep(0.5)
     tap.heal()
     await asyncio.sleep(1)
     assert await queue(operator) == []

@@ -29,6 +29,8 @@ def test_the_table_is_complete_and_nothing_is_held_twice():
     assert {event for events in TRANSITIONS.values() for event in events} == set(Occurrence)
     for state in (State.HELD, State.LOST, State.RELEASED, State.INHERITED):
         assert not reachable(state) & {State.HELD, State.WAITING}
+    for state in (State.GRANTING, State.WAITING, State.HELD, State.LOST):
+        assert TRANSITIONS[state][Occurrence.FORK] is State.INHERITED, "a child would revoke it"
 
 
 def test_the_first_cause_of_a_loss_is_its_reason():

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import hashlib
 import io
 import os
 import socket
@@ -17,7 +18,7 @@ from unittest.mock import Mock
 import pytest
 
 from miniraft.client import AsyncClient, Client, ClosedError, OutcomeUnknownError, UnavailableError, prefix
-from miniraft.client.transport import endpoints
+from miniraft.client.transport import endpoints, sockets
 from miniraft.client.transport.proxies import proxy_for
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -123,6 +124,33 @@ def test_a_write_whose_response_is_lost_is_not_repeated(connect, plain):
         relay.passing.set()
         assert isinstance(writing.exception(PATIENCE_SECONDS), OutcomeUnknownError)
         assert client.get("once").version == 1
+
+
+def test_a_write_in_progress_is_not_repeated_by_a_forked_child(plain, monkeypatch):
+    def become_child(*_):
+        monkeypatch.setattr(sockets, "os", Mock(getpid=lambda: 0))
+
+    with Client(plain, timeout=PATIENCE_SECONDS) as client:
+        monkeypatch.setattr(sockets._Call, "call_ended", become_child)
+        with pytest.raises(OutcomeUnknownError, match="belongs to the parent"):
+            client.put("a", "1")
+
+
+def test_a_connection_whose_data_was_lost_to_an_interrupt_is_not_read_again(plain, monkeypatch):
+    with Client(plain, timeout=PATIENCE_SECONDS) as client, client.maintenance.snapshot() as chunks:
+        with monkeypatch.context() as patch:
+            patch.setattr(sockets._Call, "data_received", Mock(side_effect=KeyboardInterrupt))
+            with pytest.raises(KeyboardInterrupt):
+                chunks.next()
+        snapshot = b"".join(chunks)
+        assert hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
+
+
+def test_a_signal_handler_may_close_the_client_while_its_thread_uses_a_connection(plain, monkeypatch):
+    with Client(plain, timeout=PATIENCE_SECONDS) as client, client.watch("quiet") as watch:
+        monkeypatch.setattr(watch._stream._link, "write", client.close)
+        with pytest.raises(ClosedError):
+            watch.next(PATIENCE_SECONDS)
 
 
 def test_a_watch_that_is_only_polled_resumes_after_failed_attempts(connect, plain):

@@ -42,6 +42,20 @@ def test_a_response_that_takes_a_minute_to_arrive_is_not_silence():
     virtual.run(main, 1)
 
 
+def test_a_response_that_stops_arriving_is_silence():
+    class StalledStream(virtual.StreamOfCalls, LimitedStream):
+        received_bytes = 1000
+
+    async def main(runtime):
+        reader = liveness.Liveness(b"key", runtime.now)
+        for _ in range(2):
+            reader.heard()
+            with pytest.raises(RpcFailure, match="no answer within 3 s"):
+                await reader.receive(StalledStream(lambda _: asyncio.sleep(60)), 9.1)
+
+    virtual.run(main, 1)
+
+
 def test_only_a_permanent_error_ends_a_mirror():
     async def main(runtime):
         async def fail(code, message):

@@ -205,6 +205,26 @@ async def test_a_watch_from_a_given_revision_tells_a_restore_from_a_failover(
 
 
 @tapped
+async def test_a_put_just_before_the_watch_began_is_not_a_missed_one(client, tap, operator):
+    await operator.put("a", "")
+    async with client.watch("a") as watch:
+        tap.break_streams()
+        await idle(watch, 1)
+
+
+@tapped
+async def test_a_watch_that_starts_at_a_lagging_member_outlasts_a_long_outage(client, tap, operator):
+    await operator.put("a", "1")
+    tap.on_response[WATCH] = once(change(header={"revision": 1}))
+    async with client.within(1).watch("a") as watch:
+        tap.on_request[ALL] = fail(REFUSED)
+        await idle(watch, 5)
+        tap.heal()
+        await operator.put("a", "2")
+        assert (await watch.next(2)).text == "2"
+
+
+@tapped
 async def test_a_header_without_a_cluster_id_is_not_another_cluster(client, tap):
     async def as_the_grpc_proxy(response):
         response.header.cluster_id = 0
