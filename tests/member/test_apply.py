@@ -70,6 +70,7 @@ def test_a_compacted_log_starts_with_the_term_and_the_members_of_its_first_entry
 def test_beyond_the_quota_a_delete_works_and_a_failed_write_keeps_its_own_error():
     cluster = MemoryCluster(1, limits=Limits(quota_backend_bytes=1))
     node = cluster.elect()
+    node.commit_store()
     node.propose("delete", RequestKind.DELETE_RANGE, rpc.DeleteRangeRequest(key=b"k"))
     node.propose("put", RequestKind.PUT, rpc.PutRequest(key=b"k", lease=7))
     cluster.tick(2)

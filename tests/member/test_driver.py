@@ -84,7 +84,6 @@ def test_a_hung_commit_delays_a_write_for_one_election_timeout_and_is_logged_aft
     cluster, follower, written = held_up_by_a_commit()
     cluster.tick(9, nodes=[follower])
     assert not written.is_done
-    follower.driver.receiving_from = [follower.member.raft.leader]  # so that it does not campaign
     cluster.tick(nodes=[follower])
     assert written.result().revision == 3
     cluster.tick(10)

@@ -64,6 +64,16 @@ def test_the_own_limit_on_learners_applies_only_to_entries_of_earlier_releases(l
     assert leader.member.raft.config.learners == learners
 
 
+def test_concurrent_membership_changes_each_get_their_own_answer():
+    cluster = MemoryCluster(1)
+    node = cluster.elect()
+    node.change_members("add", kind="ADD_LEARNER", member_id=77, peer_urls=["http://n2:2380"])
+    node.change_members("remove", kind="REMOVE", member_id=78)
+    cluster.tick(2)
+    assert len(node.answers.result("add")) == 2
+    assert node.answers.error("remove") is errors.MemberNotFound
+
+
 def test_refused_membership_change_does_not_block_the_next():
     cluster = MemoryCluster(3)
     leader = cluster.elect()

@@ -1,5 +1,7 @@
 """The parts in which requests wait, each on its own: writes, the proposal buffer, and reads."""
 
+import weakref
+
 import pytest
 
 from miniraft.member.commands import RequestKind
@@ -51,6 +53,23 @@ def test_requests_expire_after_the_whole_timeout_and_not_before():
     add(requests, "a", 3)
     assert expired(requests, 12) == []
     assert expired(requests, 13) == ["a"]
+
+
+def test_a_withdrawn_write_is_forgotten_and_leaves_the_members_own_proposals_alone():
+    class Client:
+        pass
+
+    requests, raft, client = writes(100), FakeRaft(), Client()
+    add(requests, client, 0)
+    requests.offer(raft)
+    requests.withdraw(client)
+    requests.add_own(RequestKind.ALARM, b"")
+    requests.offer(raft)
+    assert len(raft.proposed) == 2
+    reference = weakref.ref(requests.take(100))
+    del client
+    requests.tick(raft, 1)
+    assert reference() is None
 
 
 def test_request_ids_wrap_around_and_skip_zero():

@@ -3,6 +3,7 @@
 import pytest
 
 from miniraft import errors
+from miniraft.api.call import Call
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import Limits
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_request
@@ -117,3 +118,15 @@ def test_any_alarm_refuses_a_grant_and_only_corrupt_a_revocation(alarm, expected
     cluster = with_a_lease()
     cluster.run(cluster.nodes[0].service.propose(RequestKind.ALARM, alarm_request(77, alarm)))
     assert [error_of(call(cluster, name)) for name in ("Grant", "Revoke")] == expected
+
+
+@pytest.mark.parametrize("name", ["TimeToLive", "Leases"])
+def test_a_long_response_reserves_its_memory(name, monkeypatch):
+    cluster = with_a_lease(bytes(2000))
+    node = cluster.nodes[0]
+    for lease_id in range(100, 200):
+        node.member.keyspace.leases.grant(lease_id, 60)
+    reserved_bytes = []
+    monkeypatch.setattr(Call, "reserve", lambda _call, size_bytes: reserved_bytes.append(size_bytes))
+    call(cluster, name).result()
+    assert sum(reserved_bytes) >= 2000

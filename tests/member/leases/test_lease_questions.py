@@ -7,6 +7,7 @@ from miniraft.common.tasks import Future, Task
 from miniraft.errors import EtcdError, LeaderReplaced, NoLeader, TimedOut
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
+from miniraft.member.leases.questions import MAX_CALLS, MAX_LATE_CALLS
 from miniraft.member.service import Service
 from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
 from miniraft.raft.message import HeartbeatReply
@@ -197,3 +198,7 @@ def test_a_lease_that_is_revoked_while_the_leader_is_being_confirmed_is_not_rene
     cluster.lose = lambda message: False
     cluster.tick()
     assert renewed.result() == [None]
+
+
+def test_renewals_and_queries_leave_calls_free_for_the_report_of_waiting_renewals():
+    assert 2 * MAX_CALLS + MAX_LATE_CALLS < 64  # that a connection between members carries

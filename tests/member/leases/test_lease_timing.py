@@ -112,6 +112,16 @@ def test_only_half_an_election_timeout_without_a_quorum_counts():
     assert deadline_ms(leader) == before_ms + 500
 
 
+def test_the_clock_runs_while_the_members_of_a_quorum_reply_in_different_ticks():
+    cluster, _ = elected(5)
+    grant(cluster, 7, 60)
+    for follower in cluster.nodes[1:] * 5:
+        cluster.down = set(cluster.nodes[1:]) - {follower}
+        cluster.tick()
+    cluster.down = set()
+    assert time_left(cluster, 7).remaining_ttl_seconds == 58
+
+
 # Checkpoints -----------------------------------------------------------------------------------
 def test_checkpoints_can_be_switched_off_for_a_member():
     cluster, leader = elected(1, lease_checkpoints=False)

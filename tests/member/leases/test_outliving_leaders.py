@@ -249,3 +249,15 @@ def test_a_read_is_retried_with_the_next_leader(cluster):
     cluster.lose = lambda message: False
     replace_leader(cluster, leader, successor)
     assert reader.answers.error("read") is None
+
+
+def test_waiting_writes_and_reads_go_to_a_new_leader_without_a_tick(cluster):
+    leader, reader, successor = cluster.nodes
+    cluster.lose = lambda message: type(message) is ReadIndex and message.receiver == leader.member.member_id
+    reader.member.requests.read_index("read", cluster.now_ms)
+    cluster.pump()
+    leader.member.requests.transfer_leadership("move", successor.member.member_id, cluster.now_ms)
+    leader.put("write", now_ms=cluster.now_ms)
+    cluster.pump()
+    assert leader.answers.result("write").revision == 2
+    assert reader.answers.result("read") is None

@@ -3,14 +3,15 @@
 from miniraft.common.tasks import Future, Task
 from miniraft.errors import LeaderReplaced
 from miniraft.member.leases.questions import MAX_CALLS, SharedQuestions
+from miniraft.storage.steps import STEP_KEYS
 
 
 class Follower:
     """Has asked about the leases 0 to `count`, each by itself."""
 
-    def __init__(self, count):
+    def __init__(self, count, max_calls=0):
         self.calls, self.outcomes = [], {}
-        shared = SharedQuestions(self._call)
+        shared = SharedQuestions(self._call, max_calls)
         self.tasks = [Task(shared.ask([lease_id]), self._recorder(lease_id)) for lease_id in range(count)]
 
     async def _call(self, lease_ids):
@@ -37,3 +38,9 @@ def test_a_failed_call_fails_its_questions_and_frees_its_place():
     follower.calls[0][1].fail(error)
     follower.calls[MAX_CALLS][1].fail(error)
     assert follower.outcomes == dict.fromkeys((0, MAX_CALLS, MAX_CALLS + 1), error)
+
+
+def test_each_answer_makes_space_for_one_call_of_a_limited_size():
+    follower = Follower(3 + STEP_KEYS + 1, max_calls=3)
+    follower.calls[0][1].resolve(["first"])
+    assert [len(lease_ids) for lease_ids, _ in follower.calls] == [1, 1, 1, STEP_KEYS]

@@ -5,7 +5,7 @@ import pytest
 from miniraft.member.commands import RequestKind
 from miniraft.member.leases.successors import revoked_ahead
 from miniraft.member.proposals import encode_proposal
-from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
+from miniraft.pb.rpc_pb2 import LeaseGrantRequest, LeaseRevokeRequest
 from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.log import RaftLog
 from tests.member.harness import MemoryCluster
@@ -39,4 +39,8 @@ def test_unapplied_entries_that_are_no_requests_revoke_nothing():
     log.append([Entry(1, 1, EntryKind.NORMAL, b""), Entry(1, 2, EntryKind.CONFIG_CHANGE, revocation)])
     assert not revoked_ahead(log)
     log.append([Entry(1, 3, EntryKind.NORMAL, revocation)])
+    assert set(revoked_ahead(log)) == {7}
+    granting = encode_proposal(2, RequestKind.LEASE_GRANT, LeaseGrantRequest(TTL=60).SerializeToString())
+    malformed = encode_proposal(3, RequestKind.LEASE_REVOKE, b"\x08")
+    log.append([Entry(1, 4, EntryKind.NORMAL, granting), Entry(1, 5, EntryKind.NORMAL, malformed)])
     assert set(revoked_ahead(log)) == {7}
