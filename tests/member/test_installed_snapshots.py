@@ -128,6 +128,12 @@ def test_the_driver_is_told_to_continue_a_compaction_in_the_snapshot():
     assert not cluster.late.member.compaction_unfinished
     cluster.install()
     assert cluster.late.member.compaction_unfinished
+    cluster.down = {cluster.late}
+    cluster.leader.put("missed too")
+    cluster.pump()
+    cluster.send_snapshot()
+    assert cluster.late.member.drain().install_snapshot
+    assert not cluster.late.member.compaction_unfinished, "its store is being replaced"
 
 
 def test_data_that_is_not_that_of_the_snapshot_is_refused():

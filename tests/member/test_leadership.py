@@ -80,6 +80,7 @@ def test_a_transfer_to_an_unknown_member_waits_for_committed_membership_changes(
     assert "move" not in leader.answers.replies
     if stops:
         leader.member.stop()
+        leader.member.stop()
     cluster.release(leader)
     cluster.tick(2)
     assert leader.answers.error("move") is (errors.ServerStopped if stops else errors.BadLeaderTransferee)

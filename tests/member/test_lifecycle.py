@@ -151,6 +151,7 @@ def test_stop_fails_every_request_once():
     cluster.pump()
     futures = ("write", "read", "move", "buffered", "late", "late read", "late move")
     assert {leader.answers.error(future) for future in futures} == {errors.ServerStopped}
+    leader.member.stop()
     cluster.tick(TICKS_TO_TIMEOUT)
 
 
@@ -229,9 +230,10 @@ def test_stop_also_fails_confirmed_reads_and_later_changes_and_renewals():
     leader.put("late write")
     requests.read_index("late read", cluster.now_ms)
     requests.transfer_leadership("move", 77, cluster.now_ms)
-    leader.member.stop()
     cluster.pump()
     assert [*map(leader.answers.error, leader.answers.replies)] == [errors.ServerStopped] * 8
+    leader.member.stop()
+    assert not leader.member.drain().replies
 
 
 def test_an_invariant_that_is_violated_during_a_drain_stops_the_member(monkeypatch):

@@ -1,10 +1,13 @@
 """Lease renewals of all streams are batched; a stream that needs more than that renews separately."""
 
+import weakref
+
 import pytest
 
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.operations import OPERATIONS
+from miniraft.api.services import delayed_renewals
 from miniraft.common.tasks import Future
 from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.leases.deadlines import LeaseTimes
@@ -302,3 +305,69 @@ def test_users_need_their_permission_once_authentication_is_on(lessor, context):
     lessor.host.pass_time(0)
     assert not lessor.shared + lessor.separate
     assert [error.message for error in client.ends] == ["etcdserver: user name is empty"]
+
+
+def test_a_stream_that_has_left_the_batches_is_woken_by_its_next_request(lessor, context):
+    client = Client(context, 1)
+    lessor.renew(1)
+    lessor.member.raft.leader = 0
+    for lease_id in (2, 3):
+        client.send(lease_id)
+        lessor.take(lessor.separate)[1].resolve([RENEWED])
+    assert client.ttls == [(1, TTL), (2, TTL), (3, TTL)]
+
+
+def test_a_stream_that_fails_while_it_is_answered_ends_alone(lessor, context):
+    def fail(_responses):
+        raise LeaderReplaced
+
+    broken, other = Client(context, 1), Client(context, 2)
+    broken.call.send_all_now = fail
+    lessor.renew(1, 2)
+    assert [*map(type, broken.ends)] == [LeaderReplaced]
+    assert other.ttls == [(2, TTL)]
+
+
+def test_a_separate_renewal_counts_once_more_when_its_client_gives_up(lessor, context):
+    client = Client(context, 1)
+    lessor.take(lessor.shared)[1].resolve([AWAITS_ENTRY])
+    client.call.cancel()
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[1], []]
+
+
+@pytest.mark.parametrize("waiting", [[], [2]])
+def test_a_stream_that_has_ended_is_released_even_if_its_client_did_not_read(lessor, context, waiting):
+    client = Client(context, 1, max_unread=1)
+    lessor.renew(1)
+    client.send(*waiting)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], waiting]
+    client.call.cancel()
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [waiting, []]
+    Client(context, 3)
+    lessor.renew(3)  # the last batch refers to its streams
+    reference = weakref.ref(client.call)
+    del client.call
+    assert reference() is None
+
+
+def test_only_the_new_renewals_of_a_client_that_does_not_read_are_reported(lessor, context):
+    client = Client(context, 1, 2, 3, max_unread=1)
+    lessor.renew(1, 2, 3)
+    client.send(4, 5)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [4, 5]]
+
+
+def test_a_long_report_takes_turns_and_is_split_but_not_begun_twice(lessor, context, monkeypatch):
+    monkeypatch.setattr(delayed_renewals, "STEP_KEYS", 2)
+    monkeypatch.setattr(delayed_renewals, "_MAX_REPORTED", 4)
+    client = Client(context, 1)
+    lessor.take(lessor.shared)
+    client.send(2, 3, 4, 5)
+    client.call.add_request(b"\x08")  # malformed
+    reports = []
+    lessor.extend_leases = reports.append
+    for _ in range(3):
+        lessor.tick(10)
+    assert reports == []
+    lessor.host.pass_time(0)
+    assert [*map(sorted, reports)] == [[1, 2, 3, 4], [5]]

@@ -7,7 +7,13 @@ import pytest
 from miniraft.member.commands import RequestKind
 from miniraft.member.identity.ids import new_identity
 from miniraft.member.identity.introduction import Difference, Introduction, Record, compare
-from miniraft.member.identity.log_summary import LogSummary, are_out_of_order, contradicts, summarise
+from miniraft.member.identity.log_summary import (
+    Fingerprint,
+    LogSummary,
+    are_out_of_order,
+    contradicts,
+    summarise,
+)
 from miniraft.member.identity.stale_directories import has_forked, is_stale
 from miniraft.pb.log_pb2 import PublishMember
 from miniraft.raft.entry import Entry
@@ -275,3 +281,13 @@ def test_a_member_reports_its_position_once_a_minute_and_only_while_clients_writ
     assert second > first
     cluster.tick()
     assert held_index_after(120_000) == second
+
+
+def test_the_memory_for_callers_with_other_entries_is_bounded():
+    member = MemoryCluster(1).elect().member
+    recognition = member.recognition
+    log = LogSummary(fingerprints=(Fingerprint(member.raft.last_index, member.raft.term, 1),))
+    for caller_id in range(1, 101):
+        recognition.meet(Introduction(member.cluster_id, caller_id, "", log=log), is_listed=False)
+    remembered = [recognition.introduce(caller_id).has_other_entries for caller_id in (1, 99, 100)]
+    assert remembered == [False, True, True]

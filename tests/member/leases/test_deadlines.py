@@ -87,6 +87,30 @@ def test_a_new_leader_spreads_out_expiries():
     assert not any(ends[:11])  # none early
 
 
+def test_spreading_does_not_shorten_a_long_lease_behind_many_short_ones():
+    short = [Lease(lease_id, 10) for lease_id in range(2, MAX_EXPIRIES_PER_SECOND + 2)]
+    assert LeaseDeadlines([Lease(1, 600), *short], 0, 0).find(1).remaining_ms(0) == 600_000
+
+
+def test_an_abandoned_lease_expires_on_time_among_renewed_and_revoked_ones():
+    revoked = [Lease(lease_id, 5) for lease_id in range(100, 200)]
+    deadlines = LeaseDeadlines([Lease(1, 10), Lease(2, 11), *revoked], 0, 0)
+    deadlines.find(1).renew(9000)
+    for lease in revoked:
+        deadlines.revoked(lease)
+    assert expired(deadlines, 11_000) == [2]
+
+
+def test_the_queue_is_in_order_from_its_start_and_after_it_was_cleared():
+    due_ms = {"late": 20, "early": 10, "last": 30} | dict.fromkeys(range(100), 1000)
+    queue = DueQueue(due_ms, due_ms.get)
+    assert queue.take(10, NO_LIMIT) == ["early"]
+    due_ms.clear()
+    due_ms.update(late=40, last=30)
+    queue.clear_away(len(due_ms))
+    assert queue.take(30, NO_LIMIT) == ["last"]
+
+
 def test_expiries_beyond_the_limit_are_returned_by_the_next_call():
     deadlines = LeaseDeadlines((), 0, 0)
     for number in range(1, 11):

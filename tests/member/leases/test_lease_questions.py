@@ -1,5 +1,7 @@
 """A follower forwards questions about leases to the leader."""
 
+import weakref
+
 import pytest
 
 from miniraft.api.operations import COMMANDS
@@ -202,3 +204,20 @@ def test_a_lease_that_is_revoked_while_the_leader_is_being_confirmed_is_not_rene
 
 def test_renewals_and_queries_leave_calls_free_for_the_report_of_waiting_renewals():
     assert 2 * MAX_CALLS + MAX_LATE_CALLS < 64  # that a connection between members carries
+
+
+def test_a_follower_keeps_no_answered_call(monkeypatch):
+    class Call(Future):
+        pass
+
+    network, calls = Network(), weakref.WeakSet()
+
+    def call_peer(*_question):
+        call = Call()
+        call.resolve(b"")
+        calls.add(call)
+        return call
+
+    monkeypatch.setattr(network, "call_peer", call_peer)
+    assert network.ask(network.follower.renew_leases_at_once([])) == []
+    assert not calls

@@ -6,11 +6,13 @@ from miniraft import errors
 from miniraft.member.commands import RequestKind
 from miniraft.member.leases.clock import LeaseClock
 from miniraft.member.leases.deadlines import LeaseTimes
-from miniraft.pb.rpc_pb2 import LeaseRevokeRequest
+from miniraft.pb.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
 from miniraft.raft.message import HeartbeatReply
+from miniraft.storage.thresholds import Thresholds
 from tests.member.driven import DrivenCluster
 from tests.member.harness import TICK_MS, TICKS_TO_TIMEOUT, MemoryCluster
 from tests.member.leases.test_leases import change_leader, checkpoints, exists, grant, renew, ticks, time_left
+from tests.member.test_long_work import begin
 
 
 def elected(count=2, **settings):
@@ -67,6 +69,15 @@ def test_the_report_of_a_waiting_renewal_extends_a_lease_but_revives_none(number
     cluster.nodes[number].service.extend_leases([6, 8, 7])
     assert [time_left(cluster, lease_id).remaining_ttl_seconds for lease_id in (7, 8)] == [60, 0]
     assert leader.member.requests.lessor.counters.renewed == 0
+
+
+def test_an_expired_lease_is_not_renewed_even_if_it_has_no_checkpoint():
+    cluster, leader = elected(1, lease_checkpoints=False)
+    grant(cluster, 7, 2)
+    cluster.tick(ticks(2100))
+    future = renew(cluster, 7)
+    cluster.tick(ticks(500))
+    assert leader.answers.result(future) == [None]
 
 
 def test_a_new_leader_adds_exactly_an_election_timeout():
@@ -169,6 +180,19 @@ def test_a_renewal_that_cannot_clear_its_checkpoint_times_out():
     cluster.tick()
     cluster.release(leader)
     assert leader.answers.error(future) is errors.TimedOut
+
+
+def test_a_renewal_times_out_while_the_leader_applies_a_long_write():
+    cluster, leader = elected(1, thresholds=Thresholds(step_keys=1))
+    for number in range(10):
+        leader.put(number, b"k%d" % number)
+    cluster.pump()
+    begin(cluster, leader, RequestKind.DELETE_RANGE, DeleteRangeRequest(key=b"k", range_end=b"l"))
+    leader.member.requests.ask_about_leases("renewal", [7], cluster.now_ms, renew=True)
+    cluster.step(leader)
+    cluster.now_ms += leader.config.request_timeout_ms
+    cluster.tick()
+    assert leader.answers.error("renewal") is errors.TimedOut
 
 
 # Revocation ------------------------------------------------------------------------------------

@@ -217,6 +217,7 @@ def test_a_question_that_waits_for_several_entries_fails_once(cluster, end):
         cluster.tick(ticks(8000))
     elif end == "stop":
         leader.member.stop()
+        leader.member.stop()  # the driver also stops a member that has stopped by itself
         leader.answers.take(leader.member.drain().replies)
     else:
         change_leader(cluster, cluster.nodes[1])

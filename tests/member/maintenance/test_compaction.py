@@ -73,7 +73,7 @@ def test_on_a_full_disk_a_physical_compaction_is_answered_early_and_the_status_n
 
 def test_a_stop_fails_a_physical_compaction_once_and_ends_its_work():
     cluster, node = compacting_physically()
-    for _ in range(2):
+    for _ in range(10):
         node.member.stop()
         node.member.continue_compaction(1000)
     cluster.pump()
