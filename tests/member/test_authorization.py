@@ -9,6 +9,7 @@ from miniraft.api.operations import COMMANDS
 from miniraft.errors import EtcdError
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
+from miniraft.member.auth.inverted_ranges import InvertedRange
 from miniraft.member.auth.users import ANONYMOUS, AuthenticatedUser
 from miniraft.member.commands import RequestKind
 from miniraft.member.membership.member_list import Cluster
@@ -170,6 +171,29 @@ def test_a_comparison_reads_its_whole_range(authorization, end, is_allowed):
     assert refusal_of(authorization.check_txn, callers(authorization)["ann"], txn) == expected
 
 
+@pytest.mark.parametrize("kind", ["READ", "WRITE"])
+def test_an_inverted_range_is_refused_if_a_permission_of_its_kind_lies_within_it(authorization, kind):
+    users = authorization.users
+    users.grant_permission("r", Permission(permType=kind, key=b"m", range_end=b"p"))
+    users.grant_permission("r", Permission(permType="READWRITE", key=b"p", range_end=b"\0"))
+    users.grant_role("root", "r")
+    by_name = callers(authorization)
+
+    def refusals(name, end):
+        caller, written = by_name[name], [InvertedRange(b"p", end, is_write=True)]
+        return {
+            "READ": refusal_of(authorization.check_read, caller, b"p", end),
+            "WRITE": refusal_of(authorization.check_inverted, caller, written),
+        }
+
+    allowed = {"READ": None, "WRITE": None}
+    assert refusals("ann", b"m") == allowed | {kind: DENIED}
+    assert refusals("ann", b"n") == refusals("root", b"m") == allowed
+    assert refusal_of(authorization.check_read, by_name["ann"], b"p") is None
+    authorization.disable()
+    assert refusals("anonymous", b"m") == allowed
+
+
 def test_the_errors_for_each_kind_of_caller(authorization):
     empty, old = errors.UserNameEmpty.message, errors.AuthRevisionOld.message
     expected = {
@@ -310,6 +334,7 @@ def test_changing_the_password_deleting_the_user_or_disabling_auth_invalidates_t
         expected = None if change == RequestKind.AUTH_DISABLE else "root"
         assert authorization.tokens.use(root_token) == expected
     assert not authorization.enabled
+    assert not authorization.users.enabled
     assert apply(RequestKind.AUTHENTICATE, b"", LETTERS) == errors.AuthNotEnabled.message
 
 
@@ -336,6 +361,7 @@ def test_everything_passes_while_authentication_is_off(store):
     for check in (authorization.check_user, authorization.check_root):
         assert refusal_of(check, ANONYMOUS) is None
     assert refusal_of(authorization.check_read, ANONYMOUS, b"a") is None
+    assert refusal_of(authorization.check_write, ANONYMOUS, b"a") is None
     assert refusal_of(authorization.check_txn, ANONYMOUS, rpc.TxnRequest(success=[put(b"a")])) is None
 
 

@@ -333,7 +333,7 @@ def test_a_hung_disk_is_logged_on_both_sides_after_two_election_timeouts():
     leader.put("stuck", now_ms=cluster.now_ms)
     cluster.pump()
     assert warnings_in(cluster, 19) == [[], []]
-    assert warnings_in(cluster, 2) == [["no-majority-acknowledges"], ["wal-sync-stalled"]]
+    assert warnings_in(cluster, 1) == [["no-majority-acknowledges"], ["wal-sync-stalled"]]
 
 
 def test_lost_entries_are_logged_with_the_same_cause_in_both_directions():

@@ -371,3 +371,11 @@ def test_a_long_report_takes_turns_and_is_split_but_not_begun_twice(lessor, cont
     assert reports == []
     lessor.host.pass_time(0)
     assert [*map(sorted, reports)] == [[1, 2, 3, 4], [5]]
+
+
+def test_a_client_without_a_user_extends_no_further_lease_once_authentication_is_on(lessor, context):
+    client = Client(context, 1)
+    lessor.take(lessor.shared)[1].resolve([AWAITS_ENTRY])
+    lessor.authorization.enabled = True
+    client.send(2)
+    assert [lessor.extended_at_a_tick() for _ in range(2)] == [[], [1]]

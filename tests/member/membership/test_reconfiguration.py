@@ -97,6 +97,8 @@ def test_two_dead_members_of_five_can_be_replaced_one_at_a_time_16798():
         (members(started=3), 2, links(n2=10, n3=STABLE_MS), UNHEALTHY),  # n2 connected too recently
         (members(started=2, unstarted=1), 2, links(n2=STABLE_MS), NOT_STARTED),
         (members(started=1, learners=1), 50, links(), "accepted"),
+        (members(started=1, learners=1), 50, links(n50=STABLE_MS), "accepted"),
+        (members(started=3, learners=1), 2, links(n2=STABLE_MS, n50=STABLE_MS), UNHEALTHY),
     ],
 )
 def test_removal(listed, member_id, connected, expected):
