@@ -249,6 +249,7 @@ def test_access_to_a_lease_requires_access_to_its_keys(authorization):
     assert refusal_of(authorization.check_lease_write, by_name["root"], FOREIGN_LEASE) is None
     assert refusal_of(authorization.check_lease_read, by_name["ann"], LEASE) is None
     assert refusal_of(authorization.check_lease_read, by_name["ann"], FOREIGN_LEASE) == DENIED
+    assert refusal_of(authorization.check_lease_read, by_name["root"], FOREIGN_LEASE) is None
     assert refusal_of(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.UserNameEmpty.message
 
 

@@ -8,6 +8,7 @@ from miniraft import errors
 from miniraft.common.version import CLUSTER_VERSION
 from miniraft.member.commands import RequestKind
 from miniraft.member.member import REMOVED
+from miniraft.member.membership.member_list import RemovalGracePeriod
 from miniraft.member.position import load_position
 from miniraft.member.proposals import encode_proposal
 from miniraft.member.start.restore import restore_member
@@ -109,6 +110,20 @@ def test_removed_member_stops_after_the_others_know(number):
     assert others[0].answers.result("after").revision == 2
 
 
+@pytest.mark.parametrize("led", [False, True])
+def test_a_removed_member_stays_for_a_second_although_there_is_a_leader(led):
+    period = RemovalGracePeriod(led, election_ticks=10)
+    assert [period.is_over(leader=2) for _ in range(10)] == [False] * 9 + [True]
+
+
+def test_the_only_voter_can_change_its_address():
+    cluster = MemoryCluster(1)
+    node = cluster.elect()
+    node.change_members("move", kind="UPDATE", member_id=node.member.member_id, peer_urls=["http://m:2380"])
+    cluster.pump()
+    assert [member.peer_urls for member in node.answers.result("move")] == [("http://m:2380",)]
+
+
 def test_a_removed_member_that_is_started_again_stops_by_itself():
     """All peers that it knows may be gone too, so it cannot rely on them to report its removal."""
     cluster = MemoryCluster(3)
@@ -160,6 +175,7 @@ def test_stop_fails_every_request_once():
     [
         (b"short", "shorter than its prefix"),
         (encode_proposal(1, 4242, b""), "kind 4242"),
+        (encode_proposal(1, RequestKind.PUT, b"", b"header")[:-1], "is truncated"),
         (encode_proposal(1, RequestKind.PUT, b"\xff\xff\xff"), "could not be applied"),
     ],
 )

@@ -111,6 +111,27 @@ def test_an_accepted_proposal_counts_towards_the_size_until_it_is_answered(buffe
     assert not buffer.awaits_entries
 
 
+def test_a_discarded_proposal_frees_its_size_wherever_it_waits(buffer):
+    buffer.add(1, b"accepted")
+    buffer.offer(FakeRaft())
+    buffer.add(2, b"queued")
+    buffer.add_change(3, b"change")
+    assert [*map(buffer.discard, (1, 2, 3))] == [False, True, True]
+    assert buffer.size_bytes == 0
+
+
+def test_a_refused_proposal_is_in_no_snapshot_and_survives_the_next_leader_change(buffer):
+    raft = FakeRaft(forward_number=11)
+    buffer.add(1, b"one")
+    buffer.offer(raft)
+    buffer.snapshot_installed()
+    buffer.refused([Refused(accepted=10, last=11)])
+    buffer.resume()
+    buffer.offer(raft)
+    assert buffer.term_applied(2) == []
+    assert buffer.queued_ids == [1]
+
+
 def test_a_dropped_proposal_is_offered_again_after_resume(buffer):
     raft = FakeRaft(capacity=0)
     buffer.add(1, b"one")

@@ -101,6 +101,19 @@ def test_a_refused_request_changes_nothing(auth, store):
     assert (dict(store.scan(Bucket.AUTH_USERS)), auth.revision) == (before, revision)
 
 
+def test_the_role_root_can_be_revoked_from_other_users_and_deleted_while_authentication_is_off(auth):
+    add_root(auth)
+    auth.add_role("root")
+    auth.add_user("ann", b"", no_password=True)
+    auth.grant_role("ann", "root")
+    auth.enable()
+    auth.revoke_role("ann", "root")
+    assert not auth.permissions("ann").is_root
+    auth.disable()
+    auth.delete_role("root")
+    assert auth.roles() == []
+
+
 def test_root_can_be_deleted_while_authentication_is_off(auth):
     add_root(auth)
     auth.revoke_role("root", "root")

@@ -112,6 +112,11 @@ def test_a_token_is_verified_with_only_the_public_key(method):
     assert error_message(verifying.sign, ANN, NOW) == "auth: token signing attempted with verify-only key"
 
 
+def test_both_keys_of_a_pair_may_be_given():
+    tokens = JwtTokens(JwtOptions("EdDSA", 60.0, public_pem(KEYS["EdDSA"]), pem(KEYS["EdDSA"])))
+    assert tokens.verify(tokens.sign(ANN, NOW), NOW) == ANN
+
+
 @pytest.mark.parametrize("method", ["HS256", "HS384", "HS512"])
 def test_a_shared_secret(method):
     tokens = JwtTokens(JwtOptions(method, 60.0, private_key=SECRET))
@@ -145,6 +150,9 @@ def test_forged_and_malformed_tokens_are_refused():
         jwt.encode({**good, "revision": True}, RSA_KEY, algorithm="RS256"),
         jwt.encode({"username": "root"}, RSA_KEY, algorithm="RS256"),
         jwt.encode({**good, "exp": "late"}, RSA_KEY, algorithm="RS256"),
+        jwt.encode({**good, "revision": float("inf")}, RSA_KEY, algorithm="RS256"),
+        jwt.encode({**good, "padding": "x" * 10_000}, RSA_KEY, algorithm="RS256"),
+        jwt.PyJWS().encode(b"[]", RSA_KEY, algorithm="RS256"),
         "",
         "a.b.c",
         "letters.12",

@@ -16,6 +16,7 @@ from miniraft.member.maintenance.corruption_checks import (
     check_periodically,
 )
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
+from miniraft.raft.message import HeartbeatReply
 from tests.member.driven import DrivenCluster
 from tests.member.harness import entries_for
 
@@ -102,6 +103,7 @@ def test_a_member_that_has_lost_a_revision_is_blamed_but_not_one_that_lags():
     leader.put("missed")
     cluster.pump()
     assert not cluster.run(check_once(leader.service)).result()
+    assert leader.driver.warnings == ["hash-check-failed"]
     cluster.lose = lambda message: False
     cluster.tick(8)
     for node in cluster.nodes[:2]:
@@ -131,3 +133,10 @@ def test_only_the_leader_checks_in_each_period_even_after_an_error():
     cluster.tick(5)
     assert checks == [("n1", 200), ("n1", 400)]
     assert cluster.nodes[0].driver.warnings == ["hash-check-failed"] * 2
+
+
+def test_a_leader_that_is_not_confirmed_blames_nobody():
+    cluster = cluster_with("aax")
+    cluster.lose = lambda message: type(message) is HeartbeatReply
+    assert not cluster.run(check_once(cluster.nodes[0].service)).is_done
+    assert blamed(cluster) == []
