@@ -74,6 +74,22 @@ def test_each_acknowledgement_waits_for_its_own_log_record_and_none_follows_a_st
     assert follower.member.persisted(follower.written) == []
 
 
+def test_a_repeated_message_is_not_acknowledged_while_only_an_earlier_record_is_durable():
+    cluster = MemoryCluster(2)
+    leader, follower = cluster.elect(), cluster.nodes[1]
+    follower.hold_log = True
+    leader.put("a")
+    cluster.pump()
+    first_sequence, sent = follower.written, []
+    cluster.lose = sent.append
+    leader.put("b")
+    cluster.pump()
+    cluster.send(follower, follower.member.persisted(first_sequence))
+    cluster.send(leader, [message for message in sent if type(message) is AppendEntries])
+    cluster.pump()
+    assert [*leader.answers.replies] == ["a"]
+
+
 def test_a_committed_put_is_not_applied_before_it_is_durable_locally():
     cluster = MemoryCluster(3)
     leader = cluster.elect()
@@ -315,12 +331,13 @@ def test_a_write_at_a_limit_is_applied_and_one_beyond_it_never_is():
     leader = cluster.elect()
     leader.hold_log = True
     leader.put("large", value=b"vv")
+    leader.member.requests.propose("with a user", RequestKind.PUT, put(b"k"), b"\x0a\x00", 0)
     leader.change_members("change", kind="ADD_LEARNER", member_id=77, peer_urls=["http://n4:2380"])
     for number in range(3):
         leader.put(number)
         cluster.pump()
     cluster.release(leader)
-    assert leader.answers.error("large") is leader.answers.error("change") is errors.RequestTooLarge
+    assert {*map(leader.answers.error, ("large", "with a user", "change"))} == {errors.RequestTooLarge}
     assert [*map(leader.answers.error, range(3))] == [None, None, errors.TooManyRequests]
     assert leader.member.keyspace.revision == 3
 

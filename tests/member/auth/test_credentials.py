@@ -13,7 +13,11 @@ from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
 from miniraft.member.auth.jwt_tokens import JwtOptions
 from miniraft.member.auth.users import AuthenticatedUser
+from miniraft.member.commands import RequestKind
+from miniraft.pb.log_pb2 import AssignToken, ProposalHeader
 from miniraft.server.config.tokens import read_token_options
+from tests.member.driven import DrivenCluster
+from tests.member.harness import enable_authentication
 from tests.support.dict_store import DictStore
 from tests.support.memory_service import LoopHost
 from tests.support.patience import PATIENCE_SECONDS
@@ -77,6 +81,20 @@ def test_a_token_from_an_unapplied_entry_waits_for_that_entry(member):
         return await waiting
 
     assert asyncio.run(scenario()) == AuthenticatedUser("ann", 1)
+
+
+def test_a_member_waits_for_a_login_that_it_knows_to_be_committed_but_has_not_applied():
+    cluster = DrivenCluster()
+    leader = cluster.nodes[0]
+    enable_authentication(*cluster.nodes)
+    ann = ProposalHeader(username="ann", auth_revision=leader.member.authorization.users.revision)
+    leader.hold_log = True
+    leader.propose("login", RequestKind.AUTHENTICATE, AssignToken(letters="a"), ann.SerializeToString())
+    cluster.pump()
+    identified = cluster.run(leader.service.credentials.identify(b"a.%d" % leader.member.raft.committed))
+    cluster.release(leader)
+    cluster.tick()
+    assert identified.result().username == "ann"
 
 
 def test_waiting_for_the_entry_of_a_token_times_out(member):

@@ -311,3 +311,8 @@ def test_a_running_peer_objects_to_the_first_start_of_a_wiped_member_only():
     urls = ["http://n1:2380"]
     assert "etcdctl member remove 1" in objection(own, urls, One(2).rule.introduce(1))
     assert objection(own, urls, One(2, (listed(1, 0), *RUNNING[1:])).rule.introduce(1)) == ""
+
+
+def test_learners_that_have_left_do_not_outnumber_a_voter():
+    voter = One(1, (listed(1), listed(2)._replace(is_learner=True)))
+    assert voter.meet(One(2, lineage=7)) == (Difference.LINEAGE, False)

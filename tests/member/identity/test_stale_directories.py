@@ -15,9 +15,13 @@ from miniraft.member.identity.log_summary import (
     summarise,
 )
 from miniraft.member.identity.stale_directories import has_forked, is_stale
+from miniraft.member.start.restore import restore_member
 from miniraft.pb.log_pb2 import PublishMember
-from miniraft.raft.entry import Entry
+from miniraft.raft.entry import Entry, EntryKind
 from miniraft.raft.message import AppendEntries, Heartbeat
+from miniraft.raft.state import HardState
+from miniraft.storage.log.records import WalMetadata
+from miniraft.storage.log.recovery import RecoveredLog
 from tests.member.harness import TICK_MS, MemoryCluster
 from tests.raft.harness import Cluster
 
@@ -58,8 +62,10 @@ def test_a_member_reports_only_what_a_crash_cannot_take():
     node = cluster.elect()
     cluster.tick(3)
     assert node.member.cluster.member(node.member.member_id).held_index == 0
-    node.commit_store()
     stored = node.member.raft.applied
+    node.put("during the commit")
+    cluster.pump()
+    node.member.store_committed(stored)
     cluster.tick(3)
     assert node.member.cluster.member(node.member.member_id).held_index == stored
 
@@ -209,6 +215,7 @@ def old_peer(member, **changes):
         ("write serve", True, "recovers"),
         ("serve", False, "goes on"),
         ("serve write", True, "exits"),
+        ("add serve write", True, "recovers"),  # the caller is its learner
     ],
 )
 def test_the_copy_of_a_sole_voter_exits_only_if_clients_have_written_to_it(events, has_leader, outcome):
@@ -218,9 +225,11 @@ def test_the_copy_of_a_sole_voter_exits_only_if_clients_have_written_to_it(event
     for event in events.split():
         if event == "serve":
             recognition.note_serving()
+        elif event == "add":
+            node.change_members("add", kind="ADD_LEARNER", member_id=77, peer_urls=["http://n2:2380"])
         else:
             node.put("a")
-            cluster.pump()
+        cluster.pump()
     recognition.meet(old_peer(node.member, has_leader=has_leader), is_listed=False)
     assert recognition.is_rejected == (outcome == "exits")
     assert (node.member.raft.recovery is not None) == (outcome == "recovers")
@@ -291,3 +300,27 @@ def test_the_memory_for_callers_with_other_entries_is_bounded():
         recognition.meet(Introduction(member.cluster_id, caller_id, "", log=log), is_listed=False)
     remembered = [recognition.introduce(caller_id).has_other_entries for caller_id in (1, 99, 100)]
     assert remembered == [False, True, True]
+
+
+def test_a_member_reports_its_position_again_after_a_restart():
+    cluster = MemoryCluster(2, directory=DIRECTORY)
+    leader, node = cluster.elect(), cluster.nodes[1]
+    node.commit_store()
+    cluster.tick(2)
+    position, member_id = node.member.applied_snapshot, node.member.member_id
+    hard_state = HardState(position.term, leader.member.member_id, position.index)
+    log = RecoveredLog(WalMetadata(node.member.cluster_id, member_id), hard_state, position, [])
+    node.member = restore_member(node.config, log, node.store, Random(1), 1 << 50, cluster.now_ms)
+    leader.put("a")
+    cluster.tick()
+    node.commit_store()
+    cluster.tick(2)
+    assert leader.member.cluster.member(member_id).held_index > position.index
+
+
+def test_membership_changes_that_differ_only_at_their_end_are_another_history():
+    one, other = (
+        Cluster(logs={1: [Entry(1, 1, EntryKind.CONFIG_CHANGE, bytes(20) + end)]}, terms={1: 9})[1]
+        for end in (b"a", b"b")
+    )
+    assert contradicts(one.log, summarise(other))

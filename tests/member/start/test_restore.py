@@ -8,10 +8,11 @@ from miniraft.api.operations import COMMANDS
 from miniraft.member.commands import RequestKind
 from miniraft.member.config import MemberConfig
 from miniraft.member.position import load_position, store_config, store_position
-from miniraft.member.proposals import encode_proposal
+from miniraft.member.proposals import encode_proposal, request_id_of
 from miniraft.member.start.restore import RestoreError, needs_received_snapshot, restore_member
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry
+from miniraft.raft.message import ForwardProposals, Heartbeat
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
@@ -49,6 +50,25 @@ def test_a_store_whose_position_is_within_the_log_is_accepted(applied):
     assert member.applied_snapshot == SnapshotMetadata(applied, 2, CONFIG)
     assert (member.raft.first_index, member.raft.last_index) == (11, 20)
     assert member.raft.config == CONFIG
+
+
+def test_a_restored_member_marks_its_messages_as_those_of_this_process():
+    member = restore_member(MEMBER, log_of(10, 10), store_at(10), Random(1), 4711, 0, first_forward_number=50)
+    member.receive([Heartbeat(2, 1, 2, 10)])
+    member.requests.propose("a", RequestKind.PUT, put(b"k"), b"", 0)
+    (sent,) = [message for message in member.drain().messages if type(message) is ForwardProposals]
+    assert (sent.start_id, sent.number) == (4711, 50)
+    assert request_id_of(sent.entries[0].data) == 4711
+
+
+def test_a_restored_member_stores_its_identity_through_the_given_function():
+    stored = []
+    member = restore_member(
+        MEMBER, log_of(10, 10), store_at(10), Random(1), 1, 0, store_identity=stored.append
+    )
+    member.raft.recover()
+    member.drain()
+    assert [directory.is_catching_up for directory in stored] == [True]
 
 
 def test_committed_entries_are_replayed():
