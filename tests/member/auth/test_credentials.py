@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 
 import bcrypt
 import pytest
@@ -17,7 +16,7 @@ from miniraft.member.commands import RequestKind
 from miniraft.pb.log_pb2 import AssignToken, ProposalHeader
 from miniraft.server.config.tokens import read_token_options
 from tests.member.driven import DrivenCluster
-from tests.member.harness import enable_authentication
+from tests.member.harness import TICKS_TO_TIMEOUT, enable_authentication
 from tests.support.dict_store import DictStore
 from tests.support.memory_service import LoopHost
 from tests.support.patience import PATIENCE_SECONDS
@@ -97,10 +96,14 @@ def test_a_member_waits_for_a_login_that_it_knows_to_be_committed_but_has_not_ap
     assert identified.result().username == "ann"
 
 
-def test_waiting_for_the_entry_of_a_token_times_out(member):
-    began = time.monotonic()
-    assert error_message(member.credentials.identify(b"letters.99999")) == "etcdserver: invalid auth token"
-    assert time.monotonic() - began >= 0.2
+def test_waiting_for_the_entry_of_a_token_times_out():
+    cluster = DrivenCluster(1)
+    identified = cluster.run(cluster.nodes[0].service.credentials.identify(b"letters.99999"))
+    cluster.tick(TICKS_TO_TIMEOUT - 1)
+    assert not identified.is_done
+    cluster.tick()
+    with pytest.raises(EtcdError, match="etcdserver: invalid auth token"):
+        identified.result()
 
 
 def test_passwords_are_hashed_as_etcd_does(member):
