@@ -77,6 +77,9 @@ class MemoryDriver(VirtualHost, Driver):
         self._tick_member(self.receiving_from)
 
     # Host
+    def unix_seconds(self):
+        raise AssertionError("no write, read, lease or election may depend on the wall clock")
+
     def wake(self):
         self.is_woken = True
 

@@ -6,6 +6,7 @@ from miniraft.common.version import CLUSTER_VERSION
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import MembersChanged, Persist, VersionAgreed, merge
 from miniraft.raft.entry import Entry
+from miniraft.raft.message import AppendEntries
 from miniraft.raft.state import HardState
 from miniraft.storage.thresholds import Thresholds
 from tests.member.driven import MAX_UNSTORED_BYTES, DrivenCluster
@@ -78,6 +79,16 @@ def test_the_end_of_a_commit_releases_the_acknowledgement():
     follower.driver.store_committed(follower.member.raft.applied)
     cluster.settle()
     assert written.result().revision == 3
+
+
+def test_the_reply_to_a_probe_is_held_back_like_any_other_acknowledgement():
+    cluster, follower, written = held_up_by_a_commit()
+    raft = follower.member.raft
+    follower.member.receive(
+        [AppendEntries(raft.leader, raft.member_id, raft.term, raft.last_index, raft.term, 0)]
+    )
+    cluster.pump()
+    assert not written.is_done
 
 
 def test_a_hung_commit_delays_a_write_for_one_election_timeout_and_is_logged_after_two():

@@ -105,3 +105,17 @@ def test_a_pending_read_survives_an_election_after_a_partition():
     cluster.lose = lambda message: False
     cluster.pump()
     assert other.answers.result("a") is None
+
+
+def test_no_two_rounds_share_a_context_whatever_they_are_for_and_whenever_the_member_started(monkeypatch):
+    """Otherwise the response to an earlier round would confirm a later one."""
+    cluster = MemoryCluster(1)
+    member = cluster.nodes[0].member
+    contexts = []
+    monkeypatch.setattr(type(member.raft), "read_index", lambda _raft, context: contexts.append(context))
+    cluster.pump()  # it asks how far it has to catch up
+    member.requests.read_index("read", 0)
+    member.requests.ask_about_leases("renewal", [7], 0, renew=True)
+    cluster.pump()
+    assert len(set(contexts)) == 3
+    assert min(contexts) >= member.start_id

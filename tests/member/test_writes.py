@@ -96,7 +96,8 @@ def test_a_committed_put_is_not_applied_before_it_is_durable_locally():
     leader.hold_log = True
     leader.put("a")
     cluster.pump()
-    assert leader.member.raft.committed > leader.member.raft.applied
+    status = leader.member.status()
+    assert status.commit_index > status.applied_index == leader.member.raft.applied
     assert "a" not in leader.answers.replies
     cluster.release(leader)
     assert leader.answers.result("a").revision == 2

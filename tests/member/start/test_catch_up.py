@@ -104,3 +104,17 @@ def test_a_failed_request_gives_no_index_and_later_reads_do_not_raise_it():
     catch_up.applied_up_to(5)
     assert catch_up.is_done
     assert raft.read_contexts == []
+
+
+def test_entries_that_are_committed_but_not_applied_do_not_count():
+    cluster, leader, late = cluster_with_a_late_member()
+    cluster.lose = lambda message: type(message) is ReadIndex
+    cluster.tick(8)
+    late.hold_log = True
+    write(cluster, leader, 1)
+    cluster.lose = lambda message: False
+    cluster.tick(2)
+    assert late.member.raft.committed == leader.member.raft.committed
+    assert not late.member.is_caught_up
+    cluster.release(late)
+    assert late.member.is_caught_up

@@ -12,7 +12,7 @@ from miniraft.member.proposals import encode_proposal, request_id_of
 from miniraft.member.start.restore import RestoreError, needs_received_snapshot, restore_member
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry
-from miniraft.raft.message import ForwardProposals, Heartbeat
+from miniraft.raft.message import ForwardProposals, Heartbeat, RequestVote
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
@@ -59,6 +59,14 @@ def test_a_restored_member_marks_its_messages_as_those_of_this_process():
     (sent,) = [message for message in member.drain().messages if type(message) is ForwardProposals]
     assert (sent.start_id, sent.number) == (4711, 50)
     assert request_id_of(sent.entries[0].data) == 4711
+
+
+def test_a_vote_is_sent_only_after_its_log_record_is_durable():
+    member = restore(log_of(10, 10), store_at(10))
+    member.receive([RequestVote(2, 1, 3, 10, 2, is_transfer=True)])
+    effects = member.drain()
+    assert (effects.persist.hard_state, effects.messages) == (HardState(3, 2, 10), [])
+    assert [reply.granted for reply in member.persisted(effects.persist.sequence)] == [True]
 
 
 def test_a_restored_member_stores_its_identity_through_the_given_function():
