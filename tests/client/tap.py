@@ -194,7 +194,7 @@ class TappedStream:
                 if (response := await self._responses.get()) is not None:
                     return response.SerializeToString()
         if self.outcome:
-            raise RpcFailure(self.outcome.code, self.outcome.message)
+            raise RpcFailure(self.outcome.code, self.outcome.message, sent=self.outcome.sent)
         return None
 
     def cancel(self):

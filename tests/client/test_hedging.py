@@ -3,7 +3,7 @@
 import math
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +14,7 @@ from miniraft.client.transport.interfaces import ResumableTransport
 from miniraft.testing import Etcd
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
+from tests.client.virtual import unavailable
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
@@ -35,6 +36,12 @@ class Members(ResumableTransport, Threads):
 
     def now(self):
         return self.time
+
+    def event(self):
+        async def wait(timeout):
+            self.time += timeout
+
+        return Mock(wait=wait)
 
     def begin(self, endpoint, *_):
         self.calls.append(TimedCall(self, endpoint, self.timings[len(self.calls)]))
@@ -87,11 +94,11 @@ def test_a_programs_own_request_asks_a_single_endpoint_once():
 def test_background_work_keeps_its_oldest_and_its_two_newest_calls():
     members, open_calls = Members([SLOW_TO_BEGIN, *[DEAD] * 8]), []
     members.reconnect = lambda _: open_calls.append(sum(not call.is_closed for call in members.calls))
-    members.event = lambda: Mock(wait=AsyncMock())  # no backoff
     with Client("a.test:1", timeout=9, transport=members, runtime=members) as client:
-        client._connection = client._connection._replace(patience=1.5)
+        client._connection = client._connection._replace(patience=1.7)
         assert client.get("a") is None
-    assert open_calls == [1, 2, 2, 2, 2]
+    assert open_calls == [1, 2, 2, 2]
+    assert members.time == pytest.approx(8, abs=0.2)
 
 
 def client_of(members):
@@ -117,6 +124,18 @@ def test_a_read_takes_the_first_answer_and_stays_with_that_member(timings, secon
         assert len(members.calls) == len(timings)
         client.get("a")
         assert members.calls[-1].endpoint == members.calls[winner].endpoint
+
+
+def test_a_member_whose_call_has_failed_gets_a_new_one(monkeypatch):
+    async def answer(call, timeout, original=TimedCall.answer):
+        if call in members.calls[:3]:
+            raise unavailable()
+        return await original(call, timeout)
+
+    members = Members([QUICK] * 4)
+    monkeypatch.setattr(TimedCall, "answer", answer)
+    with client_of(members) as client:
+        assert client.get("a") is None
 
 
 def test_progress_does_not_extend_the_users_deadline():

@@ -74,6 +74,13 @@ async def test_the_timeout_covers_a_second_login(tap):
 
 
 @tapped
+async def test_a_retry_needs_no_second_login(tap):
+    tap.on_request[RANGE] = once(fail(BROKEN))
+    await tap.client(user="ann", password="x").get("a")
+    assert len(tap.sent(AUTHENTICATE)) == 1
+
+
+@tapped
 async def test_a_call_waits_for_the_login_of_another_until_its_own_timeout(tap):
     client = tap.client(user="ann", password="x")
     tap.on_request[AUTHENTICATE] = once(hang)
@@ -218,3 +225,21 @@ async def test_a_stream_is_retried_only_until_its_first_response(client, tap):
     tap.break_streams()
     with pytest.raises(UnavailableError):
         await stream.next()
+
+
+@tapped
+async def test_a_stream_that_cannot_be_opened_ends_with_the_clients_timeout_even_if_polled(client, tap):
+    tap.on_request[ALL] = fail(REFUSED)
+    stream = FEEDS["stream"](client.within(3))
+    with pytest.raises(TimeoutError):
+        await stream.next(2)
+    with pytest.raises(UnavailableError):
+        await stream.next(2)
+
+
+@tapped
+async def test_closing_a_stream_ends_the_wait_for_its_next_response(client):
+    async with FEEDS["stream"](client) as stream:
+        await stream.next()
+        waiting = await pending(stream.next())
+    assert await waiting is None

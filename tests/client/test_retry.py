@@ -70,6 +70,23 @@ def test_the_verdict_for_each_failure(failure, if_repeatable, otherwise):
     assert judge(failure, repeatable=False, has_password=True) is otherwise
 
 
+def test_background_work_repeats_after_an_unknown_error_only_what_is_safe_to_repeat():
+    options = {"has_password": True, "in_background": True}
+    unknown = RpcFailure(Code.UNKNOWN, "something new")
+    assert judge(unknown, repeatable=True, **options) is REPEAT
+    assert judge(unknown, repeatable=False, **options) is REPORT
+    for error in (
+        errors.PermissionDenied,
+        errors.AuthFailed,
+        errors.NoPasswordUser,
+        errors.NoSpace,
+        errors.Compacted,
+        errors.LeaseNotFound,
+        errors.UserNotFound,
+    ):
+        assert judge(RpcFailure(error.code, error.message), repeatable=True, **options) is REPORT
+
+
 def test_there_is_no_login_without_a_password():
     for error, verdict in ((errors.InvalidAuthToken, REPORT), (errors.AuthRevisionOld, REPEAT)):
         failure = RpcFailure(error.code, error.message)
@@ -97,6 +114,19 @@ def test_every_member_gets_its_share_of_the_time():
     assert (endpoints.current, attempts.attempt_timeout(3.0)) == ("b", 3.0)
     attempts.failed(unavailable(), "b", 7.0)
     assert (endpoints.current, attempts.attempt_timeout(7.0)) == ("c", 2.0)
+
+
+def test_without_hedging_a_slow_member_gets_a_third_of_the_timeout_despite_less_patience():
+    options = {"repeatable": True, "has_password": False, "random": lambda: 1.0}
+    attempts = Retry(Endpoints("a"), patience=1.0, now=0.0, timeout=9.0, **options)
+    assert attempts.attempt_timeout(0.0) == 3.0
+    assert attempts.attempt_timeout(0.0, is_hedged=True) == 1.0
+
+
+def test_the_backoff_stays_at_a_second_in_a_long_outage():
+    _, attempts = retry("a")
+    delays = [attempts.failed(unavailable(), "a", 0.0)[1] for _ in range(1100)]  # 2**1100 is no float
+    assert delays[-1] == 1.0
 
 
 def test_a_write_gets_the_whole_remaining_timeout():
@@ -340,6 +370,17 @@ def test_serializable_reads_do_not_require_a_leader():
         assert {metadata for _, _, metadata in cluster.requests} == {()}
         assert {path for _, path, _ in cluster.requests} == {RANGE.path}
         assert {endpoint for endpoint, _, _ in cluster.requests} <= set(ADDRESSES)
+
+    run(main, 1)
+
+
+def test_the_status_and_a_local_member_list_do_not_require_a_leader():
+    async def main(runtime):
+        cluster = UnreliableCluster(1, silence=False)
+        user = client(cluster, runtime, timeout=60)
+        await user.call(rpcs.STATUS, pb.StatusRequest())
+        await user.call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=False))
+        assert {metadata for _, _, metadata in cluster.requests} == {()}
 
     run(main, 1)
 

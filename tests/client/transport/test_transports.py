@@ -136,12 +136,14 @@ def test_a_write_in_progress_is_not_repeated_by_a_forked_child(plain, monkeypatc
             client.put("a", "1")
 
 
-def test_a_connection_whose_data_was_lost_to_an_interrupt_is_not_read_again(plain, monkeypatch):
-    with Client(plain, timeout=PATIENCE_SECONDS) as client, client.maintenance.snapshot() as chunks:
+def test_a_connection_that_is_interrupted_while_it_reads_is_replaced(plain, monkeypatch):
+    with Relay(plain) as relay, Client(relay.address, timeout=PATIENCE_SECONDS) as client:
+        chunks = client.maintenance.snapshot()
         with monkeypatch.context() as patch:
             patch.setattr(sockets._Call, "data_received", Mock(side_effect=KeyboardInterrupt))
             with pytest.raises(KeyboardInterrupt):
                 chunks.next()
+        until(lambda: not relay.connections)
         snapshot = b"".join(chunks)
         assert hashlib.sha256(snapshot[:-32]).digest() == snapshot[-32:]
 

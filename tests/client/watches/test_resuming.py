@@ -47,8 +47,10 @@ def refuse(reason, watch_id=-1):
 
 
 async def idle(watch, seconds):
+    began = now()
     with pytest.raises(TimeoutError):
         await watch.next(seconds)
+    assert now() - began <= seconds + 1
 
 
 # Silence ------------------------------------------------------------------------------------
@@ -72,7 +74,7 @@ async def test_a_watch_that_is_not_confirmed_moves_to_a_new_connection_even_if_p
         tap.break_streams(failure=None)
         await operator.put("a", "1")
         for _ in range(4):
-            await idle(watch, 1)
+            await asyncio.wait_for(idle(watch, 1), 1.01)
         assert tap.reconnections == 0
         assert (await watch.next(2)).text == "1"
         assert (tap.reconnections, len(tap.open_streams()), watch.trouble) == (1, 1, "")
@@ -91,6 +93,28 @@ async def test_a_response_that_is_slower_than_a_probe_gets_more_time_on_the_next
         tap.on_response[WATCH] = hang
         await idle(watch, 9)
         assert "no answer within 3 s" in watch.trouble
+
+
+@tapped
+async def test_a_poll_finds_an_event_behind_progress_notifications(client, operator):
+    async with client.watch("a", start=1) as watch:
+        await asyncio.sleep(2)  # the simulated member reports its progress several times a second
+        await operator.put("a", "1")
+        await asyncio.sleep(0.1)
+        assert (await watch.next(0)).text == "1"
+
+
+@tapped
+async def test_progress_after_an_event_advances_the_revision_and_never_takes_it_back(client, tap, operator):
+    async with client.watch("a") as watch:
+        await operator.put("a", "1")
+        await watch.next(1)
+        revision = (await operator.put("other", "")).revision
+        await idle(watch, 7)
+        assert watch.revision == revision
+        tap.on_response[WATCH] = change(header={"revision": 1})  # a member that lags
+        await idle(watch, 7)
+        assert watch.revision == revision
 
 
 @tapped
@@ -143,12 +167,11 @@ async def test_a_watch_outlasts_a_login_that_hangs_and_keeps_its_timeouts(tap, o
     async with tap.client(user="ann", password="x").watch("a") as watch:
         tap.on_request = {WATCH: refuse(EXPIRED), AUTHENTICATE: hang}
         tap.break_streams()
-        began = now()
         await idle(watch, 1)
-        assert now() - began <= 2
+        waiting = await pending(watch.next(), 11)  # beyond the timeout of the login
         tap.heal()
         await operator.put("a", "1")
-        assert (await watch.next(2)).text == "1"
+        assert (await asyncio.wait_for(waiting, 4)).text == "1"
 
 
 # The check of the history -------------------------------------------------------------------
@@ -216,7 +239,7 @@ async def test_a_put_just_before_the_watch_began_is_not_a_missed_one(client, tap
 async def test_a_watch_that_starts_at_a_lagging_member_outlasts_a_long_outage(client, tap, operator):
     await operator.put("a", "1")
     tap.on_response[WATCH] = once(change(header={"revision": 1}))
-    async with client.within(1).watch("a") as watch:
+    async with client.within(1, wait_for_ready=False).watch("a") as watch:
         tap.on_request[ALL] = fail(REFUSED)
         await idle(watch, 5)
         tap.heal()
@@ -298,6 +321,7 @@ async def test_raw_responses_resume_without_a_gap_a_repeat_or_a_check(client, ta
         tap.break_streams()
         await operator.put("a", "2")
         assert await next_values() == [b"2"]
+        assert responses.trouble == ""
     assert not tap.sent(RANGE)
 
 
