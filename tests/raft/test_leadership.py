@@ -238,3 +238,38 @@ def test_a_transfer_ends_only_if_its_target_disconnects(disconnected, continues)
     raft.transfer_leadership(2)
     raft.report_disconnected(disconnected)
     assert bool(of_type(TimeoutNow, ack(raft, 2, 1))) == continues
+
+
+def test_a_transfer_ends_when_its_target_is_removed():
+    raft = lead(member())
+    raft.transfer_leadership(2)
+    raft.apply_config_change(ConfigChangeKind.REMOVE, 2)
+    assert raft.transfer is None
+
+
+def test_repeating_a_transfer_does_not_block_writes_for_longer():
+    raft = lead(member())
+    for _ in range(raft.settings.election_ticks):
+        raft.transfer_leadership(2)
+        raft.tick()
+    assert raft.transfer is None
+
+
+def test_short_waits_for_the_disk_do_not_add_up_to_a_transfer():
+    raft = lead(member())
+    for _ in range(2 * raft.settings.election_ticks):
+        raft.propose([b"put"])
+        write = raft.ready()
+        for follower in (2, 3):
+            ack(raft, follower, raft.last_index)
+        raft.tick()
+        raft.persisted(write.sequence)
+    assert raft.transfer is None
+
+
+def test_a_leader_without_replies_steps_down_after_one_election_timeout():
+    raft = lead(member(check_quorum=True))
+    for _ in range(raft.settings.election_ticks):
+        assert raft.role == "leader"
+        raft.tick()
+    assert raft.role == "follower"

@@ -151,3 +151,9 @@ def test_a_leader_stays_once_the_forwarded_writes_arrive():
             step(raft, ForwardProposals, follower, term=1)
         wait(raft, ELECTION_TICKS - 1)
     assert raft.role == "leader"
+
+
+def test_a_leader_that_has_given_way_lets_the_others_campaign_first():
+    raft = member()
+    timeouts_until_it_gives_way(raft)
+    assert ticks_while(raft, lambda: raft.role == "follower") > 2 * ELECTION_TICKS

@@ -6,6 +6,8 @@ import pytest
 
 from miniraft.raft.message import Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply
 from miniraft.raft.read_index import FAILED, ReadState
+from miniraft.raft.state import ConfigChangeKind
+from tests.raft.harness import entries_of
 from tests.raft.single import ack, drain, lead, member, of_type, receive, step
 
 
@@ -83,3 +85,56 @@ def test_a_forwarded_read_fails_as_soon_as_its_term_ends(change):
     raft.read_index(7)
     change(raft)
     assert raft.ready().read_states == [(7, FAILED)]
+
+
+def test_a_new_leader_answers_a_followers_read_only_after_its_first_commit():
+    raft = lead(member(entries_of(1), term=1))  # its predecessor may have committed that entry
+    assert not of_type(ReadIndexReply, step(raft, ReadIndex, term=2, context=7))
+    ack(raft, 2, 2)
+    [reply] = of_type(ReadIndexReply, step(raft, HeartbeatReply, term=2, read_round=1))
+    assert reply.index == 2
+
+
+def test_a_follower_refuses_a_forwarded_read():
+    [reply] = step(member(), ReadIndex, context=7)
+    assert (reply.context, reply.index) == (7, FAILED)
+
+
+def test_a_read_that_has_failed_is_not_answered_in_the_leaders_next_term():
+    raft = lead(member())
+    ack(raft, 2, 1)
+    step(raft, ReadIndex, term=0, context=7)
+    step(raft, Heartbeat, term=2)
+    ack(lead(raft), 2, 2)
+    assert not of_type(ReadIndexReply, step(raft, HeartbeatReply, term=3, read_round=2))
+
+
+def test_a_forwarded_read_expires_once():
+    raft, answers = member(), []
+    step(raft, Heartbeat, term=1)
+    raft.read_index(7)
+    for _ in range(25):
+        raft.tick()
+        receive(raft, Heartbeat, term=1)
+        answers += raft.ready().read_states
+    assert answers == [(7, FAILED)]
+
+
+def test_a_read_does_not_wait_for_a_removed_voter():
+    raft = lead(member(voters=(1, 2)))
+    ack(raft, 2, 1)
+    raft.read_index(7)
+    drain(raft)
+    raft.apply_config_change(ConfigChangeKind.REMOVE, 2)
+    assert raft.ready().read_states == [(7, 1)]
+
+
+def test_another_voter_confirms_reads_after_a_removal():
+    raft = lead(member())
+    ack(raft, 2, 1)
+    raft.read_index(7)
+    drain(raft)
+    step(raft, HeartbeatReply, term=1, read_round=1)
+    raft.apply_config_change(ConfigChangeKind.REMOVE, 2)
+    raft.read_index(8)
+    assert [heartbeat.receiver for heartbeat in of_type(Heartbeat, drain(raft))] == [3]

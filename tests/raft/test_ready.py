@@ -9,7 +9,14 @@ import pytest
 from miniraft.raft import ready as ready_module
 from miniraft.raft.entry import ENTRY_OVERHEAD_BYTES, Entry
 from miniraft.raft.log import RestoredState
-from miniraft.raft.message import AppendEntries, AppendEntriesReply, Heartbeat, HeartbeatReply
+from miniraft.raft.message import (
+    AppendEntries,
+    AppendEntriesReply,
+    Heartbeat,
+    HeartbeatReply,
+    InstallSnapshot,
+    RequestVote,
+)
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, InvariantViolation, RaftConfig, SnapshotMetadata
 from tests.raft.harness import entries_of
@@ -247,3 +254,42 @@ def test_a_vote_in_the_term_of_the_snapshot_survives_a_restart():
         HardState(term=2, vote=3, commit=5), SnapshotMetadata(5, 2, CONFIG), [], 5, CONFIG
     )
     assert Raft(RaftConfig(1), restored, random.Random(1)).vote == 3
+
+
+def test_a_vote_in_a_known_term_is_written_before_it_is_sent():
+    raft = member(term=3)
+    receive(raft, RequestVote, term=3)
+    ready = raft.ready()
+    assert ready.hard_state == HardState(term=3, vote=2, commit=0)
+    assert not ready.messages
+    assert [reply.granted for reply in ready.messages_after_persist] == [True]
+
+
+def test_a_truncation_does_not_extend_an_earlier_write():
+    raft = member()
+    receive(raft, AppendEntries, term=1, entries=entries_of(1))
+    first = raft.ready()
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1, 1))
+    receive(raft, AppendEntries, 3, term=2, entries=entries_of(1, 1, 2))
+    assert raft.ready().entries == entries_of(1, 2, first=2)
+    raft.persisted(first.sequence)
+    assert raft.durable == 1
+
+
+def test_a_late_sync_of_the_log_before_a_snapshot_makes_no_later_entry_durable():
+    raft, snapshot = member(), SnapshotMetadata(2, 2, CONFIG)
+    receive(raft, AppendEntries, term=1, entries=entries_of(1, 1, 1))
+    replaced = raft.ready()
+    receive(raft, InstallSnapshot, term=2, snapshot=snapshot)
+    raft.ready()
+    raft.snapshot_installed(snapshot)
+    raft.persisted(replaced.sequence)
+    assert raft.durable == 2
+
+
+def test_a_snapshot_is_handed_out_once_and_without_entries_to_apply():
+    raft = member(entries_of(1), term=1, commit=1)
+    receive(raft, InstallSnapshot, term=1, snapshot=SnapshotMetadata(5, 1, CONFIG))
+    assert not raft.ready().committed
+    receive(raft, Heartbeat, term=2)
+    assert raft.ready().snapshot is None

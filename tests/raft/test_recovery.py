@@ -193,8 +193,11 @@ def test_copies_of_all_wait_for_all_and_continue_from_the_newest(is_newest_told)
     cluster.heal()
     cluster.tick(ELECTIONS)
     assert losses(cluster) == [MajorityForgot(end, (1, 2, 3) if is_newest_told else (1, 2))]
-    for member in disks:
-        assert (data(cluster, member), cluster[member].recovery) == (["old", "after 1", "after 2"], None)
+    for member_id in disks:
+        assert (data(cluster, member_id), cluster[member_id].recovery) == (
+            ["old", "after 1", "after 2"],
+            None,
+        )
 
 
 def test_all_voters_of_an_outdated_membership_elect_nobody():

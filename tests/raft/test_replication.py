@@ -323,3 +323,16 @@ def test_a_follower_with_a_full_window_is_asked_without_more_entries():
     raft.tick()
     [question] = of_type(AppendEntries, drain(raft))
     assert not question.entries
+
+
+def test_a_late_heartbeat_does_not_lower_the_commit_index():
+    raft = member(entries_of(1, 1), term=1, commit=2)
+    step(raft, Heartbeat, term=1, commit=1)
+    assert raft.committed == 2
+
+
+def test_a_late_acknowledgement_does_not_lower_the_match_index():
+    raft = lead(member(entries_of(1), term=1))
+    for index in (2, 1):
+        ack(raft, 2, index)
+    assert [progress.match for progress in raft.progress()] == [2, 2, 0]
