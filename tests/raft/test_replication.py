@@ -336,3 +336,21 @@ def test_a_late_acknowledgement_does_not_lower_the_match_index():
     for index in (2, 1):
         ack(raft, 2, index)
     assert [progress.match for progress in raft.progress()] == [2, 2, 0]
+
+
+def test_lost_entries_do_not_keep_filling_the_window():
+    raft = lead(member(max_append_bytes=10))
+    ack(raft, 2, 1)
+    raft.propose([bytes(100)])
+    drain(raft)
+    raft.report_unreachable(2)
+    [repeated] = of_type(AppendEntries, ack(raft, 2, 1))
+    assert [entry.index for entry in repeated.entries] == [2]
+
+
+def test_an_acknowledgement_frees_only_its_own_place_in_the_window():
+    raft = lead(member(max_append_bytes=10, max_inflight_appends=2))
+    ack(raft, 2, 1)
+    raft.propose([b"put"] * 4)
+    drain(raft)
+    assert [append.previous_index for append in of_type(AppendEntries, ack(raft, 2, 2))] == [3]
