@@ -6,6 +6,7 @@ import pytest
 
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import hub as hub_module
+from miniraft.storage.watch.sweeps import Sweep
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import NOPUT, Client, catch_up, new_hub
 
@@ -189,3 +190,15 @@ def test_a_watch_does_not_wait_for_all_events_of_a_sweep_that_it_has_missed(aged
         assert hub.replay_step()
         crowd.read()
     assert busy[0].next_revision < REVISIONS // 4
+
+
+def test_a_quiet_watcher_that_is_ahead_of_the_search_is_not_sent_back():
+    keyspace, hub = new_hub()
+    for _ in range(9):
+        put(keyspace, b"busy")
+    client, sweep = Client(hub), Sweep()
+    sweep.last_revision = keyspace.revision
+    for key, revision in ((b"rare", 3), (b"busy", 7)):
+        sweep.add(client.watch(key, start_revision=revision), is_quiet=True)
+    sweep.next_turn(keyspace, limit=4)
+    assert [watcher.next_revision for watcher in sweep.next_turn(keyspace, limit=4)] == [7]

@@ -7,7 +7,7 @@ from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import stream as stream_module
-from miniraft.storage.watch.hub import MAX_BLOCKING_MS, MAX_UNREAD_MS
+from miniraft.storage.watch.hub import MAX_UNREAD_MS
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
@@ -448,7 +448,7 @@ def test_a_compaction_waits_for_watches_that_share_a_full_stream(compacted_behin
     assert finishes_compaction(keyspace)
 
 
-@pytest.mark.parametrize(("is_being_read", "waited_ms"), [(False, MAX_UNREAD_MS), (True, 60_000)])
+@pytest.mark.parametrize(("is_being_read", "waited_ms"), [(False, 10_000), (True, 60_000)])
 def test_a_compaction_waits_for_a_client_only_so_long(
     compacted_behind_a_full_stream, is_being_read, waited_ms
 ):
@@ -474,13 +474,43 @@ def test_a_slow_watch_holds_up_a_physical_compaction_only_briefly_and_for_what_i
         put(keyspace, b"a")
     position = client.stream.watchers[0].next_revision
     keyspace.compact(CompactionRequest(revision=position + (1 if is_needed else -1), physical=True))
-    hub.pass_time(MAX_BLOCKING_MS - 1)
+    hub.pass_time(1999)
     assert finishes_compaction(keyspace) is not is_needed
     hub.pass_time(1)
     assert finishes_compaction(keyspace)
     catch_up(hub, client)
     assert client.revisions() == [*range(2, position if is_needed else 22)]
     assert bool(client.ended) is is_needed
+
+
+def test_the_time_of_a_replay_is_not_counted_against_its_client(compacted_after_a_large_delete):
+    _, hub, client = compacted_after_a_large_delete
+    hub.pass_time(60_000)
+    catch_up(hub, client)
+    assert not client.ended
+
+
+def test_a_compaction_at_a_slow_watchers_position_keeps_the_previous_value(small_streams):
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    watcher = client.watch(b"a", prev_kv=True)
+    for _ in range(9):
+        put(keyspace, b"a", b"value")
+    compact(keyspace, watcher.next_revision, finish=False)
+    hub.pass_time(1)
+    assert not finishes_compaction(keyspace)
+    catch_up(hub, client)
+    assert previous_values(client) == [None, *[b"value"] * 8]
+
+
+@pytest.mark.parametrize("lag_revisions", [100_000, 100_001])
+def test_a_compaction_waits_for_a_slow_watcher_up_to_100_000_revisions(
+    compacted_behind_a_full_stream, lag_revisions
+):
+    keyspace, hub, _ = compacted_behind_a_full_stream
+    keyspace.revision = 3 + lag_revisions  # the last watcher fell behind at 3
+    hub.pass_time(1)
+    assert finishes_compaction(keyspace) is (lag_revisions > 100_000)
 
 
 def test_a_compaction_does_not_wait_for_closed_watches(compacted_after_a_large_delete):
@@ -566,3 +596,17 @@ def test_the_same_revision_on_the_new_keyspace_needs_no_replay():
     put(hub._keyspace, b"a")
     client.read()
     assert len(client.seen()) == 2
+
+
+def test_a_snapshot_that_is_compacted_at_a_watchers_next_revision_keeps_its_events():
+    _, hub = new_hub()
+    client = Client(hub)
+    client.watch(b"a")
+    other, _ = new_hub()
+    for _ in range(3):
+        put(other, b"a")
+    compact(other, 2)
+    hub.replace_keyspace(other)
+    compact(other, 4, finish=False)
+    catch_up(hub, client)
+    assert client.revisions() == [2, 3, 4]

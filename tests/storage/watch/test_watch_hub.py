@@ -390,3 +390,43 @@ def test_the_callback_for_an_event_may_close_the_stream(start_revision):
     assert client.ready_calls == 2  # for the create responses, and for the first event
     assert (hub.watcher_count, hub.stream_count, hub.pending_event_count) == (0, 0, 0)
     put(keyspace, b"a")
+
+
+@pytest.mark.parametrize("option", ["prev_kv", "fragment"])
+def test_watches_that_share_events_keep_their_own_options(option):
+    keyspace, hub = new_hub()
+    plain, other = Client(hub), Client(hub)
+    plain.watch(b"a")
+    other.watch(b"a", **{option: True})
+    put(keyspace, b"a")
+    received = [client.read()[-1] for client in (plain, other)]
+    options = [(message.with_previous, message.may_fragment) for message in received]
+    assert options == [(False, False), (option == "prev_kv", option == "fragment")]
+
+
+def test_progress_notifications_do_not_pile_up_in_a_full_stream(small_streams):
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    client.watch(b"quiet", progress_notify=True)
+    client.watch(b"busy")
+    for _ in range(9):
+        put(keyspace, b"busy")
+    client.stream.notify_progress()
+    client.read()
+    assert all(notice.created for notice in client.notices)
+
+
+def test_a_watcher_that_got_no_memory_continues_once_its_queue_is_empty():
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    client.watch(b"a")
+    client.stream.may_hold = lambda _: False
+    put(keyspace, b"a")
+    client.read()
+    assert client.revisions() == [2], "small events need no reservation"
+    put(keyspace, b"a", bytes(1024 * 1024))
+    assert hub.slow_watcher_count == 1
+    client.stream.may_hold = None
+    client.read()
+    catch_up(hub, client)
+    assert client.revisions() == [2, 3]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch.pauses import MAX_GATHERED_BYTES, MAX_PAUSE_MS
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
@@ -170,3 +171,21 @@ def test_gathered_events_that_do_not_fit_are_replayed():
     catch_up(hub, client)
     assert client.progress_revision == 0
     assert all(client.revisions(watch_id) == [2, 3, 4, 5] for watch_id in range(MANY))
+
+
+def test_gathered_events_precede_a_write_that_is_read_from_the_history(monkeypatch):
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "kept_changes", 1)
+    keyspace, hub, _, client = paused_with_an_event()
+    txn(keyspace, success=[put_operation(b"a"), put_operation(b"b")])
+    catch_up(hub, client)
+    assert client.revisions() == [2, 3, 4, 4]
+
+
+@pytest.mark.usefixtures("small_streams")
+def test_a_large_event_does_not_skip_gathered_events_that_did_not_fit():
+    keyspace, hub, _ = pausing_hub()
+    client = watching(hub)
+    for value in (b"sent", b"gathered", bytes(MAX_GATHERED_BYTES)):
+        put(keyspace, b"a", value)
+    catch_up(hub, client)
+    assert [client.revisions(watch_id) for watch_id in range(MANY)] == [[2, 3, 4]] * MANY
