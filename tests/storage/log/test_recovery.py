@@ -384,6 +384,20 @@ def test_commit_index_beyond_the_entries_is_reset():
     assert recovered.hard_state == HardState(1, 1, 2)
     assert any("commit index 4 reset to 2" in repair for repair in recovered.repairs)
 
+    disk = disk.after_power_loss(lambda: False)
+    log, recovered = open_log(disk)
+    assert recovered.repairs == []
+    log.append(None, entries(3, 2))
+    assert read_log(disk).recovered.hard_state.commit == 2, "the new entries are not committed"
+
+
+def test_damage_is_found_before_a_large_preallocated_space():
+    disk = build_log([[(None, entries(1, 1, data=b"x" * 300_000))], [(None, entries(2, 1))]])
+    _, start, end, _ = record_offsets(disk)
+    content = bytes_of(disk) + bytes(600_000)
+    content[start:end] = bytes(end - start)
+    refused(with_bytes(disk, content), Case.DAMAGED_RECORD)
+
 
 def test_read_log_changes_nothing():
     disk = build_log(THREE_RECORDS)

@@ -314,3 +314,45 @@ def test_a_closed_log_refuses_use(disk):
     log.close()
     with pytest.raises(WalError, match="was closed"):
         log.append(None, entries(1, 1))
+
+
+def test_the_vote_survives_the_purging_of_its_segment(disk):
+    log = small_log(disk)
+    log.append(HardState(term=1, vote=3, commit=0), ())
+    for index in range(1, 7):
+        log.append(None, entries(index, 1, data=bytes(900)))
+        log.append(None, (), SnapshotMetadata(index, 1, CONFIG))
+        log.purge(index, keep_segments=1)
+    assert len(disk.list()) == 2
+    assert open_log(lose_power(disk))[1].hard_state.vote == 3
+
+
+def test_snapshots_keep_the_later_entries_after_a_conflict_and_across_terms(disk):
+    log = small_log(disk)
+    log.append(None, entries(1, 1) + entries(2, 2, term=2))
+    log.append(None, entries(2, 1, term=3) + entries(3, 2, term=4))
+    for index, term in ((1, 1), (2, 3), (3, 4)):
+        log.append(None, (), SnapshotMetadata(index, term, CONFIG))
+    assert open_log(disk)[1].entries == entries(4, 1, term=4)
+
+
+def test_a_purged_log_with_a_snapshot_record_from_before_its_first_entry_is_complete(disk):
+    log = small_log(disk)
+    log.append(None, entries(1, 3, data=bytes(900)))
+    log.append(None, entries(4, 4))
+    log.append(None, (), SnapshotMetadata(1, 1, CONFIG))
+    log.append(None, (), SnapshotMetadata(4, 1, CONFIG))
+    disk.remove(disk.list()[0])
+    assert open_log(disk)[1].entries == entries(5, 3)
+
+
+def test_a_segment_whose_name_was_not_synced_before_a_kill_keeps_later_writes(disk):
+    log = small_log(disk)
+    log.append(None, entries(1, 1, data=bytes(900)))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(disk, "ignore_directory_sync", True)
+        log.append(None, entries(2, 1))
+    log, _ = open_log(disk)
+    log.append(None, entries(3, 1))
+    log.sync()
+    assert open_log(lose_power(disk))[1].last_index == 3
