@@ -179,3 +179,45 @@ def test_a_put_that_ignores_the_value_of_a_key_deleted_just_before(keyspace):
     operations = [delete_operation(b"a", b"\0"), put_operation(b"b", ignore_value=True)]
     assert txn(keyspace, success=operations).revision == 5
     assert get(keyspace, b"b").value == b""
+
+
+@pytest.mark.parametrize(("range_end", "holds"), [(b"b", True), (b"c", False)])
+def test_a_condition_on_values_covers_exactly_its_range(keyspace, range_end, holds):
+    compare = Compare(target="VALUE", key=b"a", range_end=range_end, value=b"x")
+    assert txn(keyspace, [compare]).succeeded is holds
+
+
+def test_a_failed_condition_does_not_run_the_batch_of_the_other_branch(keyspace):
+    success, failure = (
+        [put_operation(b"k%d" % number, value) for number in range(100)] for value in (b"then", b"else")
+    )
+    txn(keyspace, [Compare(target="VALUE", key=b"a", value=b"other")], success, failure)
+    assert get(keyspace, b"k0").value == b"else"
+
+
+@pytest.mark.parametrize("option", ["ignore_value", "ignore_lease"])
+def test_a_put_that_keeps_a_part_needs_the_key_and_does_not_reveal_it(keyspace, option):
+    with pytest.raises(EtcdError, match="key not found"):
+        txn(keyspace, success=[put_operation(b"missing", **{option: True})])
+    [response] = txn(keyspace, success=[put_operation(b"a", **{option: True})]).responses
+    assert response.previous is None
+
+
+@pytest.mark.parametrize(("revision", "error"), [(2, "compacted"), (5, "future")])
+def test_a_read_only_transaction_checks_its_revisions(keyspace, revision, error):
+    compact(keyspace, 3)
+    with pytest.raises(EtcdError, match=error):
+        keyspace.read_only_txn(rpc.TxnRequest(success=[range_operation(b"a", revision=revision)]))
+
+
+@pytest.mark.parametrize("operation", [put_operation, delete_operation])
+def test_the_limit_on_responses_drops_the_results_and_not_the_changes(keyspace, operation):
+    keyspace.max_response_bytes = 1
+    result = txn(keyspace, success=[operation(b"a", prev_kv=True), put_operation(b"later")])
+    assert (result.is_too_large, result.responses) == (True, [])
+    assert get(keyspace, b"later").mod_revision == 5
+
+
+def test_a_read_only_transaction_reports_a_response_above_the_limit(keyspace):
+    keyspace.max_response_bytes = 1
+    assert keyspace.read_only_txn(rpc.TxnRequest(success=[range_operation(b"a")])).is_too_large
