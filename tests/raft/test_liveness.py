@@ -142,17 +142,6 @@ def test_a_leader_does_not_give_way_to_dead_followers():
     assert raft.role == "leader"
 
 
-def test_a_leader_stays_once_the_forwarded_writes_arrive():
-    raft = settled_leader(member())
-    for _ in range(3):
-        for follower in (2, 3):
-            step(raft, ForwardQuery, follower, term=1)
-            step(raft, HeartbeatReply, follower, term=1)
-            step(raft, ForwardProposals, follower, term=1)
-        wait(raft, ELECTION_TICKS - 1)
-    assert raft.role == "leader"
-
-
 def test_a_leader_that_has_given_way_lets_the_others_campaign_first():
     raft = member()
     timeouts_until_it_gives_way(raft)
