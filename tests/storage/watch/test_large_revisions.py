@@ -27,7 +27,7 @@ def write_large_revision(keyspace):
 @pytest.fixture
 def half_read(monkeypatch):
     """Keyspace, hub and client, while the hub is in the middle of reading revision 2."""
-    shorten_steps(monkeypatch, 4)
+    shorten_steps(monkeypatch, 1)
     keyspace, hub = new_hub()
     write_large_revision(keyspace)
     client = Client(hub)
