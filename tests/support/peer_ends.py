@@ -45,12 +45,15 @@ class End:
         self.messages, self.batches, self.unreachable, self.snapshots, self.sent = [], [], [], [], []
         self.disconnected, self.removals, self.questions = [], [], []
         self.log_lines = []
+        self.early_calls = []
         self.is_leaderless = False
         self.leader = 0
 
     async def start(self, url="http://127.0.0.1:0", **options):
         describe = peer_pb2.DescribeReply(member_name=self.local.name)
-        self.server = PeerServer(lambda: describe, self.tls)
+        self.server = PeerServer(
+            lambda: describe, self.tls, b"", lambda name, _: self.early_calls.append(name)
+        )
         tls = replace(self.tls, allowed_hostnames=(), allowed_common_names=())
         options = ListenerOptions(PEER_HTTP2, kind="peer", max_unidentified_connections=64, **options)
         self.listener = Listener(self.server, [url], tls, options)

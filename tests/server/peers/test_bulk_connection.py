@@ -199,13 +199,14 @@ async def called_by_hand(directory):
 
 def test_a_bulk_stream_belongs_to_the_member_and_the_process_of_its_control_stream(tmp_path):
     async def scenario():
-        async with called_by_hand(tmp_path) as (_, _, open_stream):
+        async with called_by_hand(tmp_path) as (one, _, open_stream):
             await open_stream(MESSAGES)
             with pytest.raises(CallError, match="call key"):
                 await open_stream(BULK, member_id=3)
             earlier = await open_stream(BULK)
             await open_stream(MESSAGES)
             assert "replaced by a newer call" in earlier.status.message
+            assert one.server.has_stream_from(2), "the end of the earlier streams leaves the new one"
 
     asyncio.run(scenario())
 
@@ -222,5 +223,17 @@ def test_a_peer_counts_as_disconnected_only_after_both_its_streams_have_ended(tm
                 streams[method].end_requests()
                 assert await streams[method].read() is None
             assert one.disconnected == [2]
+
+    asyncio.run(scenario())
+
+
+def test_a_removed_member_can_ask_nothing_on_its_open_connection(tmp_path):
+    async def scenario():
+        async with called_by_hand(tmp_path) as (one, _, open_stream):
+            await open_stream(MESSAGES)
+            await open_stream(ASK_LEASES)
+            one.transport.set_members([])
+            with pytest.raises(CallError, match="only members"):
+                await open_stream(ASK_LEASES)
 
     asyncio.run(scenario())

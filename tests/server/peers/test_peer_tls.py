@@ -336,6 +336,10 @@ def test_a_caller_without_an_allowed_name_is_refused_every_call_except_prove(tmp
                 with pytest.raises(CallError, match="--peer-cert-allowed-cn"):
                     await connection.ask(SERVICE + method, b"", timeout_ms)
             await connection.ask(SERVICE + PROVE, b"", timeout_ms)
+            one.server.stop()
+            with pytest.raises(CallError, match="still finding its cluster"):
+                await connection.ask(SERVICE + MESSAGES, b"", timeout_ms)
+            assert one.early_calls == [], "it cannot keep a cluster from being formed either"
         finally:
             connection.transport.abort()
             await one.close()
