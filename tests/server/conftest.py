@@ -31,8 +31,9 @@ def start_member(on_loop, tmp_path):
     """Starts a cluster of one on that loop, and stops it after the test."""
     servers = []
 
-    def start(**flags):
-        servers.append(on_loop(start_server(single_config(tmp_path, unsafe_no_fsync=True, **flags))))
+    def start(*, unsafe_no_fsync=True, **flags):
+        config = single_config(tmp_path, unsafe_no_fsync=unsafe_no_fsync, **flags)
+        servers.append(on_loop(start_server(config)))
         return servers[-1]
 
     yield start

@@ -2,19 +2,24 @@
 
 import asyncio
 import time
+from math import inf
 from unittest.mock import Mock
 
 import pytest
 
 from miniraft.client import AsyncClient, NoSpaceError
 from miniraft.datadir import space
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.errors import ServerStopped
 from miniraft.member.effects import Effects
 from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.server.keyspace import shortage
+from miniraft.server.keyspace.maintenance import Maintenance
 from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.node import StopCause
+from miniraft.server.peers.transport import PeerTransport
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import put
 from tests.support.waiting import eventually
@@ -57,6 +62,16 @@ def test_only_the_leader_is_trusted_until_there_has_been_none_for_an_election_ti
     assert node.trusts(PEER)
 
 
+def test_only_the_first_connection_to_a_voter_shortens_the_election_timeout(start_member, monkeypatch):
+    monkeypatch.setattr("miniraft.server.node._WAIT_FOR_PEERS_SECONDS", inf)
+    node = start_member().node
+    monkeypatch.setattr(type(node.member.raft), "shorten_first_timeout", shortened := Mock())
+    (voter,) = node.member.raft.config.voters
+    for peer, count in ((PEER, 0), (voter, 1), (voter, 1)):
+        node.on_connected(peer)
+        assert shortened.call_count == count
+
+
 def test_timeouts_use_the_monotonic_clock_and_tokens_the_wall_clock(start_member, monkeypatch):
     node = start_member().node
     with monkeypatch.context() as patch:
@@ -94,6 +109,19 @@ def carry_out(on_loop, node, **effects):
     node.member.drain = drain
     node.wake()
     on_loop(asyncio.sleep(0))
+
+
+def test_a_stop_ends_the_work_on_the_keyspace_before_it_closes_the_files(start_member, on_loop, monkeypatch):
+    def record(part, name):
+        close = getattr(part, name)
+        monkeypatch.setattr(part, name, lambda self: closed.append(part) or close(self))
+
+    server, closed = start_member(), []
+    parts = [Maintenance, SnapshotExchange, StoreCommitter, LogWriter, PeerTransport, LmdbStore]
+    for part in parts:
+        record(part, "stop" if part is LogWriter else "close")
+    on_loop(server.stop())
+    assert closed == parts
 
 
 # Failures -------------------------------------------------------------------------------------
@@ -158,3 +186,10 @@ def test_the_space_for_the_wal_is_checked_after_a_write_too(start_member, on_loo
     monkeypatch.setattr(shortage, "KEPT_LOG_BYTES", 1 << 70)
     on_loop(put(server, "k", "v"))
     assert server.node.member.is_full
+
+
+def test_puts_work_on_a_full_disk_while_the_preallocated_wal_has_space(start_member, on_loop, monkeypatch):
+    node = start_member(unsafe_no_fsync=False).node
+    monkeypatch.setattr(space, "free_disk_bytes", lambda _: 1 << 20)
+    node.member.is_full = True
+    on_loop(eventually(lambda: not node.member.is_full, "the next check"))

@@ -50,14 +50,13 @@ def test_a_defragmentation_waits_for_a_compaction_unless_the_disk_is_full(parts,
 
 def test_a_stop_finishes_a_hash_and_ends_a_defragmentation_that_waits(parts, maintenance):
     async def scenario():
-        started = maintenance.defragment(), maintenance.hash_store()
+        defragmented, hashed = maintenance.defragment(), maintenance.hash_store()
         await maintenance.close()
-        return started
+        with pytest.raises(EtcdError, match="the member is stopping"):
+            defragmented.result()
+        assert hashed.result() is parts.committer.hash.return_value
 
-    defragmented, hashed = run_with_timeout(scenario())
-    with pytest.raises(EtcdError, match="the member is stopping"):
-        defragmented.result()
-    assert hashed.result() is parts.committer.hash.return_value
+    run_with_timeout(scenario())
     assert [name for name, *_ in parts.committer.method_calls] == ["flush", "hash"]
 
 

@@ -5,10 +5,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from miniraft.member.identity.recognition import Recognition
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.server import server as server_module
 from miniraft.server.server import RunningServer, StartError
 from miniraft.server.start import client_listeners
+from miniraft.server.start.by_flags import ByFlags
+from miniraft.server.start.placement import DisownedError
 from miniraft.storage.store import StoreDamaged
 from tests.support.free_ports import free_port
 from tests.support.servers import single_config
@@ -104,3 +107,28 @@ def test_a_start_gives_up_if_the_disk_damages_every_copy_of_the_keyspace(start_m
     with pytest.raises(StartError, match="a wrong checksum"):
         start_member()
     assert replaced.call_count == 3
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_a_disowned_directory_is_set_aside_with_its_data_and_the_start_repeated(
+    start_member, monkeypatch, has_data
+):
+    monkeypatch.setattr(
+        ByFlags, "place_empty", AsyncMock(side_effect=[DisownedError(has_data=has_data), OSError("again")])
+    )
+    monkeypatch.setattr(ByFlags, "set_aside", AsyncMock())
+    with pytest.raises(StartError, match="again"):
+        start_member()
+    ByFlags.set_aside.assert_awaited_once_with(has_data=has_data)
+
+
+def test_only_a_member_that_survives_its_last_wait_counts_as_serving(start_member, monkeypatch):
+    monkeypatch.setattr(Recognition, "note_serving", Mock())
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            ByFlags, "wait_before_serving", AsyncMock(side_effect=lambda node: node.fail("refused"))
+        )
+        with pytest.raises(StartError, match="refused"):
+            start_member()
+    start_member()
+    assert Recognition.note_serving.call_count == 1
