@@ -3,21 +3,27 @@
 import asyncio
 import errno
 import threading
-from contextlib import closing
+from contextlib import asynccontextmanager, closing, contextmanager
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 
+from miniraft.datadir import space
+from miniraft.datadir.keyspace import store_committer
 from miniraft.datadir.keyspace.committed_state import CommittedState
 from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
 from miniraft.datadir.space import OutOfSpaceError
 from miniraft.raft.state import ConfigState, SnapshotMetadata
-from miniraft.storage.store import Bucket
+from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.pages import SCALE
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import eventually, run_with_timeout
+
+NO_SPACE = OutOfSpaceError(errno.ENOSPC, "No space left on device", "db")
+NEVER_MS = 600_000
 
 
 class Owner:
@@ -40,6 +46,43 @@ class Owner:
         self.committer.schedule()
 
 
+@asynccontextmanager
+async def owning(path, interval_ms=NEVER_MS, **policy):
+    owner = Owner(path, interval_ms=interval_ms, **policy)
+    with closing(owner.store):
+        yield owner
+        await owner.committer.close()
+
+
+@contextmanager
+def hanging(target, method_name):
+    """Blocks the threads that call a method until the block ends."""
+    resume, method = threading.Event(), getattr(target, method_name)
+
+    def wait_and_call(*arguments):
+        resume.wait(PATIENCE_SECONDS)
+        return method(*arguments)
+
+    with patch.object(target, method_name, wait_and_call):
+        try:
+            yield
+        finally:
+            resume.set()
+
+
+async def run_ready_callbacks():
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+async def blocked(coroutine):
+    """Starts a task, checks that it has to wait, and returns it."""
+    task = asyncio.create_task(coroutine)
+    await run_ready_callbacks()
+    assert not task.done()
+    return task
+
+
 def test_pending_writes_are_committed_together_after_the_interval(tmp_path):
     async def scenario():
         owner = Owner(tmp_path / "db", interval_ms=30)
@@ -56,12 +99,16 @@ def test_pending_writes_are_committed_together_after_the_interval(tmp_path):
     run_with_timeout(scenario())
 
 
-def test_reaching_the_operation_limit_commits_before_the_interval(tmp_path):
+@pytest.mark.parametrize("limit", [{"operation_limit": 5}, {"bytes_limit": 700}], ids=str)
+def test_reaching_a_limit_commits_before_the_interval(tmp_path, limit):
     async def scenario():
-        owner = Owner(tmp_path / "db", interval_ms=600_000, operation_limit=5)
+        owner = Owner(tmp_path / "db", interval_ms=NEVER_MS, **limit)
         for number in range(5):
+            assert not owner.committer.is_committing
             owner.write(b"%d" % number)
+        assert owner.committer.is_committing
         await eventually(lambda: owner.committed)
+        assert not owner.committer.is_committing
         await owner.committer.close()
         owner.store.close()
 
@@ -147,7 +194,7 @@ def test_a_write_during_a_commit_is_part_of_the_next_commit(tmp_path, monkeypatc
 
 def test_closing_commits_the_rest(tmp_path):
     async def scenario():
-        owner = Owner(tmp_path / "db", interval_ms=600_000)
+        owner = Owner(tmp_path / "db", interval_ms=NEVER_MS)
         owner.write()
         await owner.committer.close()
         owner.store.close()
@@ -203,7 +250,7 @@ def test_a_copy_contains_the_last_commit_and_reports_its_index(tmp_path):
         owner = Owner(tmp_path / "db", interval_ms=1)
         owner.write()
         await eventually(lambda: owner.committed)
-        owner.committer._policy = CommitPolicy(interval_ms=600_000)
+        owner.committer._policy = CommitPolicy(interval_ms=NEVER_MS)
         owner.write()  # not committed
         copied = await owner.committer.copy_to(tmp_path / "copy")
         assert copied.index == 1
@@ -277,8 +324,9 @@ def test_a_copy_waits_while_the_store_is_replaced(tmp_path, is_replaced):
         copying = asyncio.ensure_future(owner.committer.copy_to(tmp_path / "copy"))
         await asyncio.sleep(0)
         if is_replaced:
-            owner.committer.resume(new, owner.committer.committed)
-            await copying
+            owner.index = 7
+            owner.committer.resume(new, owner.applied())
+            assert (await copying).index == 7
             with closing(LmdbStore(tmp_path / "copy")) as copy:
                 assert copy.get(Bucket.META, b"k") == b"new"
         else:
@@ -288,5 +336,237 @@ def test_a_copy_waits_while_the_store_is_replaced(tmp_path, is_replaced):
         await owner.committer.close()
         owner.store.close()
         new.close()
+
+    run_with_timeout(scenario())
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_only_a_plain_copy_is_unpacked(tmp_path, is_plain):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            owner.store.put(Bucket.KEY, bytes(17), bytes(100_000))
+            await owner.committer.flush()
+            await owner.committer.copy_to(tmp_path / "copy", is_plain=is_plain)
+
+    run_with_timeout(scenario())
+    with closing(LmdbStore(tmp_path / "copy")) as copy:
+        assert copy.has_packed_values is not is_plain
+        assert copy.get(Bucket.KEY, bytes(17)) == bytes(100_000)
+
+
+def test_the_default_limits_are_the_documented_ones():
+    assert CommitPolicy() == CommitPolicy(100, 10_000, bytes_limit=16 << 20, max_pending_bytes=512 << 20)
+
+
+# Waiting ------------------------------------------------------------------------------------
+@pytest.mark.parametrize(("method", "indexes"), [("pause", [1]), ("flush", [1, 2]), ("close", [1, 2])])
+def test_a_running_commit_is_waited_for(tmp_path, method, indexes):
+    async def scenario():
+        async with owning(tmp_path / "db", operation_limit=1) as owner:
+            with hanging(LmdbCommit, "write"):
+                owner.write()
+                owner.write()
+                waiting = await blocked(getattr(owner.committer, method)())
+            await waiting
+            assert [snapshot.index for snapshot in owner.committed] == indexes
+            assert not owner.committer.is_committing
+
+    run_with_timeout(scenario())
+
+
+@pytest.mark.parametrize("method", ["pause", "close"])
+def test_a_reading_thread_is_waited_for_even_if_it_fails_and_its_caller_has_left(tmp_path, method):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            with patch.object(CommittedState, "hash", side_effect=OSError), hanging(CommittedState, "hash"):
+                hashing = await blocked(owner.committer.hash())
+                hashing.cancel()
+                waiting = await blocked(getattr(owner.committer, method)())
+            await waiting
+            assert owner.failures == []
+
+    run_with_timeout(scenario())
+
+
+def test_a_flush_waits_for_an_incomplete_change(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            owner.store.is_changing = True
+            owner.write()
+            flushing = await blocked(owner.committer.flush())
+            owner.write()
+            owner.store.is_changing = False
+            await flushing
+            assert owner.committed == [owner.applied()]
+
+    run_with_timeout(scenario())
+
+
+def test_exclusive_use_comes_before_the_next_commit_and_delays_it(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", operation_limit=1) as owner:
+            owner.write()
+            owner.write()
+            async with owner.committer.exclusive():
+                assert owner.committer.committed.index == 1
+                owner.write()
+                assert not owner.committer.is_committing
+            assert owner.committer.is_committing
+
+    run_with_timeout(scenario())
+
+
+def test_exclusive_use_is_not_mistaken_for_a_disk_that_hangs(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", operation_limit=1, max_pending_bytes=1) as owner:
+            owner.write()
+            async with owner.committer.exclusive():
+                owner.write()
+            assert owner.failures == []
+
+    run_with_timeout(scenario())
+
+
+def test_a_full_batch_is_committed_as_soon_as_the_running_commit_ends(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", operation_limit=1) as owner:
+            owner.write()
+            owner.write()
+            await eventually(lambda: owner.committed)
+            assert owner.store.pending_operations() == 0
+
+    run_with_timeout(scenario())
+
+
+def test_an_interval_that_ends_during_a_pause_commits_nothing_and_begins_again(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", interval_ms=0) as owner:
+            owner.write()
+            await owner.committer.pause()
+            await run_ready_callbacks()
+            assert owner.store.pending_operations() == 1
+            owner.committer.resume(owner.store, owner.committer.committed)
+            owner.write()
+            await eventually(lambda: owner.committed)
+
+    run_with_timeout(scenario())
+
+
+def test_a_closed_committer_refuses_readers(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            await owner.committer.close()
+            with pytest.raises(OSError, match="being closed"):
+                await owner.committer.hash()
+
+    run_with_timeout(scenario())
+
+
+# Too little space, and damage -----------------------------------------------------------------
+@pytest.mark.parametrize("step", [(LmdbCommit, "write"), (LmdbStore, "begin_commit")], ids=["disk", "map"])
+def test_a_commit_that_finds_no_space_loses_nothing_and_is_tried_again(tmp_path, monkeypatch, step):
+    monkeypatch.setattr(store_committer, "_NO_SPACE_SECONDS", 0.001)
+
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            owner.store.put(Bucket.META, b"k", b"1")
+            owner.index = 1
+            with patch.object(*step, side_effect=NO_SPACE), pytest.raises(OutOfSpaceError):
+                await owner.committer.flush()
+            assert owner.committer.shortage is NO_SPACE
+            assert owner.committer.committed.index == 0
+            assert owner.store.get(Bucket.META, b"k") == b"1"
+            await eventually(lambda: owner.committed)
+            assert owner.committer.shortage is None
+            assert owner.failures == []
+
+    run_with_timeout(scenario())
+    with closing(LmdbStore(tmp_path / "db")) as store:
+        assert store.get(Bucket.META, b"k") == b"1"
+
+
+async def run_out_of_space(owner):
+    owner.write()
+    with patch.object(LmdbCommit, "write", side_effect=NO_SPACE), pytest.raises(OutOfSpaceError):
+        await owner.committer.flush()
+
+
+def test_a_full_disk_does_not_fill_the_memory(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", max_pending_bytes=1000) as owner:
+            await run_out_of_space(owner)
+            assert not owner.committer.is_committing
+            while owner.store.pending_bytes() < 1000:
+                assert owner.failures == []
+                owner.write()
+            assert owner.failures == [NO_SPACE]
+
+    run_with_timeout(scenario())
+
+
+def test_a_shortage_lasts_until_a_commit_succeeds(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            await run_out_of_space(owner)
+            with hanging(LmdbCommit, "write"):
+                flushing = await blocked(owner.committer.flush())
+                owner.committer.schedule()
+                assert owner.committer.shortage is NO_SPACE
+                owner.write()
+            await flushing
+            assert owner.committer.shortage is None
+
+    run_with_timeout(scenario())
+
+
+def test_a_shortage_ends_when_the_store_is_replaced(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner, owning(tmp_path / "new") as new:
+            await run_out_of_space(owner)
+            await owner.committer.pause()
+            owner.committer.resume(new.store, new.applied())
+            assert owner.committer.shortage is None
+
+    run_with_timeout(scenario())
+
+
+def test_a_copy_that_cannot_fit_is_not_begun(tmp_path, monkeypatch):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            owner.store.put(Bucket.KEY, bytes(17), bytes(100_000))
+            await owner.committer.flush()
+            monkeypatch.setattr(space, "free_disk_bytes", lambda _: owner.store.copied_bytes())
+            with pytest.raises(OutOfSpaceError, match="a copy of the keyspace needs"):
+                await owner.committer.copy_to(tmp_path / "copy", is_plain=True)
+            await owner.committer.copy_to(tmp_path / "copy")
+
+    run_with_timeout(scenario())
+
+
+def test_a_commit_that_cannot_begin_is_reported_once(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", operation_limit=1) as owner:
+            with patch.object(LmdbStore, "begin_commit", side_effect=OSError(errno.EIO, "I/O error")):
+                owner.write()
+                owner.write()
+            assert [failure.errno for failure in owner.failures] == [errno.EIO]
+
+    run_with_timeout(scenario())
+
+
+def test_damage_that_a_copy_finds_is_reported_once(tmp_path):
+    path = tmp_path / "db"
+    with closing(LmdbStore(path)) as store:
+        store.put(Bucket.META, b"k", b"intact")
+        store.commit_now()
+    path.write_bytes(path.read_bytes().replace(b"intact", b"broken"))
+
+    async def scenario():
+        async with owning(path) as owner:
+            with pytest.raises(StoreDamaged) as raised:
+                await owner.committer.copy_to(tmp_path / "copy", check=True)
+            assert owner.failures == [raised.value]
+            owner.committer.schedule()
+            assert owner.failures == [raised.value]
 
     run_with_timeout(scenario())
