@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import threading
+from itertools import count
 
 import pytest
 
@@ -16,7 +17,7 @@ from miniraft.storage.log.write_ahead_log import create_log, open_log
 from tests.storage.log.log_building import BOOTSTRAP, CONFIG, METADATA, entries
 from tests.support.lossy_disk import LossyDisk
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, run_with_timeout
 
 
 class GatedLog:
@@ -27,8 +28,10 @@ class GatedLog:
         self.gate = threading.Semaphore(0)
         self.syncing = threading.Event()
         self.calls = []
+        self.appending_thread = None
 
     def append(self, hard_state, new, snapshot=None):
+        self.appending_thread = threading.current_thread()
         self.calls.append(("append", hard_state, list(new), snapshot))
         self.log.append(hard_state, new, snapshot)
 
@@ -176,6 +179,51 @@ def test_stop_writes_what_was_submitted_and_closes_the_log():
         assert len(open_log(harness.disk.after_power_loss(lambda: False))[1].entries) == 5
 
     asyncio.run(scenario())
+
+
+def test_stop_ends_the_thread_of_an_unused_writer():
+    async def scenario():
+        before = set(threading.enumerate())
+        harness = Harness()
+        (thread,) = [thread for thread in set(threading.enumerate()) - before if thread.name == "log"]
+        await harness.stop()
+        assert not thread.is_alive()
+
+    run_with_timeout(scenario())
+
+
+def test_stop_returns_if_the_last_sync_fails():
+    async def scenario():
+        harness = Harness()
+        harness.writer.submit(persist(1, entries(1, 1)))
+        harness.disk.fails_in = 0
+        await harness.stop()
+        assert harness.durable == []
+        assert len(harness.failures) == 1
+
+    run_with_timeout(scenario())
+
+
+@pytest.mark.parametrize(
+    ("sync_seconds", "first_bytes", "second_bytes", "is_on_loop"),
+    [(0, 1, 1, True), (1, 1, 1, False), (0, 5000, 1, False), (0, 1, 1 << 20, False)],
+    ids=["small", "after a slow sync", "new segment", "large"],
+)
+def test_a_write_that_may_block_stays_off_the_event_loop(
+    monkeypatch, sync_seconds, first_bytes, second_bytes, is_on_loop
+):
+    monkeypatch.setattr("miniraft.datadir.log_writer.perf_counter", count(step=sync_seconds).__next__)
+
+    async def scenario():
+        harness = Harness()
+        harness.log.gate.release()
+        harness.writer.submit(persist(1, entries(1, 1, data=bytes(first_bytes))))
+        await eventually(lambda: harness.durable)
+        harness.writer.submit(persist(2, entries(2, 1, data=bytes(second_bytes))))
+        await harness.stop()
+        assert (harness.log.appending_thread is threading.current_thread()) is is_on_loop
+
+    run_with_timeout(scenario())
 
 
 def test_writes_and_syncs_are_measured():
