@@ -1,11 +1,14 @@
 """Defragmentation frees a store's unused pages while writes continue."""
 
+import errno
 import shutil
+from unittest.mock import patch
 
 import pytest
 
 from miniraft.datadir.directory import DataDirectory
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.space import OutOfSpaceError
 from miniraft.storage.store import Bucket
 from tests.support.store_commits import commit_all
 from tests.support.values import incompressible
@@ -118,3 +121,37 @@ def test_the_hash_covers_the_contents_but_not_the_applied_index(directory, store
     store.put(Bucket.LEASE, b"k", b"v")
     commit_all(store)
     assert store.committed_state().hash() != first
+
+
+def test_a_state_outlasts_a_defragmentation_until_the_store_is_closed(directory, store):
+    read, unread = store.committed_state(), store.committed_state()
+    directory.defragment(store)
+    assert read.hash() == store.committed_state().hash()
+    store.close()
+    assert unread.is_over
+
+
+def test_the_start_defragments_only_if_that_frees_enough(directory, store):
+    before_bytes = store.size_bytes()
+    for threshold_megabytes in (0, 100):
+        directory.defragment_at_start(store, threshold_megabytes)
+        assert store.size_bytes() == before_bytes
+    directory.defragment_at_start(store, 1)
+    assert store.size_bytes() < before_bytes
+
+
+def test_a_defragmentation_that_cannot_fit_is_not_begun_and_does_not_prevent_the_start(directory, store):
+    with patch("miniraft.datadir.space.free_disk_bytes", return_value=0):
+        with pytest.raises(OutOfSpaceError, match="the defragmented copy of the keyspace needs"):
+            directory.defragment(store)
+        directory.defragment_at_start(store, 1)
+    assert len(keys(store)) == 10
+
+
+def test_a_copy_that_cannot_be_opened_is_removed(directory, store, path):
+    with (
+        patch("miniraft.datadir.keyspace.lmdb_store.OpenFile", side_effect=OSError(errno.EIO, "it failed")),
+        pytest.raises(OSError, match="it failed"),
+    ):
+        directory.defragment(store)
+    assert list(path.parent.iterdir()) == [path]
