@@ -413,3 +413,26 @@ def machine_for(kind_type, examples):
 
 TestMemoryStoreMachine = machine_for(MemoryKind, 60)
 TestLmdbStoreMachine = machine_for(LmdbKind, 60)
+
+
+def test_pending_bytes_counts_appended_values_and_deleted_keys(store):
+    store.append(Bucket.KEY, [b"a", b"b"], [bytes(1000)] * 2)
+    appended_bytes = store.pending_bytes()
+    assert appended_bytes >= 2000
+    store.delete(Bucket.KEY, b"c")
+    assert store.pending_bytes() > appended_bytes
+
+
+def test_a_scan_of_committed_keys_includes_its_start_but_not_its_end(store):
+    keys = [b"a", b"b", b"c", b"d"]
+    store.append(Bucket.KEY, keys, keys)
+    commit_all(store)
+    for count, end in enumerate(keys):
+        assert [key for key, _ in store.scan(Bucket.KEY, b"a", end)] == keys[:count]
+
+
+def test_reading_many_keys_sees_pending_changes(store):
+    store.append(Bucket.KEY, [b"a", b"b"], [b"old", b"old"])
+    commit_all(store)
+    store.put(Bucket.KEY, b"b", b"new")
+    assert store.get_many(Bucket.KEY, [b"a", b"b"], 1000) == [b"old", b"new"]
