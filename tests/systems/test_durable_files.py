@@ -11,13 +11,16 @@ import pytest
 from miniraft.certs.directory import CertificateDirectory, CertificateError
 from miniraft.common import system
 from miniraft.datadir.disk import replace_file
+from miniraft.embed.directory import EmbedSettings, MemberDirectory
 from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.etcd_files.snapshot.export import write_snapshot
 from miniraft.local import layout
+from miniraft.server.start.compose_volume import choose_directory
 from miniraft.tools.backup.targets import DirectoryTarget
 from tests.support.etcdctl import run_ours
 from tests.support.server_under_test import MINIRAFT, running_server
 from tests.support.sync_order import sync_order
+from tests.support.waiting import run_with_timeout
 
 
 @pytest.fixture
@@ -54,6 +57,32 @@ def test_a_backup_in_a_new_directory(tmp_path):
 def test_the_layout_of_a_local_cluster(tmp_path, synced):
     layout.save(layout.ClusterLayout(tmp_path, (), tls=False, has_changed=False))
     assert synced == [(tmp_path / "cluster.json").stat().st_ino, ["cluster.json"]]
+
+
+@pytest.mark.parametrize("replace", [False, True])
+def test_a_private_key(tmp_path, replace):
+    with sync_order(tmp_path):
+        CertificateDirectory(tmp_path).write("ca.key", b"key", 0o600, replace=replace)
+
+
+def test_the_settings_of_an_embedded_member(tmp_path, monkeypatch):
+    monkeypatch.setattr(MemberDirectory, "link_socket", lambda _: None)  # it would write to /tmp
+    directory = MemberDirectory(tmp_path / "new" / "data")
+    good = EmbedSettings("good", {}, "", "1.0.0")
+    with sync_order(tmp_path):
+        directory.make()
+        directory.write_settings(good._replace(name="on trial", last_good=good._asdict()))
+    with sync_order(tmp_path):
+        assert directory.undo_trial()
+
+
+def test_the_choice_between_the_clusters_of_a_compose_volume(tmp_path, synced):
+    volume, shared = tmp_path / "n1", tmp_path / "shared"
+    for directory in (volume / "data", volume / "five/member/wal", shared):
+        directory.mkdir(parents=True)
+    (volume / "five/member/wal/log").touch()
+    run_with_timeout(choose_directory(volume / "data", shared, may_decide=True))
+    assert synced == [["continued"], ["five", "three"], ["data", "three"]]
 
 
 def test_only_a_file_system_that_cannot_sync_directories_is_excused(tmp_path, monkeypatch):
