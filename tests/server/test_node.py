@@ -20,6 +20,7 @@ from miniraft.server.keyspace.maintenance import Maintenance
 from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.node import StopCause
 from miniraft.server.peers.transport import PeerTransport
+from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import put
 from tests.support.waiting import eventually
@@ -122,6 +123,20 @@ def test_a_stop_ends_the_work_on_the_keyspace_before_it_closes_the_files(start_m
         record(part, "stop" if part is LogWriter else "close")
     on_loop(server.stop())
     assert closed == parts
+
+
+def test_a_stopped_member_leaves_no_timer_and_starts_no_work(start_member, on_loop, monkeypatch):
+    def record(timer):
+        monkeypatch.setattr(timer, "stop", lambda self, stop=timer.stop: stopped.add(timer) or stop(self))
+
+    server, stopped = start_member(), set()
+    timers = {Ticker, WatchReplayer, CompactionPacer}
+    for timer in timers:
+        record(timer)
+    on_loop(server.stop())
+    assert (stopped, server.node.stopped.result()) == (timers, "")
+    with pytest.raises(ServerStopped):
+        server.node.in_thread(int).result()
 
 
 # Failures -------------------------------------------------------------------------------------

@@ -15,7 +15,6 @@ from miniraft.server.start.placement import DisownedError
 from miniraft.storage.store import StoreDamaged
 from tests.support.free_ports import free_port
 from tests.support.servers import single_config
-from tests.support.waiting import eventually
 
 
 def spy_on(monkeypatch, module, name):
@@ -92,12 +91,17 @@ def test_a_rejected_directory_from_an_earlier_run_stays(start_member, on_loop, t
 
 
 @pytest.mark.parametrize("is_on", [False, True])
-def test_automatic_defragmentation_runs_only_with_its_flag(start_member, on_loop, monkeypatch, is_on):
+def test_automatic_defragmentation_runs_only_with_its_flag(start_member, monkeypatch, is_on):
     monkeypatch.setattr(Defragmenter, "run", AsyncMock())
-    server = start_member(auto_defragment=is_on)
+    start_member(auto_defragment=is_on)
     assert Defragmenter.run.called is is_on
-    on_loop(server.stop())
-    on_loop(eventually(lambda: len(asyncio.all_tasks()) == 1, "the end of all background work"))
+
+
+def test_a_stop_cancels_the_background_work(start_member, on_loop, monkeypatch):
+    work = []
+    monkeypatch.setattr(ByFlags, "watch_over", lambda *_: work.append(asyncio.Future()) or work[0])
+    on_loop(start_member().stop())
+    assert work[0].cancelled()
 
 
 def test_a_start_gives_up_if_the_disk_damages_every_copy_of_the_keyspace(start_member, monkeypatch):
