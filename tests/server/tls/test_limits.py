@@ -41,3 +41,10 @@ def test_listing_only_tls_1_3_suites_disables_older_versions():
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     apply_limits(context, TlsLimits(cipher_suites=TLS13_SUITES))
     assert context.minimum_version is ssl.TLSVersion.TLSv1_3
+
+
+def test_a_single_version_is_valid_and_so_are_suites_that_fit_the_versions():
+    check_limits(TlsLimits("TLS1.3", "TLS1.3"))
+    check_limits(TlsLimits("TLS1.2", "TLS1.2"))
+    check_limits(TlsLimits("TLS1.2", "TLS1.2", tuple(CIPHER_SUITES)))
+    check_limits(TlsLimits(cipher_suites=TLS13_SUITES))
