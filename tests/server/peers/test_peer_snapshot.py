@@ -181,6 +181,14 @@ def test_a_snapshot_for_an_unknown_peer_fails(tmp_path):
     asyncio.run(scenario())
 
 
+@pytest.fixture
+def own_os(monkeypatch):
+    """A copy of `os` that only the transfer uses."""
+    own = SimpleNamespace(**vars(os) | {"close": Mock(wraps=os.close)})
+    monkeypatch.setattr(snapshots, "os", own)
+    return own
+
+
 def receive(directory, chunks, total_bytes):
     waiting = [chunk.SerializeToString() for chunk in chunks]
 
@@ -215,11 +223,12 @@ def test_the_hash_is_checked(tmp_path):
         ([chunk(sha256=b"\0" * 32), chunk(data=b"a")], 3, "data after the hash"),
     ],
 )
-def test_damaged_data_is_refused_and_removed(tmp_path, chunks, total_bytes, complaint):
+def test_damaged_data_is_refused_and_removed(tmp_path, own_os, chunks, total_bytes, complaint):
     with pytest.raises(EtcdError, match=complaint) as refused:
         receive(tmp_path, chunks, total_bytes)
     assert refused.value.code is Code.DATA_LOSS
     asyncio.run(eventually(lambda: not list(tmp_path.iterdir())))
+    assert own_os.close.called
 
 
 def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(tmp_path):
@@ -227,18 +236,19 @@ def test_a_snapshot_that_does_not_fit_on_the_disk_is_refused_at_once(tmp_path):
         receive(tmp_path, [], 2**60)
 
 
-def test_a_snapshot_leaves_space_for_the_log(tmp_path, monkeypatch):
-    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=4096, f_frsize=4096))
+def test_a_snapshot_leaves_space_for_the_log(tmp_path, own_os):
+    own_os.statvfs = lambda _: SimpleNamespace(f_bavail=4096, f_frsize=4096)
     with pytest.raises(EtcdError, match="does not fit on the disk"):
         receive(tmp_path, [], 1)
 
 
-def test_a_received_file_is_private_complete_and_synced_despite_short_writes(tmp_path, monkeypatch):
-    write, synced = os.write, []
-    monkeypatch.setattr(os, "write", lambda descriptor, data: write(descriptor, data[:1]))
+def test_a_received_file_is_private_complete_and_synced_despite_short_writes(tmp_path, monkeypatch, own_os):
+    synced = []
+    own_os.write = lambda descriptor, data: os.write(descriptor, data[:1])
     monkeypatch.setattr(snapshots.system, "sync", lambda descriptor: synced.append(os.fstat(descriptor)))
     assert receive(tmp_path, [chunk(data=b"abc"), chunk(sha256=hashlib.sha256(b"abc").digest())], 3) == b"abc"
     assert [(file.st_size, file.st_mode & 0o777) for file in synced] == [(3, 0o600)]
+    assert own_os.close.called
 
 
 def test_a_receiver_gives_up_on_a_silent_sender(tmp_path, monkeypatch):

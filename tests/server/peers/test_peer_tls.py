@@ -3,7 +3,11 @@
 import asyncio
 import logging
 import shutil
+import socket
 import ssl
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,6 +15,7 @@ from miniraft.member.host import PeerUnreachableError
 from miniraft.server.config.assembly import peer_tls
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.network.calls import CallError
+from miniraft.server.peers import handshake
 from miniraft.server.peers.dialing import (
     CONFIRM,
     CUT,
@@ -345,3 +350,29 @@ def test_a_caller_without_an_allowed_name_is_refused_every_call_except_prove(tmp
             await one.close()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("names", "is_accepted"),
+    [
+        ((), True),
+        (("127.0.0.1",), True),
+        (("there.test", "here.test"), True),
+        (("*.reverse.test",), True),
+        (("known.test",), True),
+        (("127.0.0.2",), False),
+        (("there.test",), False),
+        (("*.other.test",), False),
+    ],
+)
+def test_a_callers_address_is_matched_by_dns_in_both_directions(tmp_path, monkeypatch, names, is_accepted):
+    async def addresses_of(name):
+        return [("127.0.0.1" if name == "here.test" else "127.0.0.2", socket.AF_INET)]
+
+    monkeypatch.setattr(handshake, "addresses_of", addresses_of)
+    monkeypatch.setattr(handshake, "name_of", AsyncMock(return_value="a.reverse.test"))
+    pem = Path(CertificateAuthority(tmp_path).issue("caller", names).cert_file).read_text()
+    caller = Mock(host="127.0.0.1", certificate=ssl.PEM_cert_to_DER_cert(pem))
+    with nullcontext() if is_accepted else pytest.raises(handshake.Refused, match="is not covered"):
+        asyncio.run(handshake.check_certificate(TlsOptions(), caller, ["known.test"]))
+    asyncio.run(handshake.check_certificate(TlsOptions(checks_source=False), caller))
