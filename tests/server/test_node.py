@@ -100,6 +100,22 @@ def test_nothing_is_written_to_the_log_while_a_snapshot_is_installed(start_membe
     assert not LogWriter.submit.called
 
 
+def test_a_log_compaction_reaches_the_wal(start_member, on_loop, monkeypatch):
+    node = start_member().node
+    monkeypatch.setattr(LogWriter, "submit_snapshot", Mock())
+    snapshot = node.member.applied_snapshot
+    carry_out(on_loop, node, compacted_snapshot=snapshot)
+    assert LogWriter.submit_snapshot.call_args.args[0] == snapshot
+
+
+def test_ticks_continue_compactions_and_return_freed_memory(start_member, on_loop, monkeypatch):
+    monkeypatch.setattr(CompactionPacer, "resume", Mock())
+    monkeypatch.setattr("miniraft.server.node.trim_heap", trimmed := Mock())
+    start_member(heartbeat_interval_ms=2)
+    on_loop(eventually(lambda: trimmed.called))
+    assert CompactionPacer.resume.called
+
+
 def carry_out(on_loop, node, **effects):
     """Has the node carry out these effects as the member's next ones."""
 
@@ -173,6 +189,13 @@ def test_a_member_stops_when_a_peer_reports_its_removal(start_member, is_rejecte
     node.member.recognition.is_removed = is_removed
     node.on_removed(PEER, "removed")
     assert node.stop_cause is cause
+
+
+def test_a_member_that_knows_of_its_removal_keeps_its_grace_period(start_member, monkeypatch):
+    node = start_member().node
+    monkeypatch.setattr(type(node.member), "is_leaving", True)
+    node.on_removed(PEER, "removed")
+    assert not node.stopped.done()
 
 
 # A full disk ----------------------------------------------------------------------------------
