@@ -155,3 +155,8 @@ def test_a_refusal_for_an_earlier_process_returns_no_proposal(follower):
     for start_id, refused in ((7, []), (8, [Refused(0, number)])):
         follower.step(ForwardRefusal(2, 1, 1, number, 0, start_id))
         assert follower.outbox.refused == refused
+
+
+def test_a_refusal_names_the_process_that_it_is_for(leader):
+    [refusal] = step(leader, ForwardProposals, 2, term=1, previous=1, number=2, start_id=7)
+    assert refusal.start_id == 7
