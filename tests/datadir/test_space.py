@@ -113,6 +113,20 @@ def test_the_changes_of_a_failed_commit_stay_pending_before_later_ones(store, mo
     assert dict(store.scan(Bucket.META)) == {b"kept": b"old", b"replaced": b"newest"}
 
 
+def test_a_commit_that_fails_halfway_releases_its_transaction(store):
+    def make_changes(*_):
+        yield
+        raise lmdb_error(errno.ENOSPC)
+
+    store.put(Bucket.META, b"k", b"v")
+    commit = store.begin_commit()
+    with patch.object(lmdb_store, "make_changes", make_changes), pytest.raises(OutOfSpaceError):
+        commit.write()
+    store.retract_commit()
+    store.commit_now()
+    assert store.uncommitted() == []
+
+
 def test_failed_commits_do_not_pile_up_old_values(store):
     for value in (b"1", b"2", b"3"):
         store.put(Bucket.META, b"k", value)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import lmdb
@@ -17,6 +18,7 @@ import pytest
 from miniraft.datadir.keyspace import lmdb_commit, lmdb_file, lmdb_store, rewriting
 from miniraft.datadir.keyspace.lmdb_file import SMALLEST_MAP_BYTES, verify_store
 from miniraft.datadir.keyspace.lmdb_store import MAX_LAYER_OPERATIONS, LmdbStore
+from miniraft.datadir.keyspace.packing import MARKER
 from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import Bucket, StoreDamaged
@@ -24,6 +26,7 @@ from tests.support.pages import PAGE_BYTES, SCALE
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
 from tests.support.store_commits import commit_all
+from tests.support.sync_order import sync_order
 from tests.support.values import incompressible
 
 
@@ -438,3 +441,54 @@ def test_a_file_that_counts_as_open_is_waited_for_and_never_called_damaged(tmp_p
     assert not isinstance(refused.value, StoreDamaged)
     monkeypatch.setattr(lmdb_file.time, "sleep", lambda _: first.close())  # as another thread would
     LmdbStore(tmp_path / "db").close()
+
+
+def test_a_new_file_survives_a_power_loss(tmp_path):
+    with sync_order(tmp_path):
+        LmdbStore(tmp_path / "new" / "db").close()
+
+
+def test_a_value_of_another_bucket_is_never_taken_for_a_packed_one(tmp_path):
+    value = bytes([MARKER]) * 30
+    with closing(LmdbStore(tmp_path / "db")) as store:
+        store.put(Bucket.KEY, bytes(17), bytes(100_000))
+        store.put(Bucket.META, b"k", value)
+        store.commit_now()
+        assert store.has_packed_values
+        assert store.get(Bucket.META, b"k") == value
+        assert store.get_all(Bucket.META, [b"k"]) == [value]
+        assert list(store.scan(Bucket.META)) == [(b"k", value)]
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_the_map_grows_enough_for_one_large_write(tmp_path, is_loaded):
+    keys, values = [b"k"], [bytes(3 << 20)]
+    with closing(LmdbStore(tmp_path / "db", map_bytes=1 << 20, unsafe_no_fsync=True)) as store:
+        if is_loaded:
+            store.load(iter([(Bucket.LEASE, (keys, values))]))
+        else:
+            store.append(Bucket.LEASE, keys, values)
+            store.commit_now()
+        assert 3 << 20 < store.size_in_use_bytes() <= store.size_bytes()
+        assert store.size_bytes() == (tmp_path / "db").stat().st_size
+
+
+def test_a_file_that_lacks_only_its_last_page_is_refused(tmp_path):
+    path = tmp_path / "db"
+    filled(path, count=100).close()
+    os.truncate(path, path.stat().st_size - PAGE_BYTES)
+    with pytest.raises(StoreDamaged, match="it was truncated"):
+        LmdbStore(path)
+
+
+def test_reclaiming_waits_for_a_reader_unless_a_client_waits_for_it(tmp_path):
+    with closing(filled(tmp_path / "db", count=2)) as store:
+        state = store.committed_state()
+        store.drop([bytes(8)], is_last=True)
+        store.commit_now()
+        assert not store.can_reclaim()
+        store.is_drop_awaited = True
+        assert store.can_reclaim()
+        store.is_drop_awaited = False
+        state.abandon()
+        assert store.can_reclaim()

@@ -115,6 +115,17 @@ def test_reaching_a_limit_commits_before_the_interval(tmp_path, limit):
     run_with_timeout(scenario())
 
 
+def test_the_interval_applies_again_after_an_early_commit(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", interval_ms=1) as owner:
+            owner.write()
+            await owner.committer.flush()
+            owner.write()
+            await eventually(lambda: owner.committer.committed.index == 2)
+
+    run_with_timeout(scenario())
+
+
 def test_a_refill_that_finds_no_space_is_given_up_and_leaves_no_shortage(tmp_path, monkeypatch):
     with closing(LmdbStore(tmp_path / "db")) as store:
         for number in range(6000):
@@ -160,7 +171,9 @@ def test_drops_keep_up_with_writes_although_the_clock_leaves_them_no_time(tmp_pa
         monkeypatch.setattr(LmdbCommit, "reclaim", write_and_reclaim)
         owner.store.drop(places, is_last=False)
         owner.committer.schedule()
+        assert owner.committer.is_committing
         await eventually(lambda: owner.failures or not any(owner.store.scan(Bucket.KEY)))
+        assert owner.index > 500, "writes continue between the steps"
         assert owner.failures == []
         await owner.committer.close()
         owner.store.close()
@@ -398,6 +411,19 @@ def test_a_flush_waits_for_an_incomplete_change(tmp_path):
             owner.store.is_changing = False
             await flushing
             assert owner.committed == [owner.applied()]
+
+    run_with_timeout(scenario())
+
+
+def test_a_waiting_flush_fails_once_frozen(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            owner.store.is_changing = True
+            owner.write()
+            flushing = await blocked(owner.committer.flush())
+            owner.committer.freeze()
+            with pytest.raises(OSError, match="being closed"):
+                await flushing
 
     run_with_timeout(scenario())
 
