@@ -24,6 +24,7 @@ from miniraft.member.start.restore import check_fit
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.log.log_building import METADATA
+from tests.support.pages import PAGE_BYTES
 from tests.support.sync_order import sync_order
 
 CALLS = ("fsync", "fdatasync", "pwrite", "rename", "replace", "unlink", "mkdir", "rmdir", "open")
@@ -179,6 +180,7 @@ def test_the_installation_of_another_members_keyspace(base, before):
         log, _ = directory.open_log()
         with closing(log), crashes(base) as copies:
             directory.install(incoming, at(9), log)
+        assert b"as of 9" in directory.store_file.read_bytes()
     assert states_after(copies, "log", twice=True) == [before, 9]
 
 
@@ -202,6 +204,7 @@ def test_a_new_directory_is_synced_even_if_it_was_built_without_syncs(base, wal)
         write(LmdbStore(directory.store_file, unsafe_no_fsync=True), 7)
         with closing(directory.create_log(METADATA, at(7))) as log:
             log.append(HardState(2, 0, 7), ())
+    assert not list(base.rglob("*.tmp"))
     assert start(base, wal) == 7
 
 
@@ -349,6 +352,8 @@ def test_new_data_is_not_put_in_place_without_its_log(base, monkeypatch):
             create(directory, 7)
     with pytest.raises(DataDirectoryError, match="start with the same --wal-dir"):
         DataDirectory(base / "data")
+    with pytest.raises(DataDirectoryError, match="start with the same --wal-dir"):
+        DataDirectory(base / "data", base / "another log")
     assert start(base, "log") == 7
 
 
@@ -366,6 +371,7 @@ def test_a_defragmentation_whose_rename_fails(base, monkeypatch, has_renamed):
             with pytest.raises(OSError, match="the disk failed"):
                 directory.defragment(store)
             assert (store.failure is not None) is has_renamed
+            assert not list(base.rglob("*.tmp"))
             if not has_renamed:
                 store.put(Bucket.LEASE, b"later", b"v")
                 store.commit_now()
@@ -389,3 +395,33 @@ def test_data_that_was_set_aside_does_not_come_back(base, wal):
     with sync_order(base):
         FormerData(base / "data", base / wal if wal == "log" else None).set_aside()
     assert start(base, wal) == "no log"
+
+
+def test_a_new_log_does_not_overwrite_one_that_was_made_since(base, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Staging, "finish", lambda _: None)
+        with new_directory(base / "data", base / "log") as directory:
+            create(directory, 7)
+    (segment,) = directory.wal.glob("*.wal")
+    (base / "log" / segment.name).write_bytes(b"made since")
+    with pytest.raises(DataDirectoryError, match="both hold a log"):
+        start(base, "log")
+
+
+def test_other_files_beside_the_old_log_stay_in_place(base):
+    write_etcds(base, "log")
+    (base / "log" / "notes.txt").touch()
+    replace_etcds(base, "log")
+    assert (base / "log" / "notes.txt").exists()
+
+
+def test_a_received_keyspace_with_a_corrupt_page_is_not_put_in_place(base):
+    with opened(base, "log") as directory:
+        create(directory, 5)
+        content = directory.store_file.read_bytes()
+        offset = content.index(b"as of 5") // PAGE_BYTES * PAGE_BYTES
+        directory.received_file(at(5)).write_bytes(
+            content[:offset] + bytes(PAGE_BYTES) + content[offset + PAGE_BYTES :]
+        )
+        directory.store_file.unlink()
+    assert start(base, "log") == "damaged"

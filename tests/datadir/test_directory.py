@@ -1,14 +1,20 @@
 """The data directory is checked before anything in it is changed."""
 
+import os
 import struct
 import threading
+from contextlib import closing
 
 import pytest
 
-from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir import layout
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError, new_directory
+from miniraft.datadir.disk import DirectoryLock
 from miniraft.datadir.keyspace import lmdb_store
 from miniraft.datadir.keyspace.open_file import OpenFile
+from miniraft.datadir.staging import NotEmptyError
 from miniraft.raft.state import ConfigState, SnapshotMetadata
+from tests.storage.log.log_building import BOOTSTRAP, METADATA
 
 
 def test_a_fresh_directory_gets_etcds_layout_for_this_user_only(tmp_path):
@@ -159,3 +165,105 @@ def test_a_directory_that_cannot_be_made_names_the_flag(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(DataDirectoryError, match="--data-dir"):
         DataDirectory(tmp_path / "file" / "data")
+
+
+def test_a_keyspace_of_unknown_origin_is_refused(tmp_path):
+    layout.keyspace_file(tmp_path).parent.mkdir(parents=True)
+    layout.keyspace_file(tmp_path).write_bytes(b"?" * 100)
+    with pytest.raises(DataDirectoryError, match="this program did not write"):
+        DataDirectory(tmp_path)
+
+
+def test_a_directory_that_cannot_be_prepared_is_unlocked(tmp_path):
+    (tmp_path / "member").touch()
+    with pytest.raises(DataDirectoryError, match="cannot prepare"):
+        DataDirectory(tmp_path)
+    DirectoryLock(tmp_path).release()
+
+
+def test_an_aborted_start_forgets_its_peers(tmp_path):
+    directory = DataDirectory(tmp_path / "data", tmp_path / "log")
+    layout.peers_file(directory.root).touch()
+    directory.release()
+    assert not (directory.root / "member").exists()
+
+
+def test_a_second_release_leaves_the_next_owner_alone(tmp_path):
+    former = DataDirectory(tmp_path)
+    former.release()
+    current = DataDirectory(tmp_path)
+    former.release()
+    assert current.wal.exists()
+    with pytest.raises(DataDirectoryError, match="another process"):
+        DataDirectory(tmp_path)
+    current.release()
+
+
+def test_concurrent_copies_get_different_files(tmp_path):
+    directory = DataDirectory(tmp_path)
+    assert directory.next_outgoing_file() != directory.next_outgoing_file()
+    directory.release()
+
+
+def test_no_file_stays_open(tmp_path, monkeypatch):
+    unclosed, open_file, close_file = [], os.open, os.close
+
+    def recording_open(path, *arguments, **options):
+        descriptor = open_file(path, *arguments, **options)
+        if str(path).startswith(str(tmp_path)):
+            unclosed.append(descriptor)
+        return descriptor
+
+    def recording_close(descriptor):
+        if descriptor in unclosed:
+            unclosed.remove(descriptor)
+        close_file(descriptor)
+
+    directory = DataDirectory(tmp_path, unsafe_no_fsync=True)
+    directory.create_log(METADATA, BOOTSTRAP).close()
+    monkeypatch.setattr(os, "open", recording_open)
+    monkeypatch.setattr(os, "close", recording_close)
+    with pytest.raises(DataDirectoryError, match="another process"):
+        DataDirectory(tmp_path)
+    log, _ = directory.open_log()
+    with closing(log), closing(directory.open_keyspace()) as store:
+        directory.defragment(store)
+    log.close()  # must not close the descriptor again
+    directory.release()
+    assert unclosed == []
+
+
+@pytest.mark.parametrize(
+    ("existing", "set_aside", "flag"),
+    [
+        ("data/log", "", "data-dir"),
+        ("log/file", "", "wal-dir"),
+        ("data/old", "old", "data-dir"),
+        ("log/old", "old", "wal-dir"),
+    ],
+)
+def test_a_new_directory_overwrites_nothing(tmp_path, existing, set_aside, flag):
+    (tmp_path / existing).mkdir(parents=True)
+    with (
+        pytest.raises(NotEmptyError, match=flag),
+        new_directory(tmp_path / "data", tmp_path / "log", set_aside=set_aside),
+    ):
+        pytest.fail("the build began")
+
+
+def test_a_new_directory_is_refused_if_another_process_finishes_first(tmp_path, monkeypatch):
+    def lock_late(root):
+        (tmp_path / "member").mkdir(exist_ok=True)
+        return DirectoryLock(root)
+
+    monkeypatch.setattr("miniraft.datadir.directory.DirectoryLock", lock_late)
+    with pytest.raises(NotEmptyError), new_directory(tmp_path):
+        pytest.fail("the build began")
+
+
+def test_a_failed_build_keeps_what_was_there(tmp_path):
+    (tmp_path / "lock").touch()
+    (tmp_path / "log").mkdir()
+    with pytest.raises(KeyboardInterrupt), new_directory(tmp_path, tmp_path / "log"):
+        raise KeyboardInterrupt
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["lock", "log"]

@@ -1,14 +1,18 @@
 """The disk under the log, and the lock on a data directory."""
 
+import errno
 import os
 import resource
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from miniraft.common import system
 from miniraft.datadir import disk as disk_module
 from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.storage.log.recovery import read_log
@@ -207,3 +211,39 @@ def test_the_lock_is_released_when_its_process_dies(tmp_path):
         holder.wait()
         holder.stdout.close()
     DirectoryLock(tmp_path).release()
+
+
+def test_a_rewrite_changes_bytes_in_place(disk):
+    with closing(disk.create("file")) as file:
+        file.append(b"abc")
+        file.rewrite(1, b"B")
+        file.append(b"d")
+    assert disk.read("file") == b"aBcd"
+
+
+def test_a_truncation_is_synced_with_the_metadata(disk):
+    with closing(disk.create("file")) as file:
+        file.append(b"abc")
+        file.sync()
+        file.truncate(1)
+        with patch.object(system, "sync") as sync:
+            file.sync()
+    sync.assert_called_once()
+
+
+def test_a_write_that_makes_no_progress_is_a_full_disk(disk):
+    with (
+        closing(disk.create("file")) as file,
+        patch.object(os, "pwrite", side_effect=[1, 0]),
+        pytest.raises(OSError, match="No space left"),
+    ):
+        file.append(b"abc")
+
+
+def test_a_read_error_is_not_taken_for_the_end_of_the_data(disk):
+    disk.create("file").close()
+    with (
+        patch.object(os, "lseek", side_effect=[OSError(errno.EIO, "it failed"), 0]),
+        pytest.raises(OSError, match="it failed"),
+    ):
+        disk.read("file")
