@@ -208,3 +208,9 @@ def test_a_connection_that_is_lost_during_a_call_closes_all_idle_ones(connected,
         relays[0].disconnect()
         assert isinstance(writing.exception(PATIENCE_SECONDS), OutcomeUnknownError)
     until(lambda: not any(relay.connections for relay in relays[1:]))
+
+
+def test_closing_a_client_closes_its_idle_connections(connected):
+    client, relays = connected
+    client.close()
+    until(lambda: not any(relay.connections for relay in relays))

@@ -55,6 +55,7 @@ REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOM
         (RpcFailure(Code.UNKNOWN, "etcdserver: request cancelled"), REPEAT, UNKNOWN),
         (errors.TransferTimedOut, REPEAT, UNKNOWN),
         (RpcFailure(Code.UNKNOWN, "answered with HTTP status 500 instead of gRPC"), REPEAT, UNKNOWN),
+        (RpcFailure(Code.UNKNOWN, "answered with HTTP status 408 instead of gRPC"), REPEAT, UNKNOWN),
         (RpcFailure(Code.RESOURCE_EXHAUSTED, "the other end reset the stream"), REPEAT, UNKNOWN),
         (RpcFailure(Code.UNIMPLEMENTED, "answered with HTTP status 404 instead of gRPC"), REPORT, REPORT),
         (errors.UnhealthyCluster, REPORT, REPORT),

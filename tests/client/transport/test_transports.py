@@ -19,6 +19,7 @@ import pytest
 
 from miniraft.client import AsyncClient, Client, ClosedError, OutcomeUnknownError, UnavailableError, prefix
 from miniraft.client.transport import endpoints, sockets
+from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.client.transport.proxies import proxy_for
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -209,6 +210,21 @@ def test_a_name_lookup_outlasts_neither_the_timeout_nor_the_client(connect_own, 
         answering.set()
 
 
+def test_closing_ends_an_unlimited_wait_for_a_connection(monkeypatch):
+    resolver, answering = Resolver(monkeypatch), threading.Event()
+    resolver.before_answer = answering.wait
+    transport = sockets.SocketGrpc(TlsFiles((None, None, None), make_context), first_attempt_share=1)
+    stream = transport.open("http://member.test:2379", "/any", ())
+    with ThreadPoolExecutor() as pool:
+        try:
+            waiting = pool.submit(asyncio.run, stream.receive(None))
+            until(lambda: resolver.asked and transport.connecting)
+            asyncio.run(transport.close())
+            assert str(waiting.exception(PATIENCE_SECONDS)) == "the client was closed"
+        finally:
+            answering.set()
+
+
 def test_an_async_client_that_nobody_closes_leaves_no_connection(plain):
     async def main(relay):
         await AsyncClient(relay.address).get("a")
@@ -260,6 +276,7 @@ def test_a_forked_child_shares_neither_sockets_nor_threads_with_its_parent(plain
                 loop.run(async_client.get("a"))
             for thread in set(threading.enumerate()) - {threading.main_thread()}:
                 thread.join()
+            connections = [connection for connection in connections if connection.fileno() >= 0]
             threads._block = fork_and_block
             threads.Threads().run(threads.ThreadEvent().wait())
             print(loop.run(async_client.get("forked")).text, client.get("forked").text, len(connections))

@@ -325,10 +325,23 @@ async def test_raw_responses_resume_without_a_gap_a_repeat_or_a_check(client, ta
     assert not tap.sent(RANGE)
 
 
-@pytest.mark.parametrize("reason", ["", DENIED, EXPIRED])
+@pytest.mark.parametrize(("user", "reason"), [("", ""), ("ann", DENIED), ("", EXPIRED)])
 @tapped
-async def test_raw_responses_end_with_the_cancellation(client, tap, reason):
+async def test_raw_responses_end_with_the_cancellation(tap, user, reason):
+    client = tap.client(user=user)
     tap.on_request[WATCH] = refuse(reason)
     async with client.watch_responses(pb.WatchCreateRequest(key=b"a")) as responses:
         assert (await responses.next(1)).cancel_reason == reason
         assert await responses.next(1) is None
+
+
+@tapped
+async def test_raw_responses_resume_after_their_last_progress_notification(client, tap, operator):
+    request = pb.WatchCreateRequest(key=b"a", progress_notify=True)
+    async with client.watch_responses(request) as responses:
+        revision = (await operator.put("other", "")).revision
+        while (await responses.next()).header.revision < revision:
+            pass
+        tap.break_streams()
+        assert (await responses.next()).created
+        assert tap.sent(WATCH)[-1].message.create_request.start_revision == revision + 1
