@@ -2,6 +2,8 @@
 
 from random import Random
 
+import pytest
+
 from miniraft.errors import ServerStopped
 from miniraft.member.commands import RequestKind
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
@@ -41,5 +43,15 @@ def test_a_compaction_that_finds_damage_stops_the_member():
     leader.member.requests.propose("compact", RequestKind.COMPACT, request, b"", cluster.now_ms)
     cluster.pump()
     cluster.tick(2)
+    assert "is damaged" in follower.stopped
+    assert leader.stopped == ""
+
+
+def test_damage_that_a_read_has_found_stops_the_member_even_at_an_empty_entry():
+    cluster, leader, follower = damaged_follower(b"1")
+    with pytest.raises(StoreDamaged):
+        follower.member.keyspace.get(b"a")
+    leader.member.raft.propose([b""])
+    cluster.pump()
     assert "is damaged" in follower.stopped
     assert leader.stopped == ""

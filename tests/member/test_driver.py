@@ -81,6 +81,13 @@ def test_the_end_of_a_commit_releases_the_acknowledgement():
     assert written.result().revision == 3
 
 
+def test_a_tick_releases_the_acknowledgement_once_no_commit_can_run():
+    cluster, follower, written = held_up_by_a_commit()
+    follower.driver.committer.is_committing = False  # as on a full disk
+    cluster.tick(nodes=[follower])
+    assert written.result().revision == 3
+
+
 def test_the_reply_to_a_probe_is_held_back_like_any_other_acknowledgement():
     cluster, follower, written = held_up_by_a_commit()
     raft = follower.member.raft

@@ -379,3 +379,15 @@ def test_a_leaders_own_entry_is_appended_only_in_its_term():
     assert not is_appended(follower, term)
     assert not is_appended(leader, term - 1)
     assert is_appended(leader, term)
+
+
+def test_entries_that_are_reported_lost_are_sent_again_without_a_tick():
+    cluster = MemoryCluster(2)
+    leader, follower = cluster.elect(), cluster.nodes[1]
+    cluster.down = {follower}
+    leader.put("lost")
+    cluster.pump()
+    cluster.down = set()
+    leader.member.report_unreachable(follower.member.member_id)
+    cluster.pump()
+    assert leader.answers.result("lost").revision == 2

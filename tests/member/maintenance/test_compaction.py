@@ -7,6 +7,7 @@ from miniraft.member.maintenance.compaction import LogCompactor
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.raft.entry import Entry
 from miniraft.raft.log import RaftLog
+from miniraft.raft.message import InstallSnapshot
 from miniraft.raft.state import ConfigState, RaftConfig, SnapshotMetadata
 from miniraft.storage.watch.hub import WatchHub
 from tests.member.harness import MemoryCluster
@@ -202,3 +203,20 @@ def test_an_installed_snapshot_restarts_the_count():
     log = log_to(600, after=500)
     assert compactor.committed(599, log) is None
     assert compactor.committed(600, log).first == SnapshotMetadata(600, 7, NEW)
+
+
+def test_a_follower_is_offered_the_stored_position_rather_than_the_start_of_the_log():
+    cluster = MemoryCluster(snapshot_count=1, catchup_entries=2)
+    leader, sent = cluster.elect(), []
+    cluster.down = {cluster.nodes[2]}
+    for number in range(5):
+        leader.put(number)
+    cluster.pump()
+    leader.commit_store()
+    stored = leader.member.applied_snapshot
+    leader.put("not stored")
+    cluster.tick(30)
+    cluster.down = set()
+    cluster.lose = lambda message: type(message) is InstallSnapshot and sent.append(message.snapshot)
+    cluster.tick(3)
+    assert sent == [stored]

@@ -4,6 +4,7 @@ import pytest
 
 from miniraft import errors
 from miniraft.member.service import ServiceSettings
+from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.message import AppendEntriesReply, TimeoutNow
 from tests.member.driven import DrivenCluster, error_of
@@ -148,3 +149,16 @@ def test_a_leader_hands_over_only_before_its_own_removal(number):
     cluster.tick(2)
     assert len(removed.result()) == 2
     assert voters_at_handover == ([] if number else [3])
+
+
+def test_a_promotion_and_a_removal_are_answered_with_the_new_member_list():
+    cluster = with_a_learner(UNCHECKED)
+    leader = cluster.nodes[0]
+    promoted = cluster.call(leader, "Cluster/MemberPromote", rpc.MemberPromoteRequest(ID=LEARNER_ID))
+    cluster.tick()
+    members = rpc.MemberPromoteResponse.FromString(promoted.result()).members
+    assert [member.isLearner for member in members] == [False] * 5
+    removed = cluster.call(leader, "Cluster/MemberRemove", rpc.MemberRemoveRequest(ID=LEARNER_ID))
+    cluster.tick()
+    members = rpc.MemberRemoveResponse.FromString(removed.result()).members
+    assert {member.ID for member in members} == set(cluster.by_id)
