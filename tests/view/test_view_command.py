@@ -12,6 +12,8 @@ import pytest
 
 from miniraft.client import Client
 from miniraft.testing import EtcdCluster
+from miniraft.view.command import command
+from miniraft.view.web.server import listen
 from tests.support.free_ports import free_port, free_ports
 from tests.support.local_cluster import ENVIRONMENT, running
 from tests.support.patience import PATIENCE_SECONDS
@@ -215,3 +217,27 @@ def test_bad_input_says_what_to_do():
         ):
             result = view(nowhere, *words)
             assert (result.returncode, message in result.stderr) == (code, True), result.stderr
+
+
+@pytest.mark.parametrize(
+    ("flags", "host", "port", "has_keys"),
+    [
+        ([], "127.0.0.1", 2378, True),
+        (["--compose"], "127.0.0.1", 2378, True),
+        (["--listen=8000"], "127.0.0.1", 8000, True),
+        (["--listen=localhost:8000", "--no-keys"], "127.0.0.1", 8000, False),
+        (["--listen=0.0.0.0:8000"], "0.0.0.0", 8000, False),
+    ],
+)
+def test_the_web_ui_is_on_loopback_by_default_and_shows_keys_only_there(
+    monkeypatch, flags, host, port, has_keys
+):
+    pages = []
+    monkeypatch.setattr("miniraft.view.run.show", lambda _urls, _access, page, *_, **__: pages.append(page))
+    command.main(flags, standalone_mode=False)
+    assert [(page.host, page.port, page.has_keys) for page in pages] == [(host, port, has_keys)]
+
+
+def test_a_web_ui_without_an_address_binds_to_loopback():
+    with listen(0) as listener:
+        assert listener.getsockname()[0] == "127.0.0.1"
