@@ -8,10 +8,15 @@ import pytest
 
 from miniraft.api import services
 from miniraft.api.admission.scheduler import Stage
+from miniraft.api.direct import DirectUnaryCall
+from miniraft.common.tasks import Future
 from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
 from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
+from miniraft.storage.steps import STEP_KEYS
 from tests.api.admission.rig import Connection, Member, put
+from tests.api.test_direct import RANGE, Client
+from tests.storage.keyspace import helpers
 
 
 def test_services_start_writes_and_password_hashes_only_through_their_call():
@@ -95,6 +100,36 @@ def test_work_yields_in_the_last_quarter_of_its_timeout_or_its_last_second(timeo
     member.host.spend(waited_ms)
     member.turn()
     assert served[0] == ("patient" if yields else "first")
+
+
+@pytest.mark.parametrize("stage", ["start", "read index", "steps"])
+def test_a_read_with_little_time_left_yields_at_each_stage(stage):
+    client, answered, read_indexes = Client(), [], [Future(), Future()]
+    for number in range(2 * STEP_KEYS if stage == "steps" else 0):
+        helpers.put(client.service.member.keyspace, b"k%d" % number)
+    scheduler, caller = client.context.scheduler, RemoteAddress("10.0.0.1", 1, False)
+    client.service.read_index = iter(read_indexes).__next__
+    request = rpc.RangeRequest(
+        key=b"k", range_end=b"l", serializable=stage != "read index"
+    ).SerializeToString()
+    if stage == "start":
+        scheduler.wait_for_cpu(scheduler.client(caller), Stage.START)
+    for timeout in (b"2S", b"60S"):
+        DirectUnaryCall(
+            client.context,
+            RANGE,
+            request,
+            lambda *_, timeout=timeout: answered.append(timeout),
+            None,
+            timeout,
+            caller,
+        )
+    scheduler.wait_for_cpu(scheduler.client(caller), Stage.START)
+    for read_index in read_indexes:
+        read_index.resolve(None)
+    client.host.timers = [(max(due_ms, 1900), callback) for due_ms, callback in client.host.timers]  # a stall
+    client.host.pass_time(1950)
+    assert answered == [b"60S", b"2S"]
 
 
 def test_a_long_deadline_can_be_used_up_to_its_last_second():

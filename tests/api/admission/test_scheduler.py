@@ -150,6 +150,15 @@ def test_urgent_calls_pass_the_flood_on_their_own_connection(urgent, flood):
     assert ordinary_call.status is None
 
 
+def test_a_health_check_passes_the_flood_on_its_own_connection():
+    member = Member()
+    connection = Connection(member).flood(get(2000, serializable=True), 200)
+    member.run(20)
+    call = JsonCall(connection.client, b"/livez")
+    call.send_end()
+    assert member.finish(call) <= 8
+
+
 def test_pages_are_scheduled(monkeypatch):
     member, answer = Member(), Monitoring.answer
     monkeypatch.setattr(Monitoring, "answer", lambda *arguments: member.host.spend(2) or answer(*arguments))

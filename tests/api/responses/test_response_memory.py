@@ -330,6 +330,42 @@ def test_a_stream_waits_once_for_all_its_watches_and_returns_memory_that_they_no
     member.assert_idle()
 
 
+def test_a_watch_whose_client_does_not_read_takes_no_place_in_the_line(member):
+    take_all_memory(member)
+    stream = DirectStreamCall(member.api.context, "/etcdserverpb.Watch/Watch", bool, bool, max_unread=1)
+    stream.add_request(REQUESTS["history"]()[1].SerializeToString())
+    member.run(0)
+    assert member.memory.waiting_count == 0
+    stream.read()
+    member.run(0)
+    assert member.memory.waiting_count == 1
+
+
+def test_a_watch_waits_for_more_memory_only_after_it_has_sent_what_it_holds(member):
+    client = Grpc(member).send("Watch/Watch", rpc.WatchRequest(create_request={**ALL, "prev_kv": True}))
+    member.run(0)
+    delete(member.keyspace, b"k/00", b"k/02")
+    assert member.memory.used_bytes > 2 * VALUE_BYTES
+    free = take_all_memory(member)
+    delete(member.keyspace, b"k/02", b"k/04")
+    assert member.memory.waiting_count == 0
+    free()
+    member.run(0)
+    assert len(client.output) // VALUE_BYTES == 4
+
+
+@pytest.mark.parametrize("name", ["history", "long revision"])
+def test_a_watch_keeps_the_memory_that_it_has_waited_for(member, name):
+    free, request = take_all_memory(member), REQUESTS[name](member, 0)
+    client = Grpc(member).send(*request)
+    member.run(0)
+    for size_bytes in (LIMIT_BYTES, *[MEDIUM_BYTES] * 4):
+        member.memory.wait(Holder(), size_bytes)
+    free()
+    member.run(0)
+    assert len(client.output) > VALUE_BYTES
+
+
 def test_a_burst_of_transactions_that_each_get_one_large_value(member):
     client = Grpc(member, reads=False)
     with at_most(2 * LIMIT_BYTES):

@@ -28,6 +28,17 @@ def test_an_eighth_of_the_memory_is_for_medium_responses_and_small_ones_never_wa
     assert memory.reserve(Response(), 16 * KIB)
 
 
+def test_medium_responses_that_have_waited_stay_within_their_eighth():
+    host, holders = VirtualHost(), [Response() for _ in range(8)]
+    memory = ResponseMemory(host)
+    assert memory.reserve(Response(), 224 * MIB)
+    assert all(memory.reserve(holder, 4 * MIB) for holder in holders)
+    waits = [memory.wait(Response(), 4 * MIB) for _ in range(2)]
+    memory.ended(holders[0])
+    host.pass_time(0)
+    assert [wait.is_done for wait in waits] == [True, False]
+
+
 def test_only_one_large_response_may_exceed_the_limit():
     memory, first = ResponseMemory(VirtualHost()), Response()
     assert memory.reserve(other := Response(), 200 * MIB)
