@@ -7,12 +7,14 @@ import json
 
 import pytest
 
-from miniraft.api.direct import DirectStreamCall
+from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.member.maintenance import corruption_checks
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.election_pb2 import LeaderRequest
 from miniraft.pb.lock_pb2 import LockRequest
 from tests.api.responses.test_long_requests import ALL, FEW, LISTING, SHORT_STEP, Filled
+from tests.api.test_permission_order import BY_NAME
+from tests.member.driven import DrivenCluster
 from tests.storage.keyspace.helpers import put
 from tests.support.short_steps import shorten_steps
 
@@ -97,3 +99,32 @@ def test_a_lock(member):
     revision, _ = answered(member, "lock/lock", LockRequest(name=b"lock", lease=FEW + 1))
     assert member.keyspace.range(rpc.RangeRequest(key=b"lock/65", revision=revision - 1)).count == 0
     assert member.keyspace.range(rpc.RangeRequest(key=b"lock/65", revision=revision)).count == 1
+
+
+LEADER = {"leader": {"name": b"e", "key": b"e/7", "rev": 2, "lease": 7}}
+WRITES = {
+    "KV/Put": {"key": b"k"},
+    "KV/DeleteRange": {"key": b"e/7"},
+    "KV/Txn": {"success": [{"request_put": {"key": b"k"}}]},
+    "Lease/LeaseRevoke": {"ID": 7},
+    "Lock/Lock": {"name": b"l", "lease": 7},
+    "Lock/Unlock": {"key": b"e/7"},
+    "Election/Proclaim": LEADER,
+    "Election/Resign": LEADER,
+}
+
+
+@pytest.mark.parametrize("name", WRITES)
+def test_a_write_that_is_applied_together_with_a_later_one(name):
+    cluster, operation, responses = DrivenCluster(1), BY_NAME[name], []
+    (node,) = cluster.nodes
+    cluster.run(node.service.grant_lease(7, 60))
+    cluster.call(node, "KV/Put", rpc.PutRequest(key=b"e/7", lease=7))
+    request = operation.request(**WRITES[name]).SerializeToString()
+    DirectUnaryCall(
+        node.driver.context, operation.path, request, lambda response, _: responses.append(response)
+    )
+    node.put("later")
+    cluster.pump()
+    assert operation.response.FromString(*responses).header.revision == 3
+    assert node.answers.result("later").revision == 4

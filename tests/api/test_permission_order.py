@@ -11,6 +11,7 @@ from miniraft.errors import AuthFailed, Code, InvalidAuthToken, PermissionDenied
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
+from miniraft.storage.steps import STEP_KEYS
 from tests.api.test_direct import Client
 from tests.storage.keyspace.helpers import delete_keys, put
 from tests.support.memory_service import resolved
@@ -272,6 +273,29 @@ def test_each_part_of_a_range_stream_is_checked(member):
     stream.read()
     member.host.pass_time(0)
     assert (len(parts), member.refusals) == (1, [PermissionDenied.message])
+
+
+@pytest.mark.parametrize("name", ["KV/Range", "KV/RangeStream"])
+def test_the_whole_range_of_a_long_read_is_checked_again(member, name):
+    for number in range(2 * STEP_KEYS):
+        put(member.keyspace, b"k%d" % number, b"")
+    _, responses = member.ask(name, {"key": b"k", "range_end": b"l"}, "ada")
+    responses.clear()
+    allow_only(member, b"k")
+    member.authorization.users.grant_permission("r", Permission(key=b"k", range_end=b"k:"))
+    member.host.pass_time(0)
+    assert (responses, member.refusals) == ([], [PermissionDenied.message])
+
+
+def test_the_leader_of_an_election_is_told_only_to_who_may_read_all_its_keys(member):
+    member.ask("Election/Observe", {"name": b"e"}, "root")
+    _, seen = member.ask("Election/Observe", {"name": b"e"}, "ada")
+    allow_only(member, b"e/")
+    put(member.keyspace, b"e/2", b"secret")
+    delete_keys(member.keyspace, [b"e/1"])
+    member.host.pass_time(0)
+    member.ask("Election/Leader", {"name": b"e"}, "ada")
+    assert (len(seen), member.refusals) == (1, [PermissionDenied.message] * 2)
 
 
 def test_a_waiter_that_has_lost_its_permission_does_not_get_the_lock(member):

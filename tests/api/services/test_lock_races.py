@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.common.tasks import Future
 from miniraft.errors import LockSessionExpired
-from miniraft.pb.election_pb2 import LeaderRequest, LeaderResponse
+from miniraft.pb.election_pb2 import CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse
 from miniraft.pb.lock_pb2 import LockRequest
 from tests.api.test_direct import LOCK, OBSERVE, Client
 from tests.storage.keyspace.helpers import delete_keys
@@ -51,3 +51,43 @@ def test_observers_of_two_elections_that_change_together_get_their_own_leaders(c
     delete_keys(client.service.member.keyspace, [b"a/1", b"b/1"])
     client.host.pass_time(0)
     assert [responses[-1].kv.key for responses in seen] == [b"a/2", b"b/2"]
+
+
+def test_a_waiter_is_not_held_up_by_older_keys_outside_its_queue(client):
+    for key in (b"a", b"z", b"l/holder"):
+        client.put(key)
+    _, responses = client.call(LOCK, REQUEST)
+    delete_keys(client.service.member.keyspace, [b"l/holder"])
+    client.host.pass_time(0)
+    assert len(responses) == 1
+
+
+def test_a_waiter_is_woken_only_by_the_key_that_was_created_just_before_its_own(client):
+    for key in (b"l/a", b"l/z", b"l/m"):
+        client.put(key)
+    client.call(LOCK, REQUEST)
+    delete_keys(client.service.member.keyspace, [b"l/a", b"l/z"])
+    client.host.pass_time(0)
+    assert client.service.read_index_rounds == 0
+
+
+def test_a_slow_observer_misses_no_value_and_gets_each_with_its_revision(client):
+    client.put(b"e/1", b"first")
+    stream, seen = client.stream(OBSERVE, LeaderRequest(name=b"e"), LeaderResponse, max_unread=1)
+    client.put(b"e/1", b"second")
+    client.put(b"other")
+    stream.read()
+    client.host.pass_time(0)
+    assert [(response.kv.value, response.header.revision) for response in seen] == [
+        (b"first", 2),
+        (b"second", 3),
+    ]
+
+
+def test_a_campaign_that_has_waited_is_answered_with_the_revision_of_its_key(client):
+    client.put(b"e/1")
+    _, responses = client.call("/v3electionpb.Election/Campaign", CampaignRequest(name=b"e", lease=7))
+    delete_keys(client.service.member.keyspace, [b"e/1"])
+    client.host.pass_time(0)
+    response = CampaignResponse.FromString(*responses)
+    assert response.header.revision == response.leader.rev == 3
