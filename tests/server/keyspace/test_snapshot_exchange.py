@@ -56,6 +56,19 @@ def test_the_log_and_the_commits_wait_while_the_keyspace_is_replaced(parts, exch
         run_with_timeout(install(index))
 
 
+def test_the_keyspace_is_replaced_only_once_the_snapshot_record_is_durable(parts, exchange):
+    async def scenario():
+        exchange.received(snapshot(10), parts.file)
+        await eventually(lambda: parts.log.submit_snapshot.called)
+        assert not parts.committer.pause.called
+        _, on_durable = parts.log.submit_snapshot.call_args.args
+        on_durable([])
+        await eventually(lambda: parts.committer.resume.called)
+
+    parts.log.submit_snapshot.side_effect = None
+    run_with_timeout(scenario())
+
+
 @pytest.mark.parametrize("step", ["directory.open_keyspace", "member.snapshot_installed"])
 @pytest.mark.parametrize("error", [OSError, RuntimeError])
 def test_a_failed_installation_stops_the_member_and_its_log(parts, exchange, step, error):
@@ -67,6 +80,7 @@ def test_a_failed_installation_stops_the_member_and_its_log(parts, exchange, ste
     run_with_timeout(scenario())
     assert exchange.postpone("later")
     assert not parts.committer.resume.called
+    assert not isinstance(parts.committer.store.failure, error), "the old keyspace is not damaged"
 
 
 def test_a_damaged_snapshot_is_closed_and_counts_as_a_damaged_keyspace(parts, exchange):
