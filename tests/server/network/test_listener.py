@@ -1,9 +1,11 @@
 """The client listener: addresses, what is served where, pings, graceful shutdown."""
 
+import asyncio
 import os
 import socket
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import grpc
 import pytest
@@ -14,7 +16,7 @@ from miniraft.http.http2 import Http2Settings
 from miniraft.pb.health_pb2 import HealthCheckRequest
 from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.server.network import connections
-from miniraft.server.network.listener import Listener
+from miniraft.server.network.listener import AcceptedConnection, Listener
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.process import port_holder
 from tests.support.client_api import LoopThread, served
@@ -22,7 +24,7 @@ from tests.support.http2_client import Connection, framed, request
 from tests.support.http_client import fetch
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.waiting import until
+from tests.support.waiting import eventually, run_with_timeout, until
 
 PUT = PutRequest(key=b"k", value=b"v")
 
@@ -175,6 +177,32 @@ def test_a_client_that_pings_too_often_gets_a_goaway(monkeypatch, shortest_gap_m
 
 
 # Start and stop -------------------------------------------------------------------------------
+@pytest.mark.parametrize("padding_bytes", [0, 10_000])
+def test_a_request_that_arrives_before_the_member_is_ready_is_answered_afterwards(monkeypatch, padding_bytes):
+    begun, begin = [], AcceptedConnection.begin
+    monkeypatch.setattr(
+        AcceptedConnection, "begin", lambda self, data: begun.append(self) or begin(self, data)
+    )
+
+    async def scenario():
+        holding = listener("http://127.0.0.1:0")
+        holding.is_holding = True
+        await holding.start()
+        reader, writer = await asyncio.open_connection("127.0.0.1", urlsplit(holding.urls[0]).port)
+        writer.write(b"GET /version HTTP/1.0\r\npadding: " + b"x" * padding_bytes)
+        (connection,) = set(await eventually(lambda: begun))
+        assert connection.http is None
+        assert connection.transport.is_reading() is (padding_bytes == 0)
+        holding.release()
+        assert connection.http is not None
+        writer.write(b"\r\n\r\n")
+        assert b"etcdserver" in await reader.read()
+        writer.close()
+        await holding.stop()
+
+    run_with_timeout(scenario())
+
+
 def test_nothing_is_answered_between_bind_and_start():
     with LoopThread() as thread:
         bound = listener("http://127.0.0.1:0")
