@@ -8,7 +8,7 @@ import pytest
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Difference, Introduction, Verdict
 from miniraft.raft.message import Heartbeat
-from miniraft.server.peers.handshake import LocalMember, Refused, check_caller
+from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused, check_caller
 from tests.support.peer_ends import CLUSTER_ID, End, connected, join, member
 from tests.support.waiting import eventually, run_with_timeout
 
@@ -61,6 +61,39 @@ def test_a_caller_is_refused_for_any_difference(difference, is_earlier_release):
     assert refused.value.kind == difference
     assert recognition.callers[0].expected_id == 1
     assert not local.on_rejected.called
+
+
+@pytest.mark.parametrize(
+    ("cluster_id", "is_earlier_release", "kind"),
+    [
+        (CLUSTER_ID, False, RefusalKind.STALE_DIRECTORY),
+        (CLUSTER_ID, True, RefusalKind.REMOVED_MEMBER),
+        (CLUSTER_ID + 1, True, RefusalKind.STALE_DIRECTORY),
+    ],
+)
+def test_a_removal_comes_before_the_verdict_only_for_an_earlier_release_of_this_cluster(
+    cluster_id, is_earlier_release, kind
+):
+    local = LocalMember(CLUSTER_ID, 1, "m1", is_removed={2}.__contains__, recognition=Recognition(1))
+    local.recognition.on_callers = STALE
+    caller = LocalMember(cluster_id, 2, "m2", recognition=None if is_earlier_release else Recognition(2))
+    with pytest.raises(Refused) as refused:
+        check_caller(local, caller.hello(1), is_trusted=True)
+    assert refused.value.kind is kind
+
+
+@pytest.mark.parametrize("is_established", [False, True])
+def test_a_new_directory_asks_an_earlier_release_which_members_it_knows(tmp_path, is_established):
+    async def scenario():
+        async with two_ends(tmp_path) as (one, two):
+            one.local.recognition.directory = DirectoryIdentity(100, 0, is_established)
+            two.local.recognition = None
+            two.server._describe().members.add(id=1, name="m1")
+            await join(one, two)
+            _, peer = one.local.recognition.answers[0]
+            assert bool(peer.records) is not is_established
+
+    run_with_timeout(scenario())
 
 
 def test_a_call_is_confirmed_only_while_it_lasts():

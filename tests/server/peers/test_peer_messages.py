@@ -7,6 +7,7 @@ import socket
 import sys
 from pathlib import Path
 
+from miniraft.common.version import SERVER_VERSION
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, AppendEntriesReply
 from miniraft.server.peers import link
@@ -271,5 +272,14 @@ def test_a_removed_peer_is_disconnected_on_both_ends(tmp_path):
             member_id, text = two.removals[0]
             assert member_id == 1
             assert "member m2 (2) has been removed" in text
+
+    asyncio.run(scenario())
+
+
+def test_members_learn_each_others_version_and_that_snapshots_may_be_packed(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, _):
+            peer = one.transport.statistics_of(2)
+            assert (peer.server_version, peer.reads_packed_values) == (SERVER_VERSION, True)
 
     asyncio.run(scenario())
