@@ -3,12 +3,13 @@
 import pytest
 
 from miniraft.api.direct import DirectStreamCall
+from miniraft.api.responses.encoding import WatchResponses
 from miniraft.errors import Code
 from miniraft.pb.rpc_pb2 import WatchRequest, WatchResponse
 from miniraft.storage.steps import STEP_KEYS
 from miniraft.storage.watch.stream import MAX_MESSAGES
 from tests.api.test_direct import WATCH, Client
-from tests.storage.keyspace.helpers import put
+from tests.storage.keyspace.helpers import delete_keys, put
 
 
 @pytest.fixture
@@ -54,6 +55,28 @@ def test_a_new_event_does_not_overtake_history_that_is_being_encoded(client):
     client.host.pass_time(0)
     revisions = [event.kv.mod_revision for response in responses for event in response.events]
     assert revisions == [*range(2, keyspace.revision + 1)]
+
+
+def test_an_event_that_is_written_between_two_fragments_does_not_overtake_the_rest(client):
+    def responded(response):
+        received.extend(event.kv.key for event in WatchResponse.FromString(response).events)
+        if received == keys[:2]:
+            stream.read()
+            put(keyspace, b"k4", b"")
+
+    context, keyspace = client.context, client.service.member.keyspace
+    context.watch_responses = WatchResponses(context.headers, 100)
+    keys, received = [b"k1", b"k2", b"k3"], []
+    for key in keys:
+        put(keyspace, key, bytes(100))
+    stream = DirectStreamCall(context, WATCH, responded, client.errors.append, max_unread=2)
+    creation = {"key": b"k", "range_end": b"l", "prev_kv": True, "fragment": True}
+    stream.add_request(WatchRequest(create_request=creation).SerializeToString())
+    delete_keys(keyspace, keys)
+    for _ in range(2):
+        client.host.pass_time(0)
+        stream.read()
+    assert received == [*keys, b"k4"]
 
 
 @pytest.mark.parametrize("max_unread", [1, 2], ids=["queued", "at-once"])
