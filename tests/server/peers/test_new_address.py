@@ -21,7 +21,7 @@ from miniraft.server.tls.context import TlsOptions
 from tests.support.certificates import CertificateAuthority
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import CLUSTER_ID, End, connected, member
+from tests.support.peer_ends import CLUSTER_ID, End, bulk_stream, connected, member
 from tests.support.resolver import Resolver
 from tests.support.servers import TestCluster, get, put
 from tests.support.waiting import eventually, run_with_timeout
@@ -219,5 +219,16 @@ def test_restarted_members_remember_each_other_and_a_damaged_file_is_replaced(tm
             await put(cluster.servers["m2"], "a", "1")
             await eventually(lambda: get(cluster.servers["m1"], "a") == "1")
             assert file.stat().st_mode & 0o077 == 0
+
+    run_with_timeout(scenario())
+
+
+def test_entries_get_their_own_connection_at_the_new_address(tmp_path, resolver):
+    async def scenario():
+        async with Pods(tmp_path) as pods:
+            two = await pods.start(2, NEW)
+            await exchange_messages(pods.one, two)
+            bulk = (await bulk_stream(pods.one, two)).connection
+            assert bulk.http is not pods.one.transport._links[2]._stream.connection
 
     run_with_timeout(scenario())

@@ -1,6 +1,7 @@
 """Both ends of a connection ask `Recognition` about the other, and obey it before any Raft message."""
 
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -156,5 +157,24 @@ def test_a_peer_is_disconnected_when_the_member_list_names_another_directory(tmp
                 one.transport.set_members([Mock(id=2, peer_urls=(two.url,), directory_id=directory_id)])
                 assert connected(one, two) is stays
             await eventually(lambda: not connected(two, one), "the end of its stream")
+
+    run_with_timeout(scenario())
+
+
+@pytest.mark.parametrize(
+    ("lineage", "directory_id", "is_believed"), [(0, 0, True), (5, 0, False), (0, 200, False)]
+)
+def test_a_removal_without_an_introduction_counts_only_from_an_earlier_release_and_before_a_restore(
+    tmp_path, lineage, directory_id, is_believed
+):
+    async def scenario():
+        async with two_ends(tmp_path) as (one, two):
+            one.local.recognition.directory = DirectoryIdentity(100, lineage, True)
+            two.local.recognition = None
+            two.local.is_removed = {1}.__contains__
+            peer = SimpleNamespace(id=2, name="m2", peer_urls=(two.url,), directory_id=directory_id)
+            one.transport.set_members([peer])
+            await eventually(lambda: one.local.recognition.note_starting.call_count > 1, "a second attempt")
+            assert bool(one.removals) is is_believed
 
     run_with_timeout(scenario())
