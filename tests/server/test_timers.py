@@ -124,3 +124,42 @@ def test_a_replay_pauses_for_as_long_as_its_step_unless_the_member_is_idle(
     spent.append(other_seconds)
     pauses[0][1]()
     assert pauses[1][0] == pytest.approx(pause_seconds)
+
+
+def test_a_replay_runs_once_at_a_time_until_it_is_done_or_stopped():
+    due, has_more = [], [True, False, True]
+    loop = SimpleNamespace(call_soon=due.append, call_later=lambda _delay, step: due.append(step))
+    hub = SimpleNamespace(replay_step=lambda: has_more.pop(0))
+    replayer = WatchReplayer(loop, hub)
+    for _ in range(2):
+        hub.on_replay_due()
+        hub.on_replay_due()
+        due.pop()()
+    assert due == []
+    hub.on_replay_due()
+    replayer.stop()
+    due.pop()()
+    assert has_more == [True]
+
+
+def test_a_compaction_gets_one_batch_for_each_pause_and_more_only_after_writes():
+    loop, keyspace, limits, wakes = FakeLoop(), new_keyspace(), [], []
+    loop.call_later = lambda delay, step: loop.call_at(loop.now + delay, step)
+    member = SimpleNamespace(keyspace=keyspace, continue_compaction=limits.append, compaction_unfinished=True)
+    config = SimpleNamespace(compaction_batch_limit=10, compaction_sleep_interval_seconds=1)
+    pacer = CompactionPacer(loop, member, config, lambda: wakes.append(loop.now))
+    put(keyspace, b"before")
+    pacer.resume()
+    pacer.resume()
+    put(keyspace, b"meanwhile")
+    loop.run_until(101)
+    member.compaction_unfinished = False
+    loop.run_until(102)
+    pacer.resume()
+    loop.run_until(103)
+    assert (limits, wakes) == ([10, 16, 10], [100, 101, 102])
+    member.compaction_unfinished = True
+    pacer.resume()
+    pacer.stop()
+    loop.run_until(104)
+    assert wakes[3:] == [103]
