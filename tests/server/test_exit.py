@@ -9,6 +9,7 @@ from miniraft.server import server as server_module
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.node import StopCause
 from miniraft.server.server import StartError, run_server
+from miniraft.server.start.by_flags import ByFlags
 from miniraft.storage.store import StoreDamaged
 from tests.support.waiting import run_with_timeout
 
@@ -91,3 +92,13 @@ def test_damage_is_passed_to_the_next_run_only_and_a_rejoining_member_forces_no_
     assert [run.known_damage for run in runs] == [None, damage, None]
     assert all(len(run.hand_overs) == 1 for run in runs)
     assert not runs[-1].config.force_new_cluster
+
+
+@pytest.mark.parametrize("statefulset", ["", "etcd"])
+def test_only_a_pod_of_a_statefulset_may_leave_its_cluster_at_a_signal(
+    exit_code_of, monkeypatch, statefulset
+):
+    placement = Mock(words=ByFlags.words)
+    monkeypatch.setattr(server_module, "_placement_for", lambda _: placement)
+    exit_code_of(Run(), statefulset=statefulset)
+    server_module.StopSignals.assert_called_with(placement.leave if statefulset else None)

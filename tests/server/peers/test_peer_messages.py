@@ -8,11 +8,13 @@ import sys
 from pathlib import Path
 
 from miniraft.common.version import SERVER_VERSION
+from miniraft.member.host import ASK_LEASES
 from miniraft.raft.entry import Entry
 from miniraft.raft.message import AppendEntries, AppendEntriesReply
 from miniraft.server.peers import link
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.transport import PeerTransport
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, bulk_stream, connected, member, pair
 from tests.support.waiting import eventually
 
@@ -281,5 +283,14 @@ def test_members_learn_each_others_version_and_that_snapshots_may_be_packed(tmp_
         async with pair(tmp_path) as (one, _):
             peer = one.transport.statistics_of(2)
             assert (peer.server_version, peer.reads_packed_values) == (SERVER_VERSION, True)
+
+    asyncio.run(scenario())
+
+
+def test_a_members_answer_may_be_larger_than_a_strangers(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, _):
+            large = bytes(100_000)
+            assert await one.transport.ask(2, ASK_LEASES, large, int(PATIENCE_SECONDS * 1000)) == large
 
     asyncio.run(scenario())

@@ -214,6 +214,17 @@ def test_joining_takes_the_ids_from_the_others(tmp_path):
     asyncio.run(scenario())
 
 
+def test_a_member_that_joins_a_restored_cluster_takes_its_lineage(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        async with fake_peer(m1.urls["m2"], m1.description(introduction={"lineage": 7})):
+            started = await m1.start()
+        assert started.identity.lineage == m1.directory.read_identity().lineage == 7
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
 def test_joining_without_being_added_suggests_member_add(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path, initial_cluster_state="existing")

@@ -5,11 +5,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from miniraft.datadir.layout import peers_file
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.server import server as server_module
+from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.server import RunningServer, StartError
-from miniraft.server.start import client_listeners
+from miniraft.server.start import client_listeners, ports
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.placement import DisownedError
 from miniraft.storage.store import StoreDamaged
@@ -34,6 +36,37 @@ def test_both_client_listeners_share_the_memory_that_the_flags_allow(start_membe
     assert of_grpc == of_http
     assert of_grpc["scheduler"].memory.limit_bytes == 20_000_000
     assert of_grpc["memory"].limit_bytes == 10_000_000
+
+
+def test_all_ports_are_subject_to_the_connection_limit(start_member, monkeypatch):
+    for_clients = spy_on(monkeypatch, client_listeners, "Listener")
+    for_peers = spy_on(monkeypatch, ports, "Listener")
+    api = spy_on(monkeypatch, client_listeners, "ClientApi")
+    monkeypatch.setattr(ports, "descriptor_limit", lambda: 1024)
+    start_member()
+    (slots,) = {call.args[-1].slots for call in for_clients.call_args_list}
+    assert api.call_args.args[-1].may_stay == slots.may_stay
+    options = for_peers.call_args.args[-1]
+    assert (options.max_unidentified_connections, options.http2) == (64, PEER_HTTP2)
+
+
+def test_a_member_publishes_the_ports_that_the_system_has_chosen(start_member):
+    server = start_member()
+    (own,) = server.node.member.cluster.members()
+    assert (own.peer_urls, own.client_urls) == (server.peer_urls, tuple(server.client_urls))
+
+
+def test_the_handshake_knows_the_directory_the_removed_members_and_the_addresses(
+    start_member, monkeypatch, tmp_path
+):
+    other_urls = {7: ("http://127.0.0.1:0",)}
+    monkeypatch.setattr(ByFlags, "other_urls", lambda *_: other_urls)
+    address_book = spy_on(monkeypatch, server_module, "AddressBook")
+    node = start_member().node
+    local = node.transport.local
+    assert local.hello(7).introduction.directory_id == node.member.recognition.directory.id != 0
+    assert (local.is_removed, local.other_urls) == (node.member.cluster.is_removed, other_urls)
+    address_book.assert_called_once_with(peers_file(tmp_path / "m1"))
 
 
 def test_a_member_at_a_known_address_gives_peers_time_to_object(on_loop, tmp_path, monkeypatch):
