@@ -128,6 +128,7 @@ def test_a_newer_layout_is_refused(tmp_path):
     (tmp_path / "member" / "format").write_text("miniraft 99\n")
     with pytest.raises(DataDirectoryError, match="layout 'miniraft 99'"):
         DataDirectory(tmp_path)
+    DirectoryLock(tmp_path).release()  # the refusal has unlocked it
 
 
 def test_temporary_files_left_by_a_crash_are_removed(tmp_path):

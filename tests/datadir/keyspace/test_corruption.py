@@ -93,8 +93,15 @@ def test_no_copy_or_hash_passes_corruption_on(tmp_path, corrupt, bucket):
             assert not store.has_active_readers(), name
 
 
-@pytest.mark.parametrize("other_pages", [0, 20], ids=["copied", "rewritten"])
-def test_a_defragmentation_finds_corruption_and_changes_nothing(directory, other_pages):
+@pytest.mark.parametrize(
+    ("other_pages", "is_limited"),
+    [(0, False), (20, False), (20, True)],
+    ids=["copied", "rewritten", "in a process"],
+)
+def test_a_defragmentation_finds_corruption_and_changes_nothing(
+    directory, monkeypatch, other_pages, is_limited
+):
+    monkeypatch.setattr("miniraft.datadir.keyspace.lmdb_store.is_address_space_limited", lambda: is_limited)
     path = write_corrupt(directory.store_file, other_pages=other_pages)
     before = path.read_bytes()
     with closing(directory.open_keyspace()) as store:
