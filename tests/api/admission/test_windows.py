@@ -1,9 +1,9 @@
-"""The size to which a window of writes settles."""
+"""Which writes a window admits, and the size to which it settles."""
 
 import pytest
 
 from miniraft.api.admission.fair_queue import Flow
-from miniraft.api.admission.windows import WriteWindow
+from miniraft.api.admission.windows import Window, WriteWindow
 from miniraft.common.tasks import Future
 from miniraft.errors import TimedOut
 
@@ -62,3 +62,41 @@ def test_a_write_that_has_failed_says_nothing():
     writes.window.queue.add(Flow())
     writes.batch(512, 1, is_complete=False)
     assert (writes.window.size, writes.window.used) == (512, 0)
+
+
+def test_a_free_place_goes_to_the_queue_and_a_turn_admits_one_write():
+    window, is_open = Window(1, 0, lambda: None), []
+
+    def write():
+        is_open.append(window.is_open())
+        window.hold(Future(), 1)
+        is_open.append(window.is_open())
+
+    gives_up, writes = (window.queue.add(Flow()) for _ in range(2))
+    assert not window.is_open()
+    window.serve(gives_up)
+    assert not window.is_open()
+    writes.when_done(write)
+    window.serve(writes)
+    assert is_open == [True, False]
+
+
+def test_a_write_that_has_failed_at_once_holds_no_place():
+    window, refused = Window(1, 0, lambda: None), Future()
+    refused.fail(TimedOut())
+    window.hold(refused, 1)
+    assert window.is_open()
+
+
+def test_the_last_write_that_has_waited_can_time_out_but_not_early():
+    window, work = Window(1, 0, lambda: None), Future()
+    ticket = window.queue.add(Flow(), 100)
+    ticket.leave()
+    ticket.when_done(lambda: window.hold(work, 1))
+    window.serve(ticket)
+    assert window.has_delayed_work
+    assert (window.delayed_work(99), window.delayed_work(100)) == ([], [(work, 100)])
+
+
+def test_a_flood_of_writes_that_take_less_than_a_millisecond():
+    assert Writes().flood(0, 0) == 16_384
