@@ -62,6 +62,7 @@ def test_the_first_copy_that_reaches_the_start_of_the_log_is_installed(damaged):
 def test_peers_can_recognise_and_reject_its_directory_meanwhile(damaged):
     with pytest.raises(BootstrapError, match="another directory"):
         damaged.replace_keyspace(lambda _: damaged.events.on_rejected("another directory"))
+    assert damaged.transport.local.peer_urls == ServerConfig().initial_advertise_peer_urls
     recognition = damaged.transport.local.recognition
     own = recognition.introduce(2)
     assert (own.directory, own.last_index, own.has_leader, len(own.records)) == (IDENTITY, 20, False, 3)

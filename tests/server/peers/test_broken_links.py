@@ -169,6 +169,36 @@ def test_messages_wait_for_a_link_that_is_connecting_again(tmp_path):
     run_with_timeout(scenario())
 
 
+def test_a_peer_whose_process_dies_is_reported_as_disconnected(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            two.server.stop = Mock()  # the connections close without a word
+            await two.transport.close()
+            await two.listener.stop(0)
+            await eventually(lambda: one.disconnected == [2])
+
+    run_with_timeout(scenario())
+
+
+def test_the_pause_between_attempts_doubles_up_to_a_second(tmp_path, monkeypatch):
+    pauses_seconds = []
+
+    class NoWait:
+        def __rmul__(self, pause_seconds):
+            pauses_seconds.append(pause_seconds)
+            return 0
+
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            one.transport.set_members([two.member])  # which does not know it
+            await eventually(lambda: len(pauses_seconds) >= 7)
+
+    monkeypatch.setattr(link, "random", Mock(uniform=lambda *_: NoWait()))
+    monkeypatch.setattr(link, "_MIN_PAUSE_SECONDS", 0)
+    run_with_timeout(scenario())
+    assert pauses_seconds[:7] == [0.05, 0.1, 0.2, 0.4, 0.8, 1, 1]
+
+
 def test_a_healed_link_is_reported_so_that_raft_sends_again(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):

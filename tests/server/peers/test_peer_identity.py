@@ -1,5 +1,6 @@
 """Both ends of a connection ask `Recognition` about the other, and obey it before any Raft message."""
 
+import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -176,5 +177,18 @@ def test_a_removal_without_an_introduction_counts_only_from_an_earlier_release_a
             one.transport.set_members([peer])
             await eventually(lambda: one.local.recognition.note_starting.call_count > 1, "a second attempt")
             assert bool(one.removals) is is_believed
+
+    run_with_timeout(scenario())
+
+
+def test_a_peers_directory_is_remembered_after_a_call_in_either_direction(tmp_path):
+    async def scenario():
+        async with two_ends(tmp_path) as (one, two):
+            one.transport.admit = lambda _: asyncio.Future()
+            one.transport.set_members([two.member])
+            two.transport.set_members([one.member])
+            await eventually(lambda: connected(one, two))
+            assert (one.local.met, two.local.met) == ({2: 200}, {1: 100})
+            await two.transport.close()
 
     run_with_timeout(scenario())

@@ -69,6 +69,13 @@ def test_the_handshake_knows_the_directory_the_removed_members_and_the_addresses
     address_book.assert_called_once_with(peers_file(tmp_path / "m1"))
 
 
+def test_a_restarted_member_does_not_reuse_the_numbers_of_its_forwarded_writes(start_member, monkeypatch):
+    restored = spy_on(monkeypatch, server_module, "restore_member")
+    monkeypatch.setattr(server_module.assembly, "first_forward_number", lambda _: 7 << 48)
+    start_member()
+    assert restored.call_args.kwargs["first_forward_number"] == 7 << 48
+
+
 def test_a_member_at_a_known_address_gives_peers_time_to_object(on_loop, tmp_path, monkeypatch):
     restored = spy_on(monkeypatch, server_module, "restore_member")
     monkeypatch.setattr(server_module, "wait_until_ready", waited := AsyncMock(return_value=False))

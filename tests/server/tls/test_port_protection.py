@@ -71,8 +71,8 @@ class Member:
         except (ssl.SSLError, ConnectionError):
             return None
 
-    def answers(self, certificate, version=ssl.TLSVersion.TLSv1_3):
-        """Returns the successful answers to a caller with this certificate, by port."""
+    def answers(self, certificate, version=ssl.TLSVersion.TLSv1_3, status=200):
+        """Returns the answers with this status to a caller with this certificate, by port."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -80,7 +80,7 @@ class Member:
         if certificate:
             context.load_cert_chain(certificate.cert_file, certificate.key_file)
         answers = {port: self.ask(port, path, context) for port, path in PAGES.items()}
-        return {port: answer for port, answer in answers.items() if answer and answer.status == 200}
+        return {port: answer for port, answer in answers.items() if answer and answer.status == status}
 
     def ports_serving(self, certificate, version=ssl.TLSVersion.TLSv1_3):
         return set(self.answers(certificate, version))
@@ -136,6 +136,8 @@ def test_each_port_accepts_only_its_own_allowed_names(member, ca, kind):
     member.start(*tls_flags(ca, ca), *names)
     assert member.ports_serving(ca.issue("app", ("127.0.0.1", "app"))) == CLIENT_PORTS
     assert member.ports_serving(ca.issue("peer", ("127.0.0.1", "peer"))) == {"peer"}
+    told_why = member.answers(ca.issue("other", ("127.0.0.1", "other")), status=403)
+    assert set(told_why) == {"peer"}
 
 
 def test_the_minimum_version_applies_to_all_ports(member, ca):
