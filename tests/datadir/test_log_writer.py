@@ -209,7 +209,7 @@ def test_stop_returns_if_the_last_sync_fails():
     [(0, 1, 1, True), (1, 1, 1, False), (0, 5000, 1, False), (0, 1, 1 << 20, False)],
     ids=["small", "after a slow sync", "new segment", "large"],
 )
-def test_a_write_that_may_block_stays_off_the_event_loop(
+def test_a_write_that_may_block_stays_off_the_event_loop_and_is_as_durable(
     monkeypatch, sync_seconds, first_bytes, second_bytes, is_on_loop
 ):
     monkeypatch.setattr("miniraft.datadir.log_writer.perf_counter", count(step=sync_seconds).__next__)
@@ -219,9 +219,11 @@ def test_a_write_that_may_block_stays_off_the_event_loop(
         harness.log.gate.release()
         harness.writer.submit(persist(1, entries(1, 1, data=bytes(first_bytes))))
         await eventually(lambda: harness.durable)
-        harness.writer.submit(persist(2, entries(2, 1, data=bytes(second_bytes))))
+        harness.writer.submit(persist(2, entries(2, 1, data=bytes(second_bytes)), HardState(2, 3, 1)))
         await harness.stop()
         assert (harness.log.appending_thread is threading.current_thread()) is is_on_loop
+        _, recovered = open_log(harness.disk.after_power_loss(lambda: False))
+        assert (recovered.hard_state, recovered.last_index) == (HardState(2, 3, 1), 2)
 
     run_with_timeout(scenario())
 
