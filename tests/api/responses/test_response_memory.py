@@ -366,6 +366,16 @@ def test_a_watch_keeps_the_memory_that_it_has_waited_for(member, name):
     assert len(client.output) > VALUE_BYTES
 
 
+def test_a_write_whose_response_has_outgrown_its_estimate_is_answered_and_not_repeated(member):
+    take_all_memory(member)
+    member.service.delay_ms = 10
+    client = Grpc(member).send("KV/Put", rpc.PutRequest(key=b"x", prev_kv=True))
+    member.run(0)
+    put(member.keyspace, b"x", bytes(VALUE_BYTES))
+    member.run(20)
+    assert (client.status(), client.values()) == (Code.OK, 1)
+
+
 def test_a_burst_of_transactions_that_each_get_one_large_value(member):
     client = Grpc(member, reads=False)
     with at_most(2 * LIMIT_BYTES):
