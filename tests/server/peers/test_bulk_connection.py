@@ -3,6 +3,7 @@
 import asyncio
 import errno
 from contextlib import asynccontextmanager, closing
+from dataclasses import replace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -235,5 +236,19 @@ def test_a_removed_member_can_ask_nothing_on_its_open_connection(tmp_path):
             one.transport.set_members([])
             with pytest.raises(CallError, match="only members"):
                 await open_stream(ASK_LEASES)
+
+    asyncio.run(scenario())
+
+
+def test_a_crowd_of_strangers_displaces_neither_connection_of_a_member(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            await bulk_stream(one, two)
+            two.listener.options = replace(two.listener.options, max_unidentified_connections=1)
+            with closing(await dial(two.url, one.tls)) as first, closing(await dial(two.url, one.tls)):
+                await eventually(lambda: first.http.is_over)
+            one.transport.send([APPEND])
+            await eventually(lambda: two.messages or one.unreachable)
+            assert one.unreachable == []
 
     asyncio.run(scenario())

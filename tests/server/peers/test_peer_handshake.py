@@ -1,13 +1,18 @@
 """Which callers may open a stream, and the errors that the others get."""
 
 import asyncio
+from contextlib import closing
 
 import pytest
 
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
-from miniraft.server.peers import transport
+from miniraft.server.network.calls import CallError
+from miniraft.server.peers import server, transport
+from miniraft.server.peers.dialing import dial
 from miniraft.server.peers.handshake import LocalMember, Refused, check_caller
+from miniraft.server.peers.protocols import open_control_stream
+from miniraft.server.peers.transport import PeerTransport
 from tests.support.peer_ends import End, connected, member
 from tests.support.waiting import eventually
 
@@ -145,3 +150,38 @@ def test_a_caller_without_urls_is_accepted_once_it_is_listed(tmp_path):
             await eventually(lambda: connected(two, one))
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("step", ["check_certificate", "admit"])
+def test_a_caller_must_try_again_if_the_transport_is_replaced_while_it_is_checked(
+    tmp_path, monkeypatch, step
+):
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+
+            async def replace_transport(*_):
+                PeerTransport(one.local, one, one.tls, one.server, one.directory)
+
+            monkeypatch.setattr(one.transport if step == "admit" else server, step, replace_transport)
+            with pytest.raises(CallError, match="try again"):
+                await say_hello(two, one)
+
+    asyncio.run(scenario())
+
+
+def test_a_member_that_is_still_finding_its_cluster_notes_who_calls(tmp_path):
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            for early_calls in ([], ["m2"]):
+                with pytest.raises(CallError):
+                    await say_hello(two, one)
+                assert one.early_calls == early_calls
+                one.server.stop()
+            assert one.transport.statistics == {}, "a stranger leaves no state"
+
+    asyncio.run(scenario())
+
+
+async def say_hello(caller, called):
+    with closing(await dial(called.url, caller.tls)) as connection:
+        await open_control_stream(connection, caller.local.hello(called.local.member_id))
