@@ -1,0 +1,121 @@
+"""What a member receives from each transport: requests, tokens, deadlines and cancellations."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from miniraft.api.grpc import GrpcUnaryCall
+from miniraft.client import OutcomeUnknownError, rpcs
+from miniraft.client.runtime import loop_thread
+from miniraft.client.runtime.threads import ThreadEvent
+from miniraft.http.grpc import parse_timeout_ms
+from miniraft.http.http2.frames import ErrorCode
+from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, TxnRequest
+from tests.client.transport.test_transports import ALL, OWN
+from tests.support.client_api import served
+from tests.support.memory_service import MemoryService
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.waiting import until
+
+
+@pytest.fixture
+def api():
+    with served(MemoryService()) as api:
+        api.streams = []
+        open_stream = api.application.open_stream
+
+        def record(*arguments):
+            api.streams.append(open_stream(*arguments))
+            return api.streams[-1]
+
+        api.application.open_stream = record
+        yield api
+
+
+@pytest.fixture(params=ALL)
+def client(request, api):
+    with ALL[request.param](api.address, timeout=PATIENCE_SECONDS, token="secret") as client:
+        yield client
+
+
+def reset_next_call(monkeypatch, code):
+    def reset(call, _message):
+        monkeypatch.undo()
+        call.reset(code)
+
+    monkeypatch.setattr(GrpcUnaryCall, "message_received", reset)
+
+
+def test_calls_and_renewals_carry_the_token_and_the_deadline(api, client):
+    api.do(api.service.member.keyspace.leases.grant, 7, 60)
+    client.put("a", "1")
+    assert client.call(rpcs.LEASE_KEEP_ALIVE, LeaseKeepAliveRequest(ID=7)).ID == 7
+    assert [stream.head.header(b"token") for stream in api.streams] == [b"secret"] * 2
+    for stream in api.streams:
+        assert 0 < parse_timeout_ms(stream.timeout) < 1000 * (PATIENCE_SECONDS + 5)  # grpcio rounds up
+
+
+def test_a_watch_carries_the_token_and_ends_on_the_member_when_it_is_closed(api, client):
+    with client.watch("a"):
+        assert {stream.head.header(b"token") for stream in api.streams} == {b"secret"}
+    until(lambda: api.watches("stream_count") == 0)
+
+
+def test_call_sends_a_transaction_without_operations_unchanged(api, client):
+    request = TxnRequest(compare=[{"key": b"a", "version": 0}])
+    client.call(rpcs.TXN, request)
+    assert [stream.raw for stream in api.streams] == [request.SerializeToString()]
+
+
+@pytest.mark.parametrize("client", OWN, indirect=True)  # grpcio does not tell
+def test_a_write_that_the_member_did_not_accept_is_sent_again(client, monkeypatch):
+    reset_next_call(monkeypatch, ErrorCode.REFUSED_STREAM)
+    assert client.put("a", "1").revision == 2
+
+
+@pytest.mark.parametrize("client", OWN, indirect=True)
+def test_a_write_whose_stream_is_reset_otherwise_is_not_sent_again(api, client, monkeypatch):
+    reset_next_call(monkeypatch, ErrorCode.CANCEL)
+    with pytest.raises(OutcomeUnknownError):
+        client.put("a", "1")
+    assert len(api.streams) == 1
+
+
+@pytest.mark.parametrize("client", ["Client-grpcio", "AsyncClient-grpcio"], indirect=True)
+def test_grpcio_uses_a_new_connection_after_reconnecting(api, client):
+    client.put("a", "1")
+    client._connection.reconnect(client.endpoints[0])
+    client.put("a", "2")
+    first, second = api.streams
+    assert first.connection is not second.connection
+
+
+@pytest.mark.parametrize("client", ["Client-grpcio"], indirect=True)
+def test_an_interrupted_call_over_grpcio_ends_on_the_member(api, client, monkeypatch):
+    def interrupt(_timeout):
+        until(api.waiting_count)
+        monkeypatch.undo()
+        raise KeyboardInterrupt
+
+    api.service.hold_writes = True
+    monkeypatch.setattr(loop_thread, "ThreadEvent", lambda: Mock(wait=interrupt))
+    with pytest.raises(KeyboardInterrupt):
+        client.within(3600).put("a", "1")
+    until(lambda: not api.waiting_count())
+
+
+@pytest.mark.parametrize("client", ["Client-grpcio"], indirect=True)
+def test_a_watch_over_grpcio_loses_no_event_to_an_interruption(client, monkeypatch):
+    class Interrupted(ThreadEvent):
+        async def wait(self, timeout):
+            await super().wait(timeout)
+            monkeypatch.undo()
+            raise KeyboardInterrupt
+
+    with client.watch("a") as watch:
+        client.put("a", "1")
+        monkeypatch.setattr(loop_thread, "ThreadEvent", Interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            watch.next(PATIENCE_SECONDS)
+        client.put("a", "2")
+        assert watch.next(PATIENCE_SECONDS).text == "1"
