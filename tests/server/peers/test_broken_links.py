@@ -13,7 +13,7 @@ from miniraft.server.peers.handshake import RefusalKind, Refused
 from miniraft.server.peers.questions import QuestionChannel
 from tests.server.peers.test_peer_identity import two_ends
 from tests.server.peers.test_peer_messages import append
-from tests.support.peer_ends import End, bulk_stream, join, member, pair
+from tests.support.peer_ends import End, bulk_stream, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout
 
 HEARTBEAT = Heartbeat(1, 2, 1, 0)
@@ -199,6 +199,16 @@ def test_the_pause_between_attempts_doubles_up_to_a_second(tmp_path, monkeypatch
     assert pauses_seconds[:7] == [0.05, 0.1, 0.2, 0.4, 0.8, 1, 1]
 
 
+def test_a_member_calls_neither_itself_nor_a_peer_that_is_cut_off(tmp_path, refusing_url):
+    async def scenario():
+        async with End(tmp_path, 1) as one:
+            one.transport.cut(frozenset({2}))
+            one.transport.set_members([one.member, member(2, refusing_url), member(3, refusing_url)])
+            assert set(one.transport.statistics) == {3}
+
+    run_with_timeout(scenario())
+
+
 def test_a_healed_link_is_reported_so_that_raft_sends_again(tmp_path):
     async def scenario():
         async with pair(tmp_path) as (one, two):
@@ -207,6 +217,7 @@ def test_a_healed_link_is_reported_so_that_raft_sends_again(tmp_path):
             assert (one.unreachable, two.disconnected) == ([], [])
             one.transport.cut(frozenset())
             assert one.unreachable == [2]
+            await eventually(lambda: connected(one, two))
 
     run_with_timeout(scenario())
 

@@ -23,7 +23,7 @@ from miniraft.server.network.calls import Call, CallError
 from miniraft.server.peers import link, link_reporter
 from miniraft.server.peers.dialing import BULK, CALL_KEY, MESSAGES, SERVICE, dial
 from miniraft.server.peers.handshake import LocalMember, RefusalKind
-from miniraft.server.peers.protocols import PROTOBUF
+from miniraft.server.peers.protocols import PROTOBUF, open_control_stream
 from miniraft.server.peers.questions import QuestionChannel
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -250,5 +250,17 @@ def test_a_crowd_of_strangers_displaces_neither_connection_of_a_member(tmp_path)
             one.transport.send([APPEND])
             await eventually(lambda: two.messages or one.unreachable)
             assert one.unreachable == []
+
+    asyncio.run(scenario())
+
+
+def test_a_stream_without_a_key_vouches_for_no_other_connection(tmp_path):
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            one.transport.admit = AsyncMock()
+            with closing(await dial(one.url, two.tls)) as own, closing(await dial(one.url, two.tls)) as other:
+                await open_control_stream(own, two.local.hello(1, b""))
+                with pytest.raises(CallError, match="only members"):
+                    await other.ask(SERVICE + ASK_LEASES, b"", int(PATIENCE_SECONDS * 1000))
 
     asyncio.run(scenario())

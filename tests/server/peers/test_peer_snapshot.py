@@ -150,6 +150,39 @@ def test_a_transfer_aborted_during_the_sync_leaves_no_file(tmp_path, monkeypatch
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("end", ["removal", "stop"])
+def test_a_transfer_ends_with_its_link(tmp_path, monkeypatch, end):
+    sending = Mock(side_effect=lambda *_: asyncio.Future())
+    monkeypatch.setattr("miniraft.server.peers.transport.send_snapshot_file", sending)
+
+    async def scenario():
+        async with pair(tmp_path) as (one, _):
+            transfer = one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 1))
+            await eventually(lambda: sending.called)
+            if end == "stop":
+                await one.transport.close()
+            else:
+                one.transport.set_members([])
+                await asyncio.wait([transfer])
+            assert one.sent == [(2, False)]
+
+    run_with_timeout(scenario())
+
+
+def test_the_size_of_a_snapshot_that_did_not_fit_is_known_until_the_next_one(tmp_path, own_os):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            for free_blocks, missed_bytes in ((0, 100), (1 << 40, 0)):
+                own_os.statvfs = Mock(return_value=SimpleNamespace(f_bavail=free_blocks, f_frsize=4096))
+                path = tmp_path / f"copy-{free_blocks}"
+                path.write_bytes(bytes(100))
+                one.transport.send_snapshot(snapshot_message(), path)
+                await eventually(lambda size=missed_bytes: two.transport.missed_snapshot_bytes == size)
+            await eventually(lambda: two.snapshots)
+
+    run_with_timeout(scenario())
+
+
 def test_a_newer_transfer_replaces_the_earlier_one(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "_CHUNK_BYTES", 1024)
 
