@@ -376,6 +376,17 @@ def test_a_write_whose_response_has_outgrown_its_estimate_is_answered_and_not_re
     assert (client.status(), client.values()) == (Code.OK, 1)
 
 
+@pytest.mark.parametrize("name", ["reading txn", "range stream"])
+def test_a_read_that_is_encoded_at_its_end_reserves_for_its_pairs_too(member, name):
+    sizes_bytes, reserve = [], member.memory.reserve
+    member.memory.reserve = lambda call, size_bytes: (
+        sizes_bytes.append(size_bytes) or reserve(call, size_bytes)
+    )
+    Grpc(member).send(*REQUESTS[name]())
+    member.run(0)
+    assert [size_bytes // VALUE_BYTES for size_bytes in sizes_bytes[:3]] == [2, 4, 6]
+
+
 def test_a_burst_of_transactions_that_each_get_one_large_value(member):
     client = Grpc(member, reads=False)
     with at_most(2 * LIMIT_BYTES):
