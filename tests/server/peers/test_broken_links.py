@@ -180,6 +180,16 @@ def test_a_peer_whose_process_dies_is_reported_as_disconnected(tmp_path):
     run_with_timeout(scenario())
 
 
+def test_a_peer_that_ends_only_its_own_streams_does_not_count_as_disconnected(tmp_path):
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            await two.transport.close()
+            await eventually(lambda: not one.server.has_stream_from(2))
+            assert one.disconnected == []
+
+    run_with_timeout(scenario())
+
+
 def test_the_pause_between_attempts_doubles_up_to_a_second(tmp_path, monkeypatch):
     pauses_seconds = []
 

@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from miniraft.member.host import ASK_LEASES, PeerUnreachableError
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import Heartbeat, HeartbeatReply
 from miniraft.server.network.calls import CallError
@@ -13,7 +14,7 @@ from miniraft.server.peers.dialing import dial
 from miniraft.server.peers.handshake import LocalMember, Refused, check_caller
 from miniraft.server.peers.protocols import open_control_stream
 from miniraft.server.peers.transport import PeerTransport
-from tests.support.peer_ends import End, connected, member
+from tests.support.peer_ends import End, connected, member, pair
 from tests.support.waiting import eventually
 
 LOCAL = LocalMember(
@@ -178,6 +179,26 @@ def test_a_member_that_is_still_finding_its_cluster_notes_who_calls(tmp_path):
                 assert one.early_calls == early_calls
                 one.server.stop()
             assert one.transport.statistics == {}, "a stranger leaves no state"
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_leaderless", [False, True])
+def test_the_urls_that_a_caller_gives_are_tried_only_if_it_came_while_there_was_no_leader(
+    tmp_path, is_leaderless
+):
+    async def scenario():
+        async with pair(tmp_path) as (one, two), End(tmp_path / "3", 3) as other:
+            two.local.peer_urls, one.is_leaderless = (other.url,), is_leaderless
+            with pytest.raises(CallError, match="did not make the call"):
+                await say_hello(two, one)
+            assert connected(one, two), "an unconfirmed caller does not disturb the link"
+            one.is_leaderless = True
+            two.server.stop()
+            await eventually(lambda: not connected(one, two))
+            with pytest.raises(PeerUnreachableError) as failed:
+                await one.transport.ask(2, ASK_LEASES, b"", 1000)
+            assert (other.url in str(failed.value)) is is_leaderless
 
     asyncio.run(scenario())
 

@@ -183,6 +183,17 @@ def test_the_size_of_a_snapshot_that_did_not_fit_is_known_until_the_next_one(tmp
     run_with_timeout(scenario())
 
 
+def test_a_finished_transfer_closes_its_connection(tmp_path, monkeypatch):
+    monkeypatch.setattr("miniraft.server.peers.transport.send_snapshot_file", sent := AsyncMock())
+
+    async def scenario():
+        async with pair(tmp_path) as (one, _):
+            assert await one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 1))
+            assert sent.call_args.args[0].transport.is_closing()
+
+    run_with_timeout(scenario())
+
+
 def test_a_newer_transfer_replaces_the_earlier_one(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "_CHUNK_BYTES", 1024)
 
