@@ -75,3 +75,15 @@ def test_no_copy_is_fetched_without_a_log_or_for_a_forced_new_cluster(damaged, h
     damaged.directory.has_log.return_value = has_log
     with pytest.raises(StoreDamaged):
         damaged.replace_keyspace(Mock(side_effect=AssertionError), force_new_cluster=is_forced)
+
+
+def test_a_removed_member_stops_asking_for_a_copy(damaged):
+    with pytest.raises(BootstrapError, match="removed"):
+        damaged.replace_keyspace(lambda peer: damaged.events.on_removed(peer, "removed"))
+
+
+@pytest.mark.parametrize(("members", "error"), [([member(1)], StoreDamaged), ([], BootstrapError)])
+def test_a_member_that_knows_no_other_does_not_wait_for_a_copy(damaged, monkeypatch, members, error):
+    monkeypatch.setattr(replacement, "_members_in", lambda _: members)
+    with pytest.raises(error, match="a wrong checksum"):
+        damaged.replace_keyspace(Mock(side_effect=AssertionError))

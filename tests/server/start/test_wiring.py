@@ -7,8 +7,10 @@ import pytest
 
 from miniraft.datadir.layout import peers_file
 from miniraft.member.identity.recognition import Recognition
+from miniraft.member.maintenance.corruption_checks import CorruptDataError
 from miniraft.member.maintenance.defragmentation import Defragmenter
 from miniraft.server import server as server_module
+from miniraft.server.config.load import load
 from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.server import RunningServer, StartError
 from miniraft.server.start import client_listeners, ports
@@ -16,7 +18,7 @@ from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.placement import DisownedError
 from miniraft.storage.store import StoreDamaged
 from tests.support.free_ports import free_port
-from tests.support.servers import single_config
+from tests.support.servers import put, single_config
 
 
 def spy_on(monkeypatch, module, name):
@@ -135,6 +137,50 @@ def test_automatic_defragmentation_runs_only_with_its_flag(start_member, monkeyp
     monkeypatch.setattr(Defragmenter, "run", AsyncMock())
     start_member(auto_defragment=is_on)
     assert Defragmenter.run.called is is_on
+
+
+@pytest.mark.parametrize(("error", "raised"), [(OSError, StartError), (RuntimeError, RuntimeError)])
+def test_a_failed_start_releases_its_directory_and_keeps_the_data(
+    start_member, on_loop, tmp_path, monkeypatch, error, raised
+):
+    first = start_member()
+    on_loop(put(first, "k", "v"))
+    on_loop(first.stop())
+    failing = RunningServer(single_config(tmp_path, unsafe_no_fsync=True))
+    with monkeypatch.context() as patch:
+        patch.setattr(server_module, "restore_member", Mock(side_effect=error))
+        with pytest.raises(raised):
+            on_loop(failing.prepare())
+    assert start_member().node.member.keyspace.get(b"k")
+
+
+def test_the_given_placement_prepares_the_directory_before_it_is_opened(on_loop, tmp_path):
+    placement = ByFlags()
+    placement.prepare_directory = AsyncMock(side_effect=OSError("not prepared"))
+    with pytest.raises(StartError, match="not prepared"):
+        on_loop(RunningServer(single_config(tmp_path), placement=placement).prepare())
+    assert not (tmp_path / "m1").exists()
+
+
+def test_a_member_whose_data_differ_is_stopped_only_by_the_initial_check(start_member, monkeypatch):
+    monkeypatch.setattr(
+        server_module, "check_before_serving", AsyncMock(side_effect=CorruptDataError("differ"))
+    )
+    with pytest.raises(StartError, match="differ"):
+        start_member(**gates("InitialCorruptCheck"))
+    start_member()
+
+
+def gates(name):
+    return {"feature_gates": load([f"--feature-gates={name}=true"], {}).config.feature_gates}
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+def test_the_periodic_corruption_checks_run_only_with_their_flags(start_member, monkeypatch, is_on):
+    monkeypatch.setattr(server_module, "check_periodically", started := AsyncMock())
+    flags = {"corrupt_check_time_seconds": 7, **gates("CompactHashCheck")} if is_on else {}
+    start_member(compact_hash_check_time_seconds=9, **flags)
+    assert [call.args[1] for call in started.await_args_list] == ([7000, 9000] if is_on else [])
 
 
 def test_a_stop_cancels_the_background_work(start_member, on_loop, monkeypatch):
