@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from miniraft.api.grpc import GrpcUnaryCall
-from miniraft.client import OutcomeUnknownError, rpcs
+from miniraft.client import EtcdError, OutcomeUnknownError, rpcs
 from miniraft.client.runtime import loop_thread
 from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.http.grpc import parse_timeout_ms
@@ -105,17 +105,17 @@ def test_an_interrupted_call_over_grpcio_ends_on_the_member(api, client, monkeyp
 
 
 @pytest.mark.parametrize("client", ["Client-grpcio"], indirect=True)
-def test_a_watch_over_grpcio_loses_no_event_to_an_interruption(client, monkeypatch):
+def test_a_stream_over_grpcio_does_not_skip_a_message_after_an_interruption(client, monkeypatch):
     class Interrupted(ThreadEvent):
         async def wait(self, timeout):
             await super().wait(timeout)
             monkeypatch.undo()
             raise KeyboardInterrupt
 
-    with client.watch("a") as watch:
-        client.put("a", "1")
+    with client.maintenance.snapshot() as chunks:
+        assert chunks.next() == b"first"
         monkeypatch.setattr(loop_thread, "ThreadEvent", Interrupted)
         with pytest.raises(KeyboardInterrupt):
-            watch.next(PATIENCE_SECONDS)
-        client.put("a", "2")
-        assert watch.next(PATIENCE_SECONDS).text == "1"
+            chunks.next()
+        with pytest.raises(EtcdError):
+            list(chunks)
