@@ -358,6 +358,15 @@ def test_a_unary_call_is_answered_and_the_connection_ends(api):
     talk(api, "/v3/kv/put", conversation)
 
 
+def test_a_stopping_member_answers_a_pending_write_on_a_websocket(api):
+    async def conversation(socket):
+        api.thread.run(api.listener.drain(grace_seconds=0))
+        await socket.send_json({"key": KEY})
+        assert (await answer(socket))["header"]["revision"] == "2"
+
+    talk(api, "/v3/kv/put", conversation)
+
+
 def test_errors_come_as_messages(api):
     async def conversation(socket):
         await socket.send_str('{"create_request": nonsense}')
