@@ -185,6 +185,14 @@ def test_a_hash_that_would_stop_an_earlier_release_is_not_proposed(member):
     assert (member.service.held, len(member.refusals)) == ([], 1)
 
 
+def test_a_forbidden_write_does_not_reveal_the_size_of_what_it_would_return(member):
+    put(member.keyspace, b"y", bytes(100_000))
+    member.keyspace.max_response_bytes = 50_000
+    member.ask("KV/DeleteRange", {"key": b"y", "prev_kv": True}, "ada")
+    member.host.pass_time(0)
+    assert member.refusals == [PermissionDenied.message]
+
+
 def test_deleting_a_role_takes_its_permissions_from_its_users(member):
     member.ask("Auth/RoleDelete", {"role": "r"}, "root")
     member.ask("KV/Range", KEY, "ada")

@@ -387,6 +387,26 @@ def test_a_read_that_is_encoded_at_its_end_reserves_for_its_pairs_too(member, na
     assert [size_bytes // VALUE_BYTES for size_bytes in sizes_bytes[:3]] == [2, 4, 6]
 
 
+@pytest.mark.parametrize("options", [{}, {"keys_only": True}])
+def test_a_sort_by_value_waits_before_it_reads_any_value(member, options):
+    take_all_memory(member)
+    before = member.keyspace.counters.ranges
+    Grpc(member).send("KV/Range", rpc.RangeRequest(**ALL, sort_target="VALUE", sort_order=2, **options))
+    member.run(0)
+    assert (member.memory.waiting_count, member.keyspace.counters.ranges) == (1, before)
+
+
+def test_a_large_write_that_waits_for_its_commit_does_not_hold_up_large_reads(member):
+    free, member.service.hold_writes = take_all_memory(member), True
+    Grpc(member).send(*REQUESTS["delete"](member, 0))
+    member.run(0)
+    reader = Grpc(member).send("KV/Range", LIST)
+    member.run(0)
+    free()
+    member.run(0)
+    assert (len(member.service.held), reader.status()) == (1, Code.OK)
+
+
 def test_a_burst_of_transactions_that_each_get_one_large_value(member):
     client = Grpc(member, reads=False)
     with at_most(2 * LIMIT_BYTES):
