@@ -16,6 +16,7 @@ from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.server.network.listener import Listener
 from miniraft.server.peers.server import PeerServer
+from miniraft.server.server import RunningServer
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
@@ -221,6 +222,19 @@ def test_a_member_that_joins_a_restored_cluster_takes_its_lineage(tmp_path):
             started = await m1.start()
         assert started.identity.lineage == m1.directory.read_identity().lineage == 7
         m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_a_joining_member_knows_its_peers_before_it_has_received_anything(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing", unsafe_no_fsync=True)
+        m1.close()
+        async with fake_peer(m1.urls["m2"], m1.description()):
+            server = RunningServer(m1.config)
+            await server.prepare()
+            await server.stop(hand_over=False)
+        assert [peer.name for peer in server.node.transport.local.peers.values()] == ["m2"]
 
     asyncio.run(scenario())
 

@@ -6,6 +6,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from miniraft.datadir.layout import peers_file
+from miniraft.member.identity.new_address import Move
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.maintenance.corruption_checks import CorruptDataError
 from miniraft.member.maintenance.defragmentation import Defragmenter
@@ -76,6 +77,12 @@ def test_a_restarted_member_does_not_reuse_the_numbers_of_its_forwarded_writes(s
     monkeypatch.setattr(server_module.assembly, "first_forward_number", lambda _: 7 << 48)
     start_member()
     assert restored.call_args.kwargs["first_forward_number"] == 7 << 48
+
+
+def test_a_member_that_has_moved_looks_for_its_peers_at_their_new_addresses(start_member, monkeypatch):
+    move = Move({7: ("http://127.0.0.1:0",)}, [])
+    monkeypatch.setattr(server_module, "find_own_move", lambda *_: move)
+    assert start_member().node.transport.local.other_urls == move.other_urls
 
 
 def test_a_member_at_a_known_address_gives_peers_time_to_object(on_loop, tmp_path, monkeypatch):
