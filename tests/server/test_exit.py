@@ -79,6 +79,17 @@ def test_a_removal_is_no_failure(exit_code_of, cause):
     assert (exit_code_of(run), run.hand_overs) == (int(cause is StopCause.FAILURE), [False])
 
 
+def test_a_member_that_stops_before_it_serves_is_not_reported_as_ready(exit_code_of):
+    async def refused():
+        run.node.stopped.set_result("refused")
+        return False
+
+    run = Run(StopCause.FAILURE)
+    run.serve = refused
+    assert exit_code_of(run) == 1
+    server_module.notify_systemd.assert_called_once_with("STOPPING=1")
+
+
 def test_a_failed_start_exits_with_1(exit_code_of):
     run = Run()
     run.prepare.side_effect = StartError

@@ -1,4 +1,4 @@
-"""Sockets that close at an awkward moment: before their output is written, or as they are opened."""
+"""Sockets at awkward moments: closed before their output is written or as they are opened, or flooded."""
 
 import asyncio
 import socket
@@ -12,6 +12,8 @@ from miniraft.client.transport.async_sockets import _Link
 from miniraft.http.http2 import Http2Settings
 from miniraft.server.network.calls import Call, ClientConnection, connect
 from miniraft.server.network.listener import AcceptedConnection, Listener
+from tests.api.admission.rig import Member
+from tests.http import wire
 from tests.support.free_ports import free_port
 from tests.support.memory_service import MemoryService
 from tests.support.waiting import eventually
@@ -85,3 +87,26 @@ def test_a_listener_forgets_a_connection_that_it_gave_up_as_it_arrived(monkeypat
         return left
 
     assert uvloop.run(scenario(free_port())) == []
+
+
+def test_a_socket_is_not_read_while_its_queued_input_is_at_the_limit():
+    async def scenario():
+        member = Member(burst_seconds=0)
+        listener = Listener(member.api, [])
+        listener.scheduler = member.scheduler
+        ours, theirs = socket.socketpair()
+        with theirs:
+            transport, connection = await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: AcceptedConnection(listener), ours
+            )
+            connection.data_received(wire.PREFACE + wire.settings())
+            for _ in range(100):
+                connection.data_received(wire.frame(0xFF, 0, 0, bytes(16_000)))  # of an unknown type
+            assert not transport.is_reading()
+            connection.write_output()
+            assert not transport.is_reading()
+            member.run(500)
+            assert transport.is_reading()
+            transport.abort()
+
+    asyncio.run(scenario())

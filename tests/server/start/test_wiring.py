@@ -161,6 +161,14 @@ def test_a_failed_start_releases_its_directory_and_keeps_the_data(
     assert start_member().node.member.keyspace.get(b"k")
 
 
+def test_a_start_that_is_interrupted_while_it_waits_releases_its_directory(start_member, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(server_module, "wait_until_ready", AsyncMock(side_effect=asyncio.CancelledError))
+        with pytest.raises(asyncio.CancelledError):
+            start_member()
+    start_member()
+
+
 def test_the_given_placement_prepares_the_directory_before_it_is_opened(on_loop, tmp_path):
     placement = ByFlags()
     placement.prepare_directory = AsyncMock(side_effect=OSError("not prepared"))

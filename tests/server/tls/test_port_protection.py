@@ -140,6 +140,12 @@ def test_each_port_accepts_only_its_own_allowed_names(member, ca, kind):
     assert set(told_why) == {"peer"}
 
 
+def test_an_optional_certificate_is_required_while_authentication_is_off(member, ca):
+    member.start(*tls_flags(ca, ca), "--client-cert-auth", "--client-cert-optional")
+    assert member.ports_serving(None) == set()
+    assert member.ports_serving(ca.issue("caller")) == ALL_PORTS
+
+
 def test_the_minimum_version_applies_to_all_ports(member, ca):
     caller = ca.issue("caller")
     member.start(*tls_flags(ca, ca), "--tls-min-version=TLS1.3")
