@@ -53,6 +53,17 @@ def test_observers_of_two_elections_that_change_together_get_their_own_leaders(c
     assert [responses[-1].kv.key for responses in seen] == [b"a/2", b"b/2"]
 
 
+def test_a_waiter_that_repeats_its_call_still_waits_for_the_holder(client):
+    client.put(b"l/holder")
+    client.call(LOCK, REQUEST)
+    _, responses = client.call(LOCK, REQUEST)
+    client.host.pass_time(0)
+    assert responses == []
+    delete_keys(client.service.member.keyspace, [b"l/holder"])
+    client.host.pass_time(0)
+    assert len(responses) == 1
+
+
 def test_a_waiter_is_not_held_up_by_older_keys_outside_its_queue(client):
     for key in (b"a", b"z", b"l/holder"):
         client.put(key)
