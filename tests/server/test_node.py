@@ -191,6 +191,12 @@ def test_a_member_stops_when_a_peer_reports_its_removal(start_member, is_rejecte
     assert node.stop_cause is cause
 
 
+def test_the_end_of_a_removed_members_grace_period_is_no_failure(start_member, on_loop):
+    node = start_member().node
+    carry_out(on_loop, node, stop_reason="removed", is_removed=True)
+    assert node.stop_cause is StopCause.REMOVED
+
+
 def test_a_member_that_knows_of_its_removal_keeps_its_grace_period(start_member, monkeypatch):
     node = start_member().node
     monkeypatch.setattr(type(node.member), "is_leaving", True)

@@ -239,6 +239,19 @@ def test_a_joining_member_knows_its_peers_before_it_has_received_anything(tmp_pa
     asyncio.run(scenario())
 
 
+def test_a_joining_member_learns_who_is_a_learner(tmp_path):
+    async def scenario():
+        m1 = StartingMember(tmp_path, initial_cluster_state="existing")
+        description = m1.description()
+        description.members[0].is_learner = True
+        async with fake_peer(m1.urls["m2"], description):
+            started = await m1.start()
+        assert [member.is_learner for member in started.assumed_members] == [True, False]
+        m1.close(started)
+
+    asyncio.run(scenario())
+
+
 def test_joining_without_being_added_suggests_member_add(tmp_path):
     async def scenario():
         m1 = StartingMember(tmp_path, initial_cluster_state="existing")
