@@ -37,6 +37,8 @@ def test_both_client_listeners_share_the_memory_that_the_flags_allow(start_membe
     )
     of_grpc, of_http = (call.kwargs for call in created.call_args_list)
     assert of_grpc == of_http
+    options = [call.args[-1] for call in created.call_args_list]
+    assert [(each.serve_grpc, each.serve_http) for each in options] == [(True, False), (False, True)]
     assert of_grpc["scheduler"].memory.limit_bytes == 20_000_000
     assert of_grpc["memory"].limit_bytes == 10_000_000
 
