@@ -193,6 +193,11 @@ def test_a_forbidden_write_does_not_reveal_the_size_of_what_it_would_return(memb
     assert member.refusals == [PermissionDenied.message]
 
 
+def test_a_client_without_a_user_learns_that_authentication_is_on(member):
+    _, responses = member.ask("Auth/AuthStatus", {}, None)
+    assert rpc.AuthStatusResponse.FromString(*responses).enabled
+
+
 def test_deleting_a_role_takes_its_permissions_from_its_users(member):
     member.ask("Auth/RoleDelete", {"role": "r"}, "root")
     member.ask("KV/Range", KEY, "ada")
