@@ -207,6 +207,17 @@ def test_a_stop_cancels_the_background_work(start_member, on_loop, monkeypatch):
     assert work[0].cancelled()
 
 
+def test_damage_that_an_earlier_run_has_found_is_repaired_although_the_keyspace_opens(
+    on_loop, tmp_path, monkeypatch
+):
+    damage = StoreDamaged("db", "a wrong checksum")
+    monkeypatch.setattr(server_module, "replace_keyspace", replaced := AsyncMock())
+    server = RunningServer(single_config(tmp_path, unsafe_no_fsync=True), damage)
+    on_loop(server.prepare())
+    on_loop(server.stop())
+    assert [call.args[-1] for call in replaced.await_args_list] == [damage]
+
+
 def test_a_start_gives_up_if_the_disk_damages_every_copy_of_the_keyspace(start_member, monkeypatch):
     damage = StoreDamaged("db", "a wrong checksum")
     monkeypatch.setattr(server_module, "bootstrap", AsyncMock(side_effect=[damage] * 10))
