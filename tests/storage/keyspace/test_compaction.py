@@ -1,8 +1,10 @@
 import pytest
 
 from miniraft.errors import EtcdError
+from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.keyspace.encoding import is_tombstone, main_of
 from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.steps import run
 from miniraft.storage.store import Bucket
 from tests.storage.keyspace.helpers import compact, delete, get, keys, new_keyspace, put, read
 from tests.support.dict_store import DictStore
@@ -141,3 +143,14 @@ def test_a_tombstone_between_two_generations_of_a_key_is_removed():
     put(keyspace, b"k")
     compact(keyspace, 4)
     assert stored(store) == [(4, b"x", False), (5, b"k", False)]
+
+
+def test_a_compaction_takes_effect_at_its_revision_before_anything_is_removed():
+    keyspace = new_keyspace()
+    for _ in range(3):
+        put(keyspace, b"a")
+    compact(keyspace, 3, finish=False)
+    for revision in (0, 3, 4):
+        assert run(keyspace.range_in_steps(rpc.RangeRequest(key=b"a", revision=revision))).count == 1
+    assert keyspace.pair_before(b"a", 3) is None
+    assert keyspace.pair_before(b"a", 4) is not None

@@ -221,3 +221,11 @@ def test_the_limit_on_responses_drops_the_results_and_not_the_changes(keyspace, 
 def test_a_read_only_transaction_reports_a_response_above_the_limit(keyspace):
     keyspace.max_response_bytes = 1
     assert keyspace.read_only_txn(rpc.TxnRequest(success=[range_operation(b"a")])).is_too_large
+
+
+def test_a_short_transaction_is_declined_during_a_long_write(keyspace):
+    request = rpc.TxnRequest(success=[range_operation(b"a")])
+    assert keyspace.txn_if_short(request, request.ByteSize(), is_read=True) is not None
+    deletion = keyspace.delete_range_in_steps(rpc.DeleteRangeRequest(key=b"a", range_end=b"z"))
+    next(deletion)
+    assert keyspace.txn_if_short(request, request.ByteSize(), is_read=True) is None
