@@ -119,7 +119,8 @@ def test_only_the_strict_check_refuses_a_fourth_voter_while_one_is_down(settings
     changes = cluster.nodes[0].service.changes
     cluster.down = {cluster.nodes[2]}
     assert error_of(cluster.run(changes.update(cluster.nodes[2].member.member_id, ["http://m:2380"]))) is None
-    assert error_of(cluster.run(changes.add(("http://l:2380",), is_learner=True))) is None
+    added, _ = cluster.run(changes.add(("http://l:2380",), is_learner=True)).result()
+    assert added.is_learner
     assert error_of(change_voters(cluster, "add")) is error
 
 
