@@ -8,6 +8,7 @@ from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scheme", "flags"), [("unix", []), ("unixs", ["--peer-auto-tls"])])
 def test_three_members_on_unix_sockets(tmp_path, monkeypatch, scheme, flags):
     monkeypatch.chdir(tmp_path)

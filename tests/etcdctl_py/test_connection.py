@@ -492,6 +492,7 @@ def test_an_unanswered_write_may_still_be_applied():
         server.stop(None)
 
 
+@pytest.mark.slow
 def test_a_port_that_speaks_only_grpc():
     settings = b"\0\0\6\4\0\0\0\0\0" + b"\0\3\0\0\0\x64"
     with answering(settings) as address:

@@ -117,6 +117,7 @@ def test_a_watch_with_an_unsupported_format_is_refused_immediately(server):
     assert (ours.code, ours.last_error) == (4, "Error: table not supported as output format")
 
 
+@pytest.mark.slow
 def test_keep_alive_renews_until_the_lease_is_gone(server):
     lease = grant(server, ttl_seconds=2)
     timer = Timer(3.0, post, (server, "/v3/lease/revoke", {"ID": str(int(lease, 16))}))

@@ -3,6 +3,8 @@
 import socket
 import sys
 
+import pytest
+
 from tests.support.etcdctl import run_ours, run_process
 from tests.support.terminal import Terminal
 
@@ -20,6 +22,7 @@ def test_saving_a_snapshot_shows_a_bar_on_a_terminal_only(server, tmp_path):
     assert unseen.err == b""
 
 
+@pytest.mark.slow
 def test_a_terminal_shows_that_a_response_is_pending():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"127.0.0.1:{silent.getsockname()[1]}"

@@ -34,6 +34,7 @@ def run(directory, *words):
     return done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [

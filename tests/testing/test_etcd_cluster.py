@@ -141,6 +141,7 @@ def test_misuse_raises_a_server_error():
         pass
 
 
+@pytest.mark.slow
 def test_a_partition_holds_across_restarts_and_pauses_until_it_is_healed(etcd_cluster):
     cluster = etcd_cluster
     cluster.pause("n3")

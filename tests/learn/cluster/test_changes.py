@@ -116,6 +116,7 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
         assert {path.name for path in directory.iterdir()} == {"lock"}
 
 
+@pytest.mark.slow
 @async_test
 async def test_a_wiped_member_is_replaced_as_its_advice_says(tmp_path):
     async with cluster(tmp_path, 3) as supervisor:
@@ -169,6 +170,7 @@ async def test_a_refused_change_leaves_nothing_behind(tmp_path):
         assert not (tmp_path / "n2").exists()
 
 
+@pytest.mark.slow
 @async_test
 async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(tmp_path):
     async with cluster(tmp_path, 1) as supervisor:
@@ -217,6 +219,7 @@ def cut_by(supervisor, name):
     return state and sorted(member.name for member in state.members if member.is_cut)
 
 
+@pytest.mark.slow
 @async_test
 async def test_a_partition_holds_across_restarts_and_heals_a_member_that_was_paused(tmp_path):
     async with cluster(tmp_path, 4) as supervisor:

@@ -286,6 +286,7 @@ async def scenario_fork_server(directory, forks):
             await supervisor.execute("restart", "n2")
 
 
+@pytest.mark.slow
 def test_the_fork_server_survives_sigterm_and_its_death_is_reported(directory):
     with contextlib.closing(ForkServer()) as forks:
         asyncio.run(scenario_fork_server(directory, forks))
