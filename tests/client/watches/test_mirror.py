@@ -7,6 +7,7 @@ import pytest
 from miniraft import errors
 from miniraft.client import (
     PermissionDeniedError,
+    prefix,
 )
 from miniraft.client.rpcs import (
     RANGE,
@@ -53,6 +54,53 @@ async def test_a_reload_without_a_restore_ends_no_wait_early(client, tap, operat
             await operator.put("a", "1")
         await asyncio.sleep(1)
         assert (len(mirror), waiting.done()) == (writes, False)
+
+
+RESTORES = {
+    "another value": lambda pairs: setattr(pairs[0], "value", b"other"),
+    "another lease": lambda pairs: setattr(pairs[1], "lease", 7),
+    "another key": lambda pairs: setattr(pairs[1], "key", b"m/c"),
+    "one key more": lambda pairs: pairs.add(key=b"m/c"),
+    "one key less": lambda pairs: pairs.pop(),
+}
+
+
+@pytest.mark.parametrize("case", RESTORES)
+@tapped
+async def test_any_difference_at_the_same_revision_reloads_and_ends_a_wait(client, tap, operator, case):
+    async def restore(response):
+        if response.kvs:
+            RESTORES[case](response.kvs)
+
+    await operator.put("m/a", "1")
+    await operator.put("m/b", "1")
+    async with client.mirror(prefix("m/")) as mirror:
+        seen = mirror.revision
+        await asyncio.sleep(0.1)
+        tap.on_response[RANGE] = restore
+        tap.break_streams()
+        await mirror.wait_for(seen + 1, 1)
+        assert mirror.revision == seen
+        assert list(mirror.values()) == list(await client.get_range(prefix("m/")))
+
+
+@tapped
+async def test_a_mirror_catches_up_with_all_missed_changes_without_a_reload(client, tap, operator):
+    await operator.put("m/a", "1")
+    async with client.mirror(prefix("m/")) as mirror:
+        earlier = mirror.keys()
+        await asyncio.sleep(0.1)
+        tap.on_request = {WATCH: fail(REFUSED), RANGE: fail(REFUSED)}
+        tap.break_streams()
+        await operator.put("m/b", "1")
+        await operator.delete("m/a")
+        revision = (await operator.put("m/b", "2")).revision
+        await operator.put("other", "")  # a reload would report this revision
+        tap.heal()
+        await mirror.wait_for(revision, 2)
+        assert mirror.revision == revision
+        assert {name: pair.text for name, pair in mirror.items()} == {b"m/b": "2"}
+        assert list(earlier) == [b"m/a"]
 
 
 @tapped

@@ -46,6 +46,10 @@ def refuse(reason, watch_id=-1):
     return hook
 
 
+async def hide_events(response):
+    del response.events[:]
+
+
 async def idle(watch, seconds):
     began = now()
     with pytest.raises(TimeoutError):
@@ -227,6 +231,59 @@ async def test_a_watch_from_a_given_revision_tells_a_restore_from_a_failover(
             await watch.next(1)
 
 
+@pytest.mark.parametrize(
+    "difference", [{"value": b"other"}, {"mod_revision": 1}, {"lease": 7}, None], ids=str
+)
+@tapped
+async def test_the_last_put_must_be_in_the_history_unchanged(client, tap, operator, difference):
+    async def restore(response):
+        if response.kvs and response.kvs[0].key == b"w/last":
+            if difference:
+                await change(**difference)(response.kvs[0])
+            else:
+                del response.kvs[:]
+
+    async with client.watch(prefix("w/")) as watch:
+        await operator.transaction(then=[put("w/first", "1"), put("w/last", "1")])
+        await watch.next(1)
+        await watch.next(1)
+        tap.on_response[RANGE] = restore
+        tap.break_streams()
+        with pytest.raises(RestoredError):
+            await watch.next(1)
+
+
+@tapped
+async def test_the_last_deletion_must_be_in_the_history(client, tap, operator):
+    await operator.put("a", "1")
+    async with client.watch("a", puts=False) as watch:
+        await operator.delete("a")
+        await watch.next(1)
+        tap.on_response[RANGE] = change(kvs=[{"key": b"a"}])
+        tap.break_streams()
+        with pytest.raises(RestoredError):
+            await watch.next(1)
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+@tapped
+async def test_a_missed_put_is_found_after_an_event_and_although_its_key_is_gone(
+    client, tap, operator, is_compacted
+):
+    async with client.watch(prefix("w/"), deletes=False) as watch:
+        await operator.put("w/seen", "")
+        await watch.next(1)
+        tap.on_response[WATCH] = hide_events
+        missed = await operator.put("w/missed", "")
+        await idle(watch, 0.5)
+        tap.break_streams()
+        await operator.delete(prefix("w/"))
+        if is_compacted:
+            await operator.compact(missed.revision)
+        with pytest.raises(RestoredError):
+            await watch.next(1)
+
+
 @tapped
 async def test_a_put_just_before_the_watch_began_is_not_a_missed_one(client, tap, operator):
     await operator.put("a", "")
@@ -263,9 +320,6 @@ async def test_a_header_without_a_cluster_id_is_not_another_cluster(client, tap)
 )
 @tapped
 async def test_a_missed_put_is_found_among_up_to_10_000_keys(client, tap, operator, keys, error):
-    async def hide_events(response):
-        del response.events[:]
-
     tap.on_response = {WATCH: hide_events, RANGE: change(count=keys)}
     async with client.watch(prefix("w/")) as watch:
         await operator.put("w/a", "")
