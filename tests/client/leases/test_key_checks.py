@@ -25,6 +25,7 @@ from tests.client.tap import (
     hang,
     now,
     once,
+    pending,
     tapped,
 )
 
@@ -84,6 +85,24 @@ async def test_a_new_holder_trusts_its_key_from_the_request_that_confirmed_its_t
     (lock,) = await acquire(client)
     await lock.wait_lost()
     assert now() - tap.sent(TXN)[-1].at == pytest.approx(TTL, abs=0.001)
+
+
+@pytest.mark.parametrize(("count", "replaced"), [(1, [0]), (3, [0]), (3, [2]), (3, [1, 2])], ids=str)
+@tapped
+async def test_one_read_tells_keys_that_were_created_anew_from_overwritten_ones(
+    client, tap, operator, count, replaced
+):
+    tap.on_request[WATCH] = hang
+    locks = await acquire(client, count)
+    for number, lock in enumerate(locks):
+        pair = await operator.get(lock.key)
+        if number in replaced:
+            await operator.delete(lock.key)
+        await operator.put(lock.key, pair.value, lease=pair.lease)
+    tap.requests.clear()
+    await asyncio.sleep(TTL / 3 + 0.1)
+    assert [number for number, lock in enumerate(locks) if lock.lost] == replaced
+    assert len(tap.sent(TXN, RANGE)) == 1
 
 
 @tapped
@@ -194,6 +213,17 @@ async def test_all_keys_are_read_at_once_after_the_stream_fails(client, tap, ope
 
 
 @tapped
+async def test_a_compaction_before_the_turn_of_a_waiter_does_not_end_its_watch(client, tap, operator):
+    async with operator.lock("L"):
+        lock = client.lock("L", ttl=60)
+        waiting = await pending(lock.acquire())
+        await operator.compact((await operator.put("other", "")).revision)
+    await waiting
+    await asyncio.sleep(1)
+    assert [create.key for create in watch_requests(tap, "create_request")].count(lock.key) == 1
+
+
+@tapped
 async def test_a_watch_that_is_refused_is_requested_again(client, tap, operator):
     tap.on_response[WATCH] = once(change(canceled=True))
     (lock,) = await acquire(client, ttl=60)
@@ -221,7 +251,8 @@ async def test_failing_streams_are_reopened_with_a_backoff_until_one_works(clien
 @pytest.mark.parametrize(("ttl", "interval_seconds"), [(8, 2), (60, 6)])
 @tapped
 async def test_the_stream_is_probed_and_replaced_if_it_hangs(client, tap, ttl, interval_seconds):
-    await acquire(client, ttl=ttl)
+    for each_ttl in 90, ttl, 90:  # the shortest counts
+        await acquire(client, ttl=each_ttl)
     await asyncio.sleep(2.5 * interval_seconds)
     first, second = (request.at for request in tap.sent(WATCH) if is_probe(request.message))
     assert second - first == pytest.approx(interval_seconds, abs=0.01)
@@ -251,6 +282,7 @@ PROOFS = {
     "3.5.0": (STATUS, change(version="3.5.0"), False),
     "3.5.12": (STATUS, change(version="3.5.12"), False),
     "3.5.13": (STATUS, change(version="3.5.13"), True),
+    "3.6.0": (STATUS, change(version="3.6.0"), True),
     "a learner": (MEMBER_LIST, change(members=[{"ID": 7, "isLearner": True}]), True),
     "a second voter": (MEMBER_LIST, change(members=[{"ID": 7}]), False),
     "the gRPC proxy": (MEMBER_LIST, without_a_cluster_id, False),
@@ -273,8 +305,10 @@ async def test_only_reliable_progress_of_a_sole_voter_proves_that_a_key_exists(c
 @tapped
 async def test_the_stream_stops_being_proof_when_a_second_voter_joins(client, tap):
     tap.on_request[RANGE] = hang
-    (lock,) = await acquire(client, ttl=3)
+    tap.on_request[TXN] = fail(REFUSED, when=lambda request: len(request.compare) > 1)
+    lock, other = await acquire(client, 2, ttl=3)
     assert not await lock.wait_lost(4)
+    assert not other.lost
     tap.on_response[MEMBER_LIST] = change(members=[{"ID": 7}])
     assert await lock.wait_lost(4)
     assert tap.sent(MEMBER_LIST)[-1].message.linearizable

@@ -20,6 +20,8 @@ from miniraft.client.rpcs import (
     MEMBER_LIST,
     PUT,
 )
+from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.errors import Code
 from tests.client.tap import (
     ALL,
     BROKEN,
@@ -161,6 +163,16 @@ async def test_the_ttl_counts_from_the_request_not_from_its_answer(client, tap, 
     assert not background_tasks()
 
 
+@tapped
+async def test_a_late_answer_counts_from_the_request_on_its_own_stream(client, tap):
+    tap.on_response[LEASE_KEEP_ALIVE] = delay(1.2)
+    lease = await open_lease(client)
+    await asyncio.sleep(1.5)
+    answered, *repeated = tap.sent(LEASE_KEEP_ALIVE)
+    assert repeated
+    assert now() + lease.remaining == pytest.approx(answered.at + TTL, abs=0.001)
+
+
 @pytest.mark.parametrize(("ttl", "patience_seconds"), [(3, 0.5), (18, 1.5), (60, 2)])
 @tapped
 async def test_silence_for_a_twelfth_of_the_shortest_ttl_opens_another_connection(
@@ -273,6 +285,14 @@ async def test_a_renewal_outlasts_an_expired_token_and_a_login_that_times_out(ta
         assert len(tap.sent(AUTHENTICATE)) > 1
         tap.heal()
         assert not await lease.wait_lost(TTL)
+
+
+@tapped
+async def test_a_lease_outlasts_an_unknown_error(client, tap):
+    tap.on_request[LEASE_KEEP_ALIVE] = once(fail(RpcFailure(Code.UNKNOWN, "something new")))
+    async with client.lease(TTL) as lease:
+        assert not await lease.wait_lost(1)
+        assert len(tap.sent(LEASE_KEEP_ALIVE)) == 2
 
 
 @tapped
