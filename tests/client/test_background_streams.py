@@ -58,6 +58,8 @@ def test_the_keys_of_several_locks_are_checked_by_a_linearizable_read(etcd, monk
 def test_a_transaction_is_serializable_only_if_its_reads_ask_for_it():
     conditions = [key("a").exists]
     assert not is_serializable(transaction(if_=conditions).request)
+    assert not is_serializable(transaction(if_=[*conditions, key("b").value == "1"]).request)
+    assert not is_serializable(transaction(if_=iter(conditions), then=iter([]), else_=iter([])).request)
     assert is_serializable(transaction(if_=conditions, then=[get("a", serializable=True)]).request)
 
 

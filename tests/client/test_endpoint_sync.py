@@ -61,6 +61,16 @@ def test_sync(case):
     run(main, 1)
 
 
+def test_a_client_with_one_endpoint_without_tls_accepts_others():
+    urls = (A, "http://b:2379", "http://c:2379")
+
+    async def main(runtime):
+        network = Network(dict.fromkeys(urls, 1), urls)
+        assert await AsyncClient(urls[:2], transport=network, runtime=runtime).sync_endpoints() == urls
+
+    run(main, 1)
+
+
 @pytest.mark.parametrize(("interval", "expected"), [(None, (A,)), (30, (C,))])
 def test_an_idle_client_follows_replacements_only_if_asked(interval, expected):
     async def main(runtime):

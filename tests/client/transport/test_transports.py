@@ -386,6 +386,14 @@ def test_the_first_variable_that_is_set_counts(monkeypatch):
         assert [host for host in hosts.values() if not proxy_for(host, 2379)] == [exempt]
 
 
+def test_all_of_loopback_is_exempt_besides_the_listed_hosts(monkeypatch):
+    monkeypatch.setenv("http_proxy", "proxy.test:3128")
+    monkeypatch.setenv("no_proxy", "a.test, B.test")
+    for host in ("localhost", "LOCALHOST.", "127.0.0.1", "127.1.2.3", "::1", "a.test", "b.test"):
+        assert proxy_for(host, 2379) is None, host
+    assert proxy_for("not-a.test", 2379)
+
+
 def test_later_connections_prefer_the_route_that_worked(monkeypatch):
     def routes_tried(reachable):
         def create_connection(address, _timeout):

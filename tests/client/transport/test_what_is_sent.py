@@ -61,6 +61,16 @@ def test_a_watch_carries_the_token_and_ends_on_the_member_when_it_is_closed(api,
     until(lambda: api.watches("stream_count") == 0)
 
 
+@pytest.mark.parametrize("client", OWN, indirect=True)
+def test_a_watch_requires_a_leader_but_a_snapshot_does_not(api, client):
+    with client.maintenance.snapshot() as chunks:
+        chunks.next()
+    with client.watch("a", start=1):
+        snapshot, watch = api.streams[:2]
+    assert not snapshot.head.header(b"hasleader")
+    assert watch.head.header(b"hasleader") == b"true"
+
+
 def test_call_sends_a_transaction_without_operations_unchanged(api, client):
     request = TxnRequest(compare=[{"key": b"a", "version": 0}])
     client.call(rpcs.TXN, request)
