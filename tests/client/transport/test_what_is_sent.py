@@ -10,7 +10,7 @@ from miniraft.client.runtime import loop_thread
 from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.http.grpc import parse_timeout_ms
 from miniraft.http.http2.frames import ErrorCode
-from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, TxnRequest
+from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, SnapshotResponse, TxnRequest
 from tests.client.transport.test_transports import ALL, OWN
 from tests.support.client_api import served
 from tests.support.memory_service import MemoryService
@@ -129,3 +129,13 @@ def test_a_stream_over_grpcio_does_not_skip_a_message_after_an_interruption(clie
             chunks.next()
         with pytest.raises(EtcdError):
             list(chunks)
+
+
+@pytest.mark.parametrize("client", OWN, indirect=True)
+def test_a_stream_counts_all_bytes_that_have_arrived(client):
+    """The count tells a member that is sending a large response from one that hangs."""
+    with client.maintenance.snapshot() as chunks:
+        first, second = chunks.next(), chunks.next()
+        prefix_bytes = 5  # of each gRPC message
+        sizes = [prefix_bytes + SnapshotResponse(blob=blob).ByteSize() for blob in (first, second)]
+        assert chunks._stream.received_bytes >= sum(sizes)
