@@ -1,6 +1,7 @@
 """A real member gets the events of its transport, clock and disk, and does no I/O after a failure."""
 
 import asyncio
+import errno
 import time
 from math import inf
 from unittest.mock import Mock
@@ -21,6 +22,7 @@ from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.node import StopCause
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
+from miniraft.storage.store import StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import put
 from tests.support.waiting import eventually
@@ -29,8 +31,21 @@ PEER = 7
 NO_TICKS = {"heartbeat_interval_ms": 1_000_000, "election_timeout_ms": 10_000_000}
 
 
-def test_the_events_of_the_transport_reach_the_member_at_once(start_member, monkeypatch):
-    node = start_member().node
+@pytest.fixture(params=["leader", "follower", "learner"])
+def start_in_any_role(request, start_member, monkeypatch):
+    """Starts a sole voter, which then presents itself to its node in each of the roles."""
+
+    def start(**flags):
+        server = start_member(**flags)
+        monkeypatch.setattr(type(server.node.service), "leads", request.param == "leader")
+        monkeypatch.setattr(type(server.node.member), "is_learner", request.param == "learner")
+        return server.node
+
+    return start
+
+
+def test_the_events_of_the_transport_reach_the_member_at_once(start_in_any_role, monkeypatch):
+    node = start_in_any_role()
     for event, arguments in (
         ("connected", [PEER]),
         ("unreachable", [PEER]),
@@ -46,12 +61,23 @@ def test_the_events_of_the_transport_reach_the_member_at_once(start_member, monk
         assert wake.called, event
 
 
-def test_a_part_of_a_large_message_is_reported_before_the_tick(start_member, on_loop):
-    node, calls = start_member().node, []
-    node.transport.receiving_from = lambda: {PEER}
-    node.member.report_receiving = node.member.tick = calls.append
-    on_loop(eventually(lambda: calls))
-    assert calls[0] == PEER
+def test_a_part_of_a_large_message_is_reported_before_the_tick(start_in_any_role, on_loop):
+    node, calls = start_in_any_role(heartbeat_interval_ms=2), []
+    node.transport.receiving_from = lambda: {PEER, PEER + 1}
+    node.member.report_receiving = calls.append
+    node.member.tick = lambda _now_ms: calls.append("tick")
+    on_loop(eventually(lambda: calls.count("tick") >= 2))
+    assert calls[:6] == [*node.transport.receiving_from(), "tick"] * 2
+
+
+def test_ticks_continue_compactions_check_the_disk_and_return_memory(start_in_any_role, on_loop, monkeypatch):
+    start_in_any_role(heartbeat_interval_ms=2)
+    monkeypatch.setattr(CompactionPacer, "resume", Mock())
+    monkeypatch.setattr(shortage.ShortageWatch, "check", Mock())
+    monkeypatch.setattr("miniraft.server.node.trim_heap", trimmed := Mock())
+    on_loop(eventually(lambda: trimmed.called))
+    assert CompactionPacer.resume.called
+    assert shortage.ShortageWatch.check.called
 
 
 def test_only_the_leader_is_trusted_until_there_has_been_none_for_an_election_timeout(start_member):
@@ -84,10 +110,11 @@ def test_timeouts_use_the_monotonic_clock_and_tokens_the_wall_clock(start_member
 def test_a_snapshot_is_sent_apart_from_the_messages_around_it(start_member, on_loop, monkeypatch):
     node = start_member(**NO_TICKS).node
     heartbeat, snapshot = Heartbeat(1, PEER, 1, 0), InstallSnapshot(1, PEER, 1, node.member.applied_snapshot)
+    for_another = InstallSnapshot(1, PEER + 1, 1, node.member.applied_snapshot)
     monkeypatch.setattr(SnapshotExchange, "send", Mock())
     node.transport.send = Mock()
-    carry_out(on_loop, node, messages=[heartbeat, snapshot, heartbeat])
-    SnapshotExchange.send.assert_called_once_with([snapshot])
+    carry_out(on_loop, node, messages=[heartbeat, snapshot, heartbeat, for_another])
+    SnapshotExchange.send.assert_called_once_with([snapshot, for_another])
     node.transport.send.assert_called_once_with([heartbeat, heartbeat])
 
 
@@ -100,20 +127,12 @@ def test_nothing_is_written_to_the_log_while_a_snapshot_is_installed(start_membe
     assert not LogWriter.submit.called
 
 
-def test_a_log_compaction_reaches_the_wal(start_member, on_loop, monkeypatch):
-    node = start_member().node
+def test_a_log_compaction_reaches_the_wal(start_in_any_role, on_loop, monkeypatch):
+    node = start_in_any_role()
     monkeypatch.setattr(LogWriter, "submit_snapshot", Mock())
     snapshot = node.member.applied_snapshot
     carry_out(on_loop, node, compacted_snapshot=snapshot)
     assert LogWriter.submit_snapshot.call_args.args[0] == snapshot
-
-
-def test_ticks_continue_compactions_and_return_freed_memory(start_member, on_loop, monkeypatch):
-    monkeypatch.setattr(CompactionPacer, "resume", Mock())
-    monkeypatch.setattr("miniraft.server.node.trim_heap", trimmed := Mock())
-    start_member(heartbeat_interval_ms=2)
-    on_loop(eventually(lambda: trimmed.called))
-    assert CompactionPacer.resume.called
 
 
 def carry_out(on_loop, node, **effects):
@@ -172,6 +191,23 @@ def test_a_failed_member_answers_its_requests_but_sends_and_commits_nothing(star
             future.result()
     on_loop(server.stop())
     assert b"half applied" not in (tmp_path / "m1/member/snap/db").read_bytes()
+
+
+def test_a_failure_of_either_file_stops_the_member(start_in_any_role, monkeypatch):
+    monkeypatch.setattr("miniraft.server.node.LogWriter", writer := Mock(wraps=LogWriter))
+    monkeypatch.setattr("miniraft.server.node.StoreCommitter", committer := Mock(wraps=StoreCommitter))
+    node = start_in_any_role()
+    on_log_failure, on_store_failure = writer.call_args.args[2], committer.call_args.args[3]
+    for report, error in (
+        (on_log_failure, OSError(errno.EIO, "the cause")),
+        (on_log_failure, OSError(errno.ENOSPC, "the cause")),
+        (on_log_failure, RuntimeError("the cause")),
+        (on_store_failure, OSError(errno.EIO, "the cause")),
+        (on_store_failure, StoreDamaged("db", "the cause")),
+    ):
+        node.fail = Mock()
+        report(error)
+        node.fail.assert_called_once()
 
 
 @pytest.mark.parametrize(

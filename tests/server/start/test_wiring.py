@@ -10,6 +10,7 @@ from miniraft.member.identity.new_address import Move
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.maintenance.corruption_checks import CorruptDataError
 from miniraft.member.maintenance.defragmentation import Defragmenter
+from miniraft.server import node as node_module
 from miniraft.server import server as server_module
 from miniraft.server.config.load import load
 from miniraft.server.peers.dialing import PEER_HTTP2
@@ -53,6 +54,19 @@ def test_all_ports_are_subject_to_the_connection_limit(start_member, monkeypatch
     assert api.call_args.args[-1].may_stay == slots.may_stay
     options = for_peers.call_args.args[-1]
     assert (options.max_unidentified_connections, options.http2) == (64, PEER_HTTP2)
+
+
+def test_the_wal_and_the_keyspace_are_written_as_the_flags_say(start_member, monkeypatch):
+    writer = spy_on(monkeypatch, node_module, "LogWriter")
+    committer = spy_on(monkeypatch, node_module, "StoreCommitter")
+    node = start_member(max_wals=7, backend_batch_limit=9).node
+    assert writer.call_args.kwargs == {
+        "keep_segments": 7,
+        "metrics": node.storage_metrics,
+        "on_synced": node.delays.sync_took,
+    }
+    *_, policy, metrics = committer.call_args.args
+    assert (policy.operation_limit, metrics) == (9, node.storage_metrics)
 
 
 def test_a_member_publishes_the_ports_that_the_system_has_chosen(start_member):
