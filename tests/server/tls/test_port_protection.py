@@ -39,9 +39,12 @@ class Member:
         self._ports = {"client": free_port(), "peer": 0, "metrics": free_port()}
         self._server = None
 
-    def start(self, *flags, scheme="https"):
+    def start(self, *flags, scheme="https", has_http_port=False):
         client, peer, metrics = (f"{scheme}://127.0.0.1:{port}" for port in self._ports.values())
-        own = member_flags("m1", self._directory, client, peer)
+        grpc = f"{scheme}://127.0.0.1:{free_port()}" if has_http_port else client
+        own = member_flags("m1", self._directory, grpc, peer)
+        if has_http_port:
+            own.append(f"--listen-client-http-urls={client}")
         own += [f"--listen-metrics-urls={metrics}", "--unsafe-no-fsync"]
         loaded = load([*own, *flags], {})
         self._server = self._runner.run(start_server(loaded.config))
@@ -140,6 +143,17 @@ def test_each_port_accepts_only_its_own_allowed_names(member, ca, kind):
     assert set(told_why) == {"peer"}
 
 
+def test_certificates_are_checked_on_a_separate_http_port_and_with_tls_1_2(member, ca, tmp_path):
+    revoked = ca.issue("revoked")
+    crl = ca.revoke(tmp_path / "crl", revoked)
+    rules = (f"crl-file={crl}", "cert-allowed-cn=member,revoked,app")
+    flags = [f"--{port}-{rule}" for port in ("client", "peer") for rule in rules]
+    member.start(*tls_flags(ca, ca), *flags, has_http_port=True)
+    assert member.ports_serving(ca.issue("app"), ssl.TLSVersion.TLSv1_2) == ALL_PORTS
+    for refused in (None, revoked, ca.issue("other")):
+        assert member.ports_serving(refused, ssl.TLSVersion.TLSv1_2) == set()
+
+
 def test_an_optional_certificate_is_required_while_authentication_is_off(member, ca):
     member.start(*tls_flags(ca, ca), "--client-cert-auth", "--client-cert-optional")
     assert member.ports_serving(None) == set()
@@ -179,9 +193,11 @@ def test_the_metrics_port_serves_only_metrics_and_health(member):
         assert member.ask("metrics", path, body=body).status == 404
 
 
-def test_the_flags_against_web_pages_apply_to_the_client_port(member):
+@pytest.mark.parametrize("has_http_port", [False, True])
+def test_the_flags_against_web_pages_apply_to_the_client_port(member, has_http_port):
     site = "http://a.example:80"
-    member.start("--enable-grpc-gateway=false", "--host-whitelist=127.0.0.1", f"--cors={site}", scheme="http")
+    flags = ("--enable-grpc-gateway=false", "--host-whitelist=127.0.0.1", f"--cors={site}")
+    member.start(*flags, scheme="http", has_http_port=has_http_port)
     assert member.ask("client", "/v3/kv/put", body='{"key":"YQ=="}').status == 404
     assert member.ask("client", "/version", Host="b.example").status == 421
     for origin, allowed in ((site, site), ("http://b.example:80", None)):
