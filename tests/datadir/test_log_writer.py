@@ -79,15 +79,20 @@ def persist(sequence, new=(), hard_state=None):
     return Persist(sequence, hard_state, new)
 
 
-def test_persists_are_durable_when_reported():
+@pytest.mark.parametrize(
+    ("new", "hard_state"),
+    [(entries(1, 2), HardState(1, 1, 0)), ([], HardState(2, 3, 0)), ([], HardState(2, 0, 0))],
+    ids=["entries", "only a vote", "only a term"],
+)
+def test_persists_are_durable_when_reported(new, hard_state):
     async def scenario():
         harness = Harness()
         harness.log.gate.release()
-        harness.writer.submit(persist(1, entries(1, 2), HardState(1, 1, 0)))
+        harness.writer.submit(persist(1, new, hard_state))
         await eventually(lambda: harness.durable == [1])
         recovered = open_log(harness.disk.after_power_loss(lambda: False))[1]
-        assert recovered.entries == entries(1, 2)
-        assert recovered.hard_state == HardState(1, 1, 0)
+        assert recovered.entries == new
+        assert recovered.hard_state == hard_state
         await harness.stop()
 
     asyncio.run(scenario())
