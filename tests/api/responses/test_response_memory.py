@@ -668,3 +668,23 @@ def test_no_memory_is_lost_whenever_clients_leave(seed):
     member.run(5000)
     assert [client.values() for client in clients] == [KEYS] * len(clients)
     member.assert_idle()
+
+
+@pytest.mark.parametrize(("name", "count", "value_bytes"), [("range", 600, 20), ("history", 1, VALUE_BYTES)])
+def test_the_gateway_reserves_memory_for_the_size_of_its_text(member, monkeypatch, name, count, value_bytes):
+    def reserve(_memory, _holder, size_bytes):
+        reserved.append(size_bytes)
+        return True
+
+    keys, reserved = listing(b"j/"), [0]
+    start = {"start_revision": member.keyspace.revision + 1}
+    for number in range(count):
+        put(member.keyspace, b"j/%d" % number, bytes(value_bytes))
+    monkeypatch.setattr(ResponseMemory, "reserve", reserve)
+    if name == "range":
+        client = Json(member).send("KV/Range", rpc.RangeRequest(**keys))
+    else:
+        client = Json(member).send("Watch/Watch", rpc.WatchRequest(create_request=keys | start))
+    member.run()
+    assert client.output.count(b'"value"') == count
+    assert max(reserved) > 0.95 * len(client.output)

@@ -72,6 +72,13 @@ def test_it_is_refused_before_anything_is_read_or_written(member, name):
     member.assert_idle()
 
 
+@pytest.mark.parametrize(("limit", "code"), [(8, Code.OK), (9, Code.RESOURCE_EXHAUSTED)])
+def test_a_sort_by_value_with_a_large_limit_counts_the_whole_range(member, monkeypatch, limit, code):
+    monkeypatch.setattr("miniraft.api.responses.reservations.STEP_KEYS", 9)
+    request = rpc.RangeRequest(**ALL, limit=limit, sort_target="VALUE", sort_order="DESCEND")
+    assert ask(member, "KV/Range", request).status() == code
+
+
 def test_the_gateway_refuses_it_too(member):
     client = Json(member).send("KV/Range", LIST)
     member.run()
