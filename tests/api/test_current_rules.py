@@ -151,7 +151,7 @@ def test_a_watch_that_is_still_allowed_misses_nothing(cluster):
 
 def test_a_member_remembers_only_so_many_watches_that_it_cannot_confirm(cluster):
     def create_and_cancel(number):
-        key = {"key": b"k" * 1_000_000, "watch_id": number}
+        key = {"key": b"k" * 500_000, "range_end": b"l" * 500_000, "watch_id": number}
         for request in ({"create_request": key}, {"cancel_request": {"watch_id": number}}):
             watch.call.add_request(rpc.WatchRequest(**request).SerializeToString())
         cluster.run(0.2)

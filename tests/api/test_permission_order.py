@@ -21,9 +21,13 @@ KEY = {"key": b"e/1"}
 LOCAL_KEY = KEY | {"serializable": True}
 CHANGES = [
     ("KV/Compact", {"revision": 2}),
+    ("KV/Compact", {"revision": 2, "physical": True}),
+    ("Maintenance/Alarm", {"action": "ACTIVATE", "memberID": 1, "alarm": "CORRUPT"}),
+    ("Maintenance/Alarm", {"action": "DEACTIVATE", "memberID": 1, "alarm": "CORRUPT"}),
     ("Maintenance/Alarm", {"action": "ACTIVATE", "memberID": 1, "alarm": "NOSPACE"}),
     ("Maintenance/Alarm", {"action": "DEACTIVATE", "memberID": 1, "alarm": "NOSPACE"}),
     ("Cluster/MemberAdd", {"peerURLs": ["http://127.0.0.1:1"]}),
+    ("Cluster/MemberAdd", {"peerURLs": ["http://127.0.0.1:1"], "isLearner": True}),
     ("Cluster/MemberRemove", {"ID": 1}),
     ("Cluster/MemberUpdate", {"ID": 1, "peerURLs": ["http://127.0.0.1:1"]}),
     ("Cluster/MemberPromote", {"ID": 1}),
@@ -44,6 +48,13 @@ CHANGES_CHECKED_AT_APPLY = [
 LINEARIZABLE_READS = [
     ("KV/Range", KEY),
     ("KV/RangeStream", KEY),
+    *[
+        (name, KEY | option)
+        for name in ("KV/Range", "KV/RangeStream")
+        for option in ({"revision": 2}, {"keys_only": True}, {"count_only": True}, {"range_end": b"f"})
+    ],
+    ("KV/Txn", {"success": [{"request_range": LOCAL_KEY}, {"request_range": KEY}]}),
+    ("KV/Txn", {"success": [{"request_range": LOCAL_KEY}], "failure": [{"request_range": KEY}]}),
     ("KV/Txn", {"success": [{"request_range": KEY}]}),
     ("Election/Leader", {"name": b"e"}),
     ("Election/Observe", {"name": b"e"}),
@@ -154,6 +165,15 @@ INVERTED = {"key": b"z", "range_end": b"a"}
     [
         ("KV/Range", FORBIDDEN),
         ("KV/RangeStream", FORBIDDEN),
+        *[
+            (name, FORBIDDEN | {option: True})
+            for name in ("KV/Range", "KV/RangeStream")
+            for option in ("serializable", "keys_only", "count_only")
+        ],
+        ("KV/Txn", {"failure": [{"request_range": FORBIDDEN | {"serializable": True}}]}),
+        ("KV/Txn", {"compare": [{"key": b"y"}]}),
+        ("KV/Txn", {"failure": [{"request_put": KEY}, {"request_delete_range": INVERTED}]}),
+        ("KV/Txn", {"success": [{"request_txn": {"failure": [{"request_delete_range": INVERTED}]}}]}),
         ("KV/Txn", {"success": [{"request_range": FORBIDDEN}]}),
         ("KV/DeleteRange", INVERTED),
         ("KV/Txn", {"success": [{"request_delete_range": INVERTED}]}),
@@ -311,6 +331,20 @@ def test_the_leader_of_an_election_is_told_only_to_who_may_read_all_its_keys(mem
     assert (len(seen), member.refusals) == (1, [PermissionDenied.message] * 2)
 
 
+def test_an_observer_waits_for_a_first_candidate_only_if_it_may_still_read_all_keys(member):
+    async def read_slowly(request, read=member.service.read_range):
+        await member.host.sleep(100)
+        return await read(request)
+
+    member.service.read_range = read_slowly
+    _, seen = member.ask("Election/Observe", {"name": b"f"}, "ada")
+    allow_only(member, b"f/")
+    member.host.pass_time(100)
+    put(member.keyspace, b"f/1", b"secret")
+    member.host.pass_time(0)
+    assert (seen, member.refusals) == ([], [PermissionDenied.message])
+
+
 def test_a_waiter_that_has_lost_its_permission_does_not_get_the_lock(member):
     member.ask("Lock/Lock", {"name": b"e"}, "ada")
     member.revoke_role()
@@ -362,6 +396,31 @@ def test_the_whole_range_of_a_new_watch_is_checked_again(member):
     catch_up = member.fall_behind()
     _, responses = watch(member, key=b"a", range_end=b"c")
     allow_only(member, b"a")
+    put(member.keyspace, b"b", b"secret")
+    catch_up()
+    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+
+
+@pytest.mark.parametrize("keys", [b"b a a", b"a b a", b"a a b"])
+def test_each_new_watch_of_a_stream_is_checked_again(member, keys):
+    catch_up = member.fall_behind()
+    stream, responses = member.ask("Watch/Watch", {}, "ada")
+    for key in keys.split():
+        add_watch(stream, key=key)
+    allow_only(member, b"a")
+    put(member.keyspace, b"b", b"secret")
+    catch_up()
+    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+
+
+@pytest.mark.parametrize("option", ["start_revision", "watch_id", "prev_kv", "progress_notify", "fragment"])
+def test_no_option_exempts_a_watch_from_either_check(member, option):
+    options = {option: 3 if option in ("start_revision", "watch_id") else True}
+    catch_up = member.fall_behind()
+    stream, responses = watch(member, key=b"b", **options)
+    add_watch(stream, key=b"y", **options)
+    assert PermissionDenied.message in responses[1].cancel_reason
+    member.revoke_role()
     put(member.keyspace, b"b", b"secret")
     catch_up()
     assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)

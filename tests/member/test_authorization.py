@@ -1,6 +1,7 @@
 """Authorization: every check for every kind of caller, the checks at apply, and tokens."""
 
 import base64
+from itertools import product
 
 import pytest
 
@@ -136,6 +137,15 @@ def nested(*operations, **fields):
         (delete(b"b", b"\0"), False),
         (delete(b"b", b"c", prev_kv=True), True),
         (delete(b"b", b"d", prev_kv=True), False),
+        (put(b"a", ignore_value=True), False),
+        (put(b"a", ignore_lease=True), False),
+        (put(b"a", lease=LEASE), False),
+        (put(b"c", lease=LEASE, prev_kv=True), False),
+        (put(b"b", lease=FOREIGN_LEASE, ignore_value=True), False),
+        (delete(b"a", prev_kv=True), False),
+        (delete(b"c", prev_kv=True), False),
+        (rpc.RequestOp(request_range={"key": b"x", "count_only": True}), False),
+        (rpc.RequestOp(request_range={"key": b"x", "keys_only": True}), False),
         (nested(put(b"b")), True),
         (nested(put(b"a")), False),
         (nested(nested(read(b"x"))), False),
@@ -153,6 +163,8 @@ def test_every_operation_of_a_txn_is_checked_in_any_position(authorization, oper
         rpc.TxnRequest(success=[operation]),
         rpc.TxnRequest(failure=[operation]),
         rpc.TxnRequest(success=[read(b"a"), operation]),
+        rpc.TxnRequest(success=[operation, read(b"a")]),
+        rpc.TxnRequest(success=[read(b"a")], failure=[read(b"a"), operation, read(b"a")]),
         rpc.TxnRequest(success=[nested(operation)]),
     ):
         assert refusal_of(authorization.check_txn, ann, txn) == expected
@@ -166,9 +178,12 @@ def test_every_operation_of_a_txn_is_checked_in_any_position(authorization, oper
 
 @pytest.mark.parametrize(("end", "is_allowed"), [(b"", True), (b"c", True), (b"d", False), (b"\0", False)])
 def test_a_comparison_reads_its_whole_range(authorization, end, is_allowed):
-    txn = rpc.TxnRequest(compare=[rpc.Compare(key=b"a", range_end=end)])
+    allowed = rpc.Compare(key=b"a")
     expected = None if is_allowed else DENIED
-    assert refusal_of(authorization.check_txn, callers(authorization)["ann"], txn) == expected
+    for target, position in product(rpc.Compare.CompareTarget.values(), range(3)):
+        txn = rpc.TxnRequest(compare=[allowed, allowed])
+        txn.compare.insert(position, rpc.Compare(key=b"a", range_end=end, target=target))
+        assert refusal_of(authorization.check_txn, callers(authorization)["ann"], txn) == expected
 
 
 @pytest.mark.parametrize("kind", ["READ", "WRITE"])
@@ -253,6 +268,25 @@ def test_access_to_a_lease_requires_access_to_its_keys(authorization):
     assert refusal_of(authorization.check_lease_write, ANONYMOUS, LEASE) == errors.UserNameEmpty.message
 
 
+@pytest.mark.parametrize("key", [b"0", b"m", b"z"], ids=["first", "middle", "last"])
+def test_one_forbidden_key_forbids_the_whole_lease(authorization, key):
+    authorization.users.grant_permission("r", Permission(permType="READWRITE", key=b"y"))
+    ann = callers(authorization)["ann"]
+    for attached, expected in ((b"y", None), (key, DENIED)):
+        authorization.leases.attach(LEASE, attached)
+        assert refusal_of(authorization.check_lease_read, ann, LEASE) == expected
+        assert refusal_of(authorization.check_lease_write, ann, LEASE) == expected
+
+
+@pytest.mark.parametrize(("key", "of_read", "of_write"), [(b"a", None, DENIED), (b"c", DENIED, None)])
+def test_reading_and_writing_a_lease_each_need_their_own_permission(authorization, key, of_read, of_write):
+    ann = callers(authorization)["ann"]
+    authorization.leases.attach(LEASE, key)
+    assert refusal_of(authorization.check_lease_read, ann, LEASE) == of_read
+    assert refusal_of(authorization.check_lease_write, ann, LEASE) == of_write
+    assert refusal_of(authorization.check_put, ann, rpc.PutRequest(key=b"b", lease=LEASE)) == of_write
+
+
 # At apply -------------------------------------------------------------------------------------
 def header(caller, **fields):
     return ProposalHeader(
@@ -286,6 +320,8 @@ def test_administration_requires_root(apply, authorization):
     by_name = callers(authorization)
     request = rpc.AuthRoleAddRequest(name="another")
     assert apply(RequestKind.ROLE_ADD, header(by_name["ann"]), request) == DENIED
+    names = [name for name in dir(RequestKind) if name.startswith(("AUTH_", "USER_", "ROLE_"))]
+    assert {apply(getattr(RequestKind, name), header(by_name["ann"])) for name in names} == {DENIED}
     assert apply(RequestKind.ROLE_ADD, header(by_name["root"]), request) is None
 
 
@@ -328,10 +364,10 @@ def test_changing_the_password_deleting_the_user_or_disabling_auth_invalidates_t
         (RequestKind.USER_DELETE, rpc.AuthUserDeleteRequest(name="ann")),
         (RequestKind.AUTH_DISABLE, rpc.AuthDisableRequest()),
     ):
-        token = authorization.tokens.create("a", 1, "ann")
+        tokens = [authorization.tokens.create("a", index, "ann") for index in (1, 2)]
         root_token = authorization.tokens.create("b", 1, "root")
         assert apply(change, header(callers(authorization)["root"]), request) is None
-        assert authorization.tokens.use(token) is None
+        assert [authorization.tokens.use(token) for token in tokens] == [None, None]
         expected = None if change == RequestKind.AUTH_DISABLE else "root"
         assert authorization.tokens.use(root_token) == expected
     assert not authorization.enabled
