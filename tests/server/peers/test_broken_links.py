@@ -1,7 +1,6 @@
 """What a link reports, buffers and tries next when its peer cannot be reached."""
 
 import asyncio
-import socket
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -13,6 +12,7 @@ from miniraft.server.peers.handshake import RefusalKind, Refused
 from miniraft.server.peers.questions import QuestionChannel
 from tests.server.peers.test_peer_identity import two_ends
 from tests.server.peers.test_peer_messages import append
+from tests.support.free_ports import free_port
 from tests.support.peer_ends import End, bulk_stream, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout
 
@@ -21,9 +21,7 @@ HEARTBEAT = Heartbeat(1, 2, 1, 0)
 
 @pytest.fixture
 def refusing_url():
-    with socket.socket() as unused:
-        unused.bind(("127.0.0.1", 0))
-        yield f"http://127.0.0.1:{unused.getsockname()[1]}"
+    return f"http://127.0.0.1:{free_port()}"
 
 
 def test_a_loss_is_reported_again_once_something_was_sent_in_between(tmp_path, monkeypatch):
