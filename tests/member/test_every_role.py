@@ -24,13 +24,13 @@ def node(request, cluster):
     return node
 
 
-@pytest.mark.parametrize("event", ["connected", "disconnected", "unreachable", "receiving"])
-def test_raft_learns_of_the_connection_to_each_peer(cluster, node, monkeypatch, event):
+def test_raft_learns_of_the_connection_to_each_peer(cluster, node, monkeypatch):
     peers = [other.member.member_id for other in cluster.nodes if other is not node]
-    monkeypatch.setattr(type(node.member.raft), f"report_{event}", reported := Mock())
-    for peer in peers:
-        getattr(node.member, f"report_{event}")(peer)
-    assert [call.args[0] for call in reported.call_args_list] == peers
+    for event in ("connected", "disconnected", "unreachable", "receiving"):
+        monkeypatch.setattr(type(node.member.raft), f"report_{event}", reported := Mock())
+        for peer in peers:
+            getattr(node.member, f"report_{event}")(peer)
+        assert [call.args[0] for call in reported.call_args_list] == peers
 
 
 def test_time_passes_for_watches_and_for_the_recognition_of_peers(cluster, node, monkeypatch):

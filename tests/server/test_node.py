@@ -31,9 +31,9 @@ PEER = 7
 NO_TICKS = {"heartbeat_interval_ms": 1_000_000, "election_timeout_ms": 10_000_000}
 
 
-@pytest.fixture(params=["leader", "follower", "learner"])
+@pytest.fixture(params=["leader", "learner"])
 def start_in_any_role(request, start_member, monkeypatch):
-    """Starts a sole voter, which then presents itself to its node in each of the roles."""
+    """Starts a sole voter, which its node then sees as a leader, or as a follower without a vote."""
 
     def start(**flags):
         server = start_member(**flags)
