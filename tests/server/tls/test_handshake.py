@@ -140,7 +140,11 @@ def shake_hands(server, client, session=None):
 
 def contexts(ca, version, client_days):
     own = ca.issue("server")
-    client = client_context(ca, ca.issue("client", valid_days=client_days))
+    issued = ca.issue("client", valid_days=client_days)
+    # It trusts no CA, or OpenSSL would add that CA to the chain that it presents.
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    client.load_cert_chain(issued.cert_file, issued.key_file)
     client.maximum_version = version
     return server_context(TlsOptions(own.cert_file, own.key_file, ca.cert_file, True)), client
 
