@@ -462,7 +462,7 @@ class DataDirectory:
 def newest_received(root: Path, recovered: RecoveredLog) -> Path | None:
     """Returns the newest intact received keyspace from which the log continues, if any. Blocks.
 
-    The contents decide, not the name: an earlier release continued to write to such a file after a
+    The contents decide, not the name: 0.1.0 before format 3 continued to write to such a file after a
     defragmentation, so that it can hold the only copy of the newest data.
     """
     fitting = []

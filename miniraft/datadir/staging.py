@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _LOG_NAME = "restoring-log.tmp"  # in a --wal-dir
 _SET_ASIDE_NAME = "set-aside"  # a file with the name under which the old data is kept
 _LOG_ELSEWHERE_NAME = "log-elsewhere"  # exists if the log is in a --wal-dir
-# Exists while the files in a --wal-dir are the old log. Earlier releases moved those before `member`.
+# Exists while the files in a --wal-dir are the old log. Release 0.1.0 moved those before `member`.
 _OLD_LOG_NAME = "old-log-in-place"
 
 

@@ -230,7 +230,7 @@ def find_tables(environment: Any, transaction: Any, path: Path) -> Tables:
 
 
 def open_tables(environment: Any, path: Path) -> Tables:
-    """Returns all tables, and adds those that an earlier release lacked. Raises OSError, StoreDamaged."""
+    """Returns all tables, and adds those that releases up to 0.2.0 lacked. Raises OSError, StoreDamaged."""
     try:
         with environment.begin(write=True) as transaction:  # only a commit makes the handles valid
             buckets, packing = find_tables(environment, transaction, path)

@@ -32,7 +32,7 @@ class Record(NamedTuple):
 
     member_id: int
     has_run: bool = False
-    directory_id: int = 0  # 0: not published yet, or by an earlier release
+    directory_id: int = 0  # 0: not published yet, or by 0.1.0 before format 3
     held_index: int = 0
 
 
@@ -44,7 +44,7 @@ def records_of(members: Iterable[MemberInfo]) -> tuple[Record, ...]:
 
 
 class Introduction(NamedTuple):
-    """What a member tells another about itself. The defaults describe a member of an earlier release."""
+    """What a member tells another about itself. The defaults describe a member of 0.1.0 before format 3."""
 
     cluster_id: int
     member_id: int
@@ -186,4 +186,4 @@ def is_replaced(subject: Introduction, record: Record | None) -> bool:
         return False
     if record.directory_id:
         return record.directory_id != subject.directory.id
-    return record.has_run and not subject.directory.is_established  # it ran an earlier release
+    return record.has_run and not subject.directory.is_established  # it ran 0.1.0 before format 3

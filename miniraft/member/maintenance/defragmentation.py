@@ -172,7 +172,7 @@ class Defragmenter:
     async def _ask_all(self) -> Answers:
         """Asks all members, this one too, about their health and space; returns the answers by id.
 
-        The answer is None for an earlier release. Raises _DegradedError if a member is down or unhealthy.
+        The answer is None for release 0.1.0. Raises _DegradedError if a member is down or unhealthy.
         """
         service, member = self._service, self._service.member
         commit_index = member.raft.committed

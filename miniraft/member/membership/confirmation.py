@@ -50,7 +50,7 @@ async def confirm_change(member: Member, host: Host) -> None:
             raise TimedOut
         for voter in voters:
             if voter not in confirmed and voter not in calls:
-                # Of the answers that earlier releases give too, this one has the applied index.
+                # Of the answers that all releases since 0.2.0 give, this one has the applied index.
                 calls[voter] = host.call_peer(voter, ASK_SPACE, b"", _PEER_TIMEOUT_MS)
         await host.sleep(_POLL_MS)
         for voter in [voter for voter, call in calls.items() if call.is_done]:

@@ -123,7 +123,7 @@ class LocalMember:
     is_removed: Callable[[int], bool] = _never_removed  # whether an id belonged to a removed member
     peers: dict[int, MemberInfo] = field(default_factory=dict)
     call_keys: set[bytes] = field(default_factory=set)  # of the calls it is making, for `Confirm`
-    recognition: Recognition | None = None  # None: it presents itself as a member of an earlier release
+    recognition: Recognition | None = None  # None: it presents itself as a member of 0.1.0 before format 3
     on_rejected: Callable[[int, Verdict], None] = _ignore_verdict  # gets the peer's id; set by the transport
     met: dict[int, int] = field(default_factory=dict)  # the directory ids of the peers that it has accepted
     # Further URLs at which to try peers, by id: see `member/identity/new_address.py`
@@ -214,7 +214,7 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     verdict = local.meet(
         introductions.in_hello(hello)._replace(expected_id=hello.receiver_id), is_listed=False
     )
-    # An earlier release learns of its removal only from the kind of the refusal.
+    # Release 0.1.0 before format 3 learns of its removal only from the kind of the refusal.
     if verdict is not None and (hello.HasField("introduction") or hello.cluster_id != local.cluster_id):
         raise Refused.of(verdict)
     if hello.member_id == local.member_id:

@@ -320,7 +320,7 @@ class PeerLink:
         """Checks the introduction in the peer's Hello. Raises Refused if the two members must not talk."""
         peer = introductions.in_hello(hello)
         if not peer.directory.id and not self._local.directory.is_established:
-            # An earlier release does not check whether it knows this member from before, but it can be asked.
+            # 0.1.0 before format 3 does not check whether it already knows this member, but it can be asked.
             timeout_ms = int(self._connect_timeout_seconds * 1000)
             answer = await connection.ask(SERVICE + DESCRIBE, b"", timeout_ms)
             peer = introductions.in_description(peer_pb2.DescribeReply.FromString(answer))
@@ -447,7 +447,7 @@ class PeerLink:
             self._events.on_removed(self.peer.id, refusal.message)
 
     def _believes_removal_report(self, url: str) -> bool:
-        """Whether to believe a peer of an earlier release that reports this member's removal.
+        """Whether to believe a peer of 0.1.0 before format 3 that reports this member's removal.
 
         Such a peer sends no introduction, so it could be left over from before a restore. It is believed
         only at its listed URL, and only if this member was never restored.
