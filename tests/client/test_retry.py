@@ -1,6 +1,7 @@
 """Which failed requests are retried, and which never are."""
 
 import asyncio
+import math
 import random
 
 import pytest
@@ -26,6 +27,7 @@ from miniraft.client.rpcs import AUTHENTICATE, PUT, RANGE
 from miniraft.client.transport.endpoints import Endpoints
 from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.errors import Code
+from tests.client.tap import fail, hang, tapped
 from tests.client.virtual import ADDRESSES, client, run, unavailable
 
 REPEAT, LOG_IN, UNKNOWN, REPORT = Verdict.REPEAT, Verdict.LOG_IN, Verdict.OUTCOME_UNKNOWN, Verdict.REPORT
@@ -435,7 +437,8 @@ def test_without_wait_for_ready_retries_end_when_no_endpoint_is_reachable():
     assert attempts(refused, RpcFailure(Code.UNAVAILABLE, errors.NoLeader.message), refused, refused) == 4
 
 
-def test_background_work_replaces_a_login_that_hangs_by_one_other():
+@pytest.mark.parametrize("patience", [math.inf, 3], ids=["of a request", "of less urgent work"])
+def test_background_work_replaces_a_login_that_hangs_by_one_other(patience):
     class Balancer:
         logins = 0
 
@@ -448,9 +451,29 @@ def test_background_work_replaces_a_login_that_hangs_by_one_other():
         balancer = Balancer()
         foreground = client(balancer, runtime, user="ann", password="x")._connection
         background = foreground._replace(patience=1)
-        hanging = asyncio.ensure_future(foreground.token())
+        hanging = asyncio.ensure_future(foreground._replace(patience=patience).token())
         tokens = await asyncio.gather(foreground.token(), *(background.token() for _ in range(5)))
         assert (set(tokens), balancer.logins) == ({"new"}, 2)
         hanging.cancel()
 
     run(main, 1)
+
+
+@tapped
+async def test_waiting_mirrors_do_not_multiply_a_slow_login(tap, operator):
+    async def count_logins(mirror_count):
+        async with tap.client(user="ann", password="x") as user:
+            mirrors = [await user.mirror("key").__aenter__() for _ in range(mirror_count)]
+            await asyncio.sleep(0.5)
+            tap.requests.clear()
+            tap.on_request = {rpcs.WATCH: fail(errors.InvalidAuthToken), AUTHENTICATE: hang}
+            tap.break_streams()
+            await asyncio.sleep(19)
+            count = len(tap.sent(AUTHENTICATE))
+            tap.heal()
+            revision = (await operator.put("key", "")).revision
+            for mirror in mirrors:
+                await mirror.wait_for(revision, timeout=10)
+            return count
+
+    assert await count_logins(6) == await count_logins(1) > 1
