@@ -232,8 +232,9 @@ async def test_a_watch_that_is_refused_is_requested_again(client, tap, operator)
     assert await lock.wait_lost(0.1)
 
 
+@pytest.mark.parametrize("other_voters", [[], [{"ID": 7}]], ids=["one voter", "two voters"])
 @tapped
-async def test_failing_streams_are_reopened_with_a_backoff_until_one_works(client, tap):
+async def test_failing_streams_are_reopened_with_a_backoff_until_one_works(client, tap, other_voters):
     tap.on_request[WATCH] = fail(REFUSED)
     await acquire(client, ttl=60)
     await asyncio.sleep(12)
@@ -241,11 +242,23 @@ async def test_failing_streams_are_reopened_with_a_backoff_until_one_works(clien
     delays = [later - earlier for earlier, later in pairs]
     assert delays == pytest.approx([0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5], abs=0.03)
     tap.heal()
-    tap.on_response[MEMBER_LIST] = change(members=[{"ID": 7}])
-    await asyncio.sleep(26)  # beyond a probe and the next read
+    tap.on_response[MEMBER_LIST] = change(members=other_voters)
+    await asyncio.sleep(12)  # beyond a probe, but before the next read
     tap.break_streams(WATCH)
     await asyncio.sleep(0.2)
     assert tap.open_streams(WATCH)
+
+
+@tapped
+async def test_a_past_outage_does_not_delay_the_watch_of_a_new_lock(client, tap, operator):
+    tap.on_request[WATCH] = fail(REFUSED)
+    await acquire(client, ttl=60)
+    await asyncio.sleep(12)
+    tap.heal()
+    await asyncio.sleep(12)
+    (lock,) = await acquire(client, ttl=60)
+    await operator.delete(lock.key)
+    assert await lock.wait_lost(0.2)
 
 
 @pytest.mark.parametrize(("ttl", "interval_seconds"), [(8, 2), (60, 6)])
