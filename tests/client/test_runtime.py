@@ -6,7 +6,9 @@ import weakref
 import pytest
 
 from miniraft.client import ClosedError
-from miniraft.client.runtime.waiting import Flag
+from miniraft.client.runtime import threads
+from miniraft.client.runtime.asynchronous import EventLoop
+from miniraft.client.runtime.waiting import CleanUps, Flag
 from miniraft.client.runtime.workers import Worker
 from tests.client import virtual
 
@@ -30,6 +32,51 @@ def test_a_client_keeps_nothing_of_a_wait_that_is_over():
         runtime.event = events.pop
         assert not await Flag(runtime, closed).wait(1)
         assert event() is None
+
+    virtual.run(main, 1)
+
+
+def test_a_thread_keeps_nothing_of_a_wait_that_is_over(monkeypatch):
+    gates = []
+    block = threads._block
+
+    def record(gate, timeout):
+        if timeout == 0:  # not the waits of other threads
+            gates.append(weakref.ref(gate))
+        block(gate, timeout)
+
+    monkeypatch.setattr(threads, "_block", record)
+    event = threads.ThreadEvent()
+    assert not threads.Threads().run(event.wait(0))
+    assert [gate() for gate in gates] == [None]
+
+
+def test_a_task_keeps_no_timer_of_a_wait_that_ends_early():
+    async def main(_):
+        event = EventLoop().event()
+        waiting = asyncio.ensure_future(event.wait(3600))
+        await asyncio.sleep(1)
+        future = weakref.ref(event._waiting[0])
+        event.set()
+        assert await waiting
+        await asyncio.sleep(1)
+        assert future() is None
+
+    virtual.run(main, 1)
+
+
+def test_a_client_keeps_nothing_of_a_finished_clean_up():
+    tasks = []
+
+    async def work():
+        tasks.append(weakref.ref(asyncio.current_task()))
+
+    async def main(_):
+        clean_ups = CleanUps(EventLoop())
+        clean_ups.start(work())
+        await asyncio.sleep(1)
+        assert [task() for task in tasks] == [None]
+        assert not clean_ups._running
 
     virtual.run(main, 1)
 

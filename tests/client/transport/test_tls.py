@@ -14,7 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.client import AsyncClient, Client, PermissionDeniedError, UnavailableError, prefix
+from miniraft.client import AsyncClient, Client, PermissionDeniedError, UnavailableError, get, prefix
+from miniraft.client import messages as pb
+from miniraft.client.rpcs import LEASE_KEEP_ALIVE
 from miniraft.client.transport import async_sockets, certificates, diagnosis, sockets
 from miniraft.http.http2.frames import PING_HEAD
 from miniraft.testing.etcd import Etcd
@@ -230,6 +232,35 @@ def test_the_connections_of_an_old_certificate_are_closed(server, kind, monkeypa
                 ca.issue("rotated")
                 assert client.put("rotated", "").revision == watch.next(PATIENCE_SECONDS).revision
         until(lambda: relay.connections <= 2, lambda: f"{relay.connections} connections")
+
+
+@pytest.mark.parametrize("kind", [Client, AsyncClient])
+def test_a_connection_of_an_old_certificate_is_closed_once_it_is_idle(server, kind, monkeypatch):
+    address, ca = server
+    monkeypatch.setattr(certificates, "_CHECK_INTERVAL_SECONDS", 0)
+
+    async def main(relay):
+        connection = kind(relay.address, timeout=PATIENCE_SECONDS, **files(ca, ca.issue("old")))._connection
+
+        async def wait_for_connections(count):
+            await asyncio.to_thread(until, lambda: relay.connections == count, f"{count} connections")
+
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(connection.transport.close)
+            busy, _, _ = await connection.open(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=1))
+            assert await busy.receive(PATIENCE_SECONDS)
+            await connection.perform(get("a"))  # a `Client` now has an idle connection too
+            # While this refers to the old connections, garbage collection cannot close them.
+            _pools = connection.transport._pools.copy()
+            ca.issue("old")
+            await connection.perform(get("a"))
+            await wait_for_connections(2)
+            await busy.finish()
+            assert await busy.receive(PATIENCE_SECONDS) is None
+            await wait_for_connections(1)
+
+    with Relay(address) as relay:
+        asyncio.run(main(relay))
 
 
 def test_a_poll_finds_an_event_behind_another_tls_record(server):
