@@ -41,8 +41,8 @@ class UnavailableError(EtcdError):
 class OutcomeUnknownError(EtcdError):
     """A write was sent but its response was lost. It may have been applied, or may still be.
 
-    Read the current state before you repeat it; or make it a transaction whose conditions fail the second
-    time, and send that with `client.idempotent()`.
+    So a read can confirm the write, but cannot rule it out. To retry safely, make it a transaction whose
+    conditions fail the second time, and send that with `client.idempotent()`.
     """
 
 
