@@ -2,19 +2,21 @@
 
 import re
 from functools import partial
+from math import inf
 from pathlib import Path
 
 import pytest
 
 from miniraft.api import services
 from miniraft.api.admission.scheduler import Stage
+from miniraft.api.admission.windows import write_cost
 from miniraft.api.direct import DirectUnaryCall
 from miniraft.common.tasks import Future
 from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
 from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.storage.steps import STEP_KEYS
-from tests.api.admission.rig import Connection, Member, put
+from tests.api.admission.rig import Connection, Member, get, put
 from tests.api.test_direct import RANGE, Client
 from tests.storage.keyspace import helpers
 
@@ -49,61 +51,98 @@ def test_a_password_hash_holds_its_place_after_its_call_has_timed_out():
     member.assert_idle()
 
 
-def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply():
-    member, calls = Member(write_window=4, max_write_window=4), []
-    member.service.delay_ms = 40
+@pytest.mark.parametrize(("size_bytes", "latency_ms", "excess"), [(1, 40, 5), (40_000, 40, 2), (1, 960, 2)])
+def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply(
+    size_bytes, latency_ms, excess
+):
+    window, write = 4 * write_cost(size_bytes), put(size_bytes=size_bytes)
+    member, calls = Member(write_window=window, max_write_window=window), []
+    member.service.delay_ms = latency_ms
     connection = Connection(member)
-    for _ in range(1000):  # five times too many
-        calls.append(connection.send(*put(), timeout_ms=400))
-        member.run(2)
-    patient = [connection.send(*put()) for _ in range(40)]  # other work waits until the last deadline
+    for _ in range(200 * excess):  # that many times too many
+        calls.append(connection.send(*write, timeout_ms=10 * latency_ms))
+        member.run(latency_ms // (4 * excess))
+    patient = [connection.send(*write) for _ in range(40)]  # other work waits until the last deadline
+    member.run(20 * latency_ms)
     member.finish(*calls, *patient)
     assert sum(call.is_ok for call in calls) == member.keyspace.revision - 1 - len(patient) >= 200
     assert {call.status.code for call in calls} == {Code.OK, Code.DEADLINE_EXCEEDED}
     member.assert_idle()
 
 
-@pytest.mark.parametrize("queue", ["cpu", "steps", "writes", "urgent_writes", "passwords"])
-@pytest.mark.parametrize("others", [[], ["other"]])
-def test_after_a_stall_work_with_little_time_left_yields_to_other_work_and_is_then_served(queue, others):
-    member, served = Member(), []
-    scheduler, now_ms = member.scheduler, member.host.now_ms()
+def test_a_flood_with_deadlines_completes_as_many_reads_as_the_member_can_serve():
+    member, calls = Member(), []
+    member.host.now_ms = lambda now_ms=member.host.now_ms: int(now_ms())  # as deadlines need
+    connection = Connection(member)
+    while member.host.now_ms() < 2000:
+        while len(calls) <= member.host.now_ms() // 2:  # five times too many
+            calls.append(connection.send(*get(10_000), timeout_ms=400))
+        member.turn()
+    assert sum(call.is_ok for call in calls) >= 0.95 * member.reads > 150
+
+
+def queue_work(scheduler, queue, client, deadline_ms):
+    """Returns a ticket that has waited since the time 0."""
+    if queue == "cpu":
+        return scheduler.wait_for_cpu(client, Stage.RESUME, deadline_ms)
+    if queue == "steps":
+        return scheduler.wait_for_step(client, 0, deadline_ms)
+    return scheduler.wait_for_window(getattr(scheduler, queue), client, 0, 0, deadline_ms)
+
+
+def served_after_stall(queue, stall_ms, timeouts_ms):
+    """Queues one client's work with these timeouts; returns their positions, in the order of service."""
+    member, served = Member(write_window=64), []
+    scheduler = member.scheduler
     client = scheduler.client(RemoteAddress("10.0.0.1", 1, False))
-    timeouts_ms = {"expired": 4000, "first": 5000, "second": 5000} | dict.fromkeys(others, 60_000)
-    for name, timeout_ms in timeouts_ms.items():
-        deadline_ms = now_ms + timeout_ms
-        if queue == "cpu":
-            ticket = scheduler.wait_for_cpu(client, Stage.START, deadline_ms)
-        elif queue == "steps":
-            ticket = scheduler.wait_for_step(client, 0, deadline_ms)
-        else:
-            ticket = scheduler.wait_for_window(getattr(scheduler, queue), client, 0, now_ms, deadline_ms)
-        ticket.when_done(partial(served.append, name))
-    member.host.spend(4500)
+    for position, timeout_ms in enumerate(timeouts_ms):
+        queue_work(scheduler, queue, client, timeout_ms).when_done(partial(served.append, position))
+    member.host.spend(stall_ms)
     scheduler._schedule_run()  # as when a window opens
     member.run(20)
-    assert served == [*others, "first", "second"]
     assert scheduler.queued_count == 0
+    return served
 
 
+QUEUES = ["cpu", "steps", "writes", "urgent_writes", "passwords"]
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+def test_a_short_queue_serves_work_with_little_time_left_in_order_and_drops_expired_work(queue):
+    assert served_after_stall(queue, 4500, [4000, *[5000] * 10, 60_000, 4500]) == [*range(1, 12)]
+
+
+@pytest.mark.parametrize("queue", QUEUES)
 @pytest.mark.parametrize(
-    ("timeout_ms", "waited_ms", "yields"),
+    ("timeout_ms", "waited_ms", "is_dropped"),
     [(2000, 1499, False), (2000, 1500, True), (30_000, 29_000, False), (30_000, 29_001, True)],
 )
-def test_work_yields_in_the_last_quarter_of_its_timeout_or_its_last_second(timeout_ms, waited_ms, yields):
-    member, served = Member(), []
-    client = member.scheduler.client(RemoteAddress("10.0.0.1", 1, False))
-    for name, deadline_ms in (("first", timeout_ms), ("patient", 60_000)):
-        member.scheduler.wait_for_cpu(client, Stage.START, deadline_ms).when_done(
-            partial(served.append, name)
-        )
-    member.host.spend(waited_ms)
-    member.turn()
-    assert served[0] == ("patient" if yields else "first")
+def test_a_long_queue_drops_work_in_the_last_quarter_of_its_timeout_or_its_last_second(
+    queue, timeout_ms, waited_ms, is_dropped
+):
+    served = served_after_stall(queue, waited_ms, [timeout_ms, *[60_000] * 2100])
+    assert served[0] == (1 if is_dropped else 0)
+    assert served == sorted(served)
+
+
+def test_after_a_stall_the_puts_of_a_connection_are_applied_in_order():
+    member, calls = Member(write_window=4), []
+    member.service.hold_writes = True
+    connection = Connection(member)
+    for _ in range(4):
+        connection.send(*put(), timeout_ms=20)
+    for _ in range(17):
+        calls.append(connection.send(*put(), timeout_ms=5000))
+        member.run(250)
+    member.service.hold_writes = False
+    for proposed in member.service.held:
+        proposed.resolve(None)
+    member.finish(*calls)
+    assert [rpc.PutResponse.FromString(*call.responses).header.revision for call in calls] == [*range(2, 19)]
 
 
 @pytest.mark.parametrize("stage", ["start", "read index", "steps"])
-def test_a_read_with_little_time_left_yields_at_each_stage(stage):
+def test_a_long_queue_drops_a_read_with_little_time_left_at_each_stage(stage):
     client, answered, read_indexes = Client(), [], [Future(), Future()]
     for number in range(2 * STEP_KEYS if stage == "steps" else 0):
         helpers.put(client.service.member.keyspace, b"k%d" % number)
@@ -127,9 +166,11 @@ def test_a_read_with_little_time_left_yields_at_each_stage(stage):
     scheduler.wait_for_cpu(scheduler.client(caller), Stage.START)
     for read_index in read_indexes:
         read_index.resolve(None)
+    for _ in range(1000):
+        queue_work(scheduler, "steps" if stage == "steps" else "cpu", scheduler.client(caller), inf)
     client.host.timers = [(max(due_ms, 1900), callback) for due_ms, callback in client.host.timers]  # a stall
     client.host.pass_time(1950)
-    assert answered == [b"60S", b"2S"]
+    assert answered == [b"60S"]
 
 
 def test_a_long_deadline_can_be_used_up_to_its_last_second():
