@@ -37,7 +37,8 @@ class Run:
 
 @pytest.fixture
 def exit_code_of(monkeypatch, logged):
-    for name in ("StopSignals", "use_one_malloc_arena", "tune_collection", "notify_systemd", "gc"):
+    for_memory = ("use_one_malloc_arena", "keep_heap_trimmed", "tune_collection", "gc")
+    for name in ("StopSignals", "notify_systemd", *for_memory):
         monkeypatch.setattr(server_module, name, Mock())
 
     def exit_code_of(*runs, **flags):

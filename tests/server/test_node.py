@@ -2,7 +2,9 @@
 
 import asyncio
 import errno
+import threading
 import time
+from collections import Counter
 from math import inf
 from unittest.mock import Mock
 
@@ -10,11 +12,14 @@ import pytest
 
 from miniraft.client import AsyncClient, NoSpaceError
 from miniraft.datadir import space
+from miniraft.datadir.keyspace.lmdb_commit import LmdbCommit
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.datadir.keyspace.store_committer import StoreCommitter
 from miniraft.datadir.log_writer import LogWriter
 from miniraft.errors import ServerStopped
+from miniraft.member.commands import RequestKind
 from miniraft.member.effects import Effects
+from miniraft.pb.rpc_pb2 import PutRequest
 from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.server.keyspace import shortage
 from miniraft.server.keyspace.maintenance import Maintenance
@@ -22,9 +27,10 @@ from miniraft.server.keyspace.snapshot_exchange import SnapshotExchange
 from miniraft.server.node import StopCause
 from miniraft.server.peers.transport import PeerTransport
 from miniraft.server.timers import CompactionPacer, Ticker, WatchReplayer
+from miniraft.storage.log.write_ahead_log import WriteAheadLog
 from miniraft.storage.store import StoreDamaged
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import put
+from tests.support.servers import as_asyncio, put
 from tests.support.waiting import eventually
 
 PEER = 7
@@ -70,14 +76,11 @@ def test_a_part_of_a_large_message_is_reported_before_the_tick(start_in_any_role
     assert calls[:6] == [*node.transport.receiving_from(), "tick"] * 2
 
 
-def test_ticks_continue_compactions_check_the_disk_and_return_memory(start_in_any_role, on_loop, monkeypatch):
+def test_ticks_continue_compactions_and_check_the_disk(start_in_any_role, on_loop, monkeypatch):
     start_in_any_role(heartbeat_interval_ms=2)
     monkeypatch.setattr(CompactionPacer, "resume", Mock())
     monkeypatch.setattr(shortage.ShortageWatch, "check", Mock())
-    monkeypatch.setattr("miniraft.server.node.trim_heap", trimmed := Mock())
-    on_loop(eventually(lambda: trimmed.called))
-    assert CompactionPacer.resume.called
-    assert shortage.ShortageWatch.check.called
+    on_loop(eventually(lambda: CompactionPacer.resume.called and shortage.ShortageWatch.check.called))
 
 
 def test_only_the_leader_is_trusted_until_there_has_been_none_for_an_election_timeout(start_member):
@@ -157,7 +160,26 @@ def test_a_stop_ends_the_work_on_the_keyspace_before_it_closes_the_files(start_m
     for part in parts:
         record(part, "stop" if part is LogWriter else "close")
     on_loop(server.stop())
-    assert closed == parts
+    assert Counter(closed) == Counter(parts)
+    for user, used in (
+        (Maintenance, StoreCommitter),
+        (SnapshotExchange, StoreCommitter),
+        (SnapshotExchange, LogWriter),
+        (SnapshotExchange, PeerTransport),
+        (StoreCommitter, LmdbStore),
+        (PeerTransport, LmdbStore),  # the questions of peers read it
+    ):
+        assert closed.index(user) < closed.index(used), (user, used)
+
+
+def test_a_stop_ends_the_threads_for_passwords(start_member, on_loop):
+    async def scenario():
+        thread = await as_asyncio(server.node.in_thread(threading.current_thread))
+        await server.stop()
+        await eventually(lambda: not thread.is_alive(), "the end of the thread")
+
+    server = start_member()
+    on_loop(scenario())
 
 
 def test_a_stopped_member_leaves_no_timer_and_starts_no_work(start_member, on_loop, monkeypatch):
@@ -193,21 +215,27 @@ def test_a_failed_member_answers_its_requests_but_sends_and_commits_nothing(star
     assert b"half applied" not in (tmp_path / "m1/member/snap/db").read_bytes()
 
 
-def test_a_failure_of_either_file_stops_the_member(start_in_any_role, monkeypatch):
-    monkeypatch.setattr("miniraft.server.node.LogWriter", writer := Mock(wraps=LogWriter))
-    monkeypatch.setattr("miniraft.server.node.StoreCommitter", committer := Mock(wraps=StoreCommitter))
-    node = start_in_any_role()
-    on_log_failure, on_store_failure = writer.call_args.args[2], committer.call_args.args[3]
-    for report, error in (
-        (on_log_failure, OSError(errno.EIO, "the cause")),
-        (on_log_failure, OSError(errno.ENOSPC, "the cause")),
-        (on_log_failure, RuntimeError("the cause")),
-        (on_store_failure, OSError(errno.EIO, "the cause")),
-        (on_store_failure, StoreDamaged("db", "the cause")),
-    ):
-        node.fail = Mock()
-        report(error)
-        node.fail.assert_called_once()
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        ((WriteAheadLog, "sync"), OSError(errno.EIO, "the cause")),
+        ((WriteAheadLog, "append"), OSError(errno.ENOSPC, "the cause")),
+        ((WriteAheadLog, "append"), RuntimeError("the cause")),
+        ((LmdbCommit, "write"), OSError(errno.EIO, "the cause")),
+        ((LmdbCommit, "write"), StoreDamaged("db", "the cause")),
+    ],
+    ids=["log-broken", "log-full", "log-bug", "keyspace-broken", "keyspace-damaged"],
+)
+def test_a_failure_of_either_file_stops_the_member(start_in_any_role, on_loop, monkeypatch, step, error):
+    def fail(*_):
+        raise error
+
+    node = start_in_any_role(backend_batch_limit=1)
+    monkeypatch.setattr(*step, fail)
+    node.service.propose(RequestKind.PUT, PutRequest(key=b"k").SerializeToString())
+    on_loop(eventually(node.stopped.done, "the stop"))
+    assert node.stop_cause is StopCause.FAILURE
+    assert "the cause" in node.stopped.result()
 
 
 @pytest.mark.parametrize(

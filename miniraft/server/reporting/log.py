@@ -160,7 +160,8 @@ def set_level(level: str) -> None:
 def _apply_level(level: str) -> None:
     """Sets the log level of this program. Libraries log nothing below warnings, whatever the level."""
     _logger.setLevel(LEVELS[level])
-    logging.root.setLevel(max(LEVELS[level], logging.WARNING))
+    if _outputs:  # without `configure`, the root logger is that of a user's program
+        logging.root.setLevel(max(LEVELS[level], logging.WARNING))
 
 
 def _open(format_name: str, outputs: Iterable[str], member_name: str) -> list[logging.Handler]:

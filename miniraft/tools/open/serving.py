@@ -30,6 +30,7 @@ from miniraft.member.start.bootstrap import FIRST_INDEX, new_cluster, seed_store
 from miniraft.member.start.restore import restore_member
 from miniraft.raft.state import NO_MEMBER, HardState, RaftConfig
 from miniraft.server.keyspace.maintenance import Maintenance
+from miniraft.server.network.garbage import ARRIVALS
 from miniraft.server.reporting import log
 from miniraft.server.timers import WatchReplayer
 from miniraft.storage.log.records import WalMetadata
@@ -129,6 +130,7 @@ async def serve(
     stop = asyncio.Event()
     for number in stop_signals():
         loop.add_signal_handler(number, stop.set)
+    ARRIVALS.may_collect = True
     metrics = Metrics()
     committer = StoreCommitter(
         store,

@@ -24,6 +24,7 @@ VERSION = b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n"
 def only_arrivals_collect(monkeypatch):
     monkeypatch.setattr(garbage, "_allowed_bytes", lambda: ALLOWED_BYTES)
     monkeypatch.setattr(connections, "ARRIVALS", garbage.Arrivals())
+    connections.ARRIVALS.may_collect = True
     thresholds = gc.get_threshold()
     gc.set_threshold(0)
     yield
