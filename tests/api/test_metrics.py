@@ -48,7 +48,7 @@ DASHBOARD = {
     "etcd_server_is_leader": "gauge",
     "os_fd_used": "gauge",
 }
-PUT = 'grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_type="unary"'
+PUT = 'grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"'
 
 
 def served_with(metrics, service=None):
@@ -88,10 +88,17 @@ def test_the_text_is_well_formed(api):
     assert all(family.documentation for family in families)
 
 
+def test_labels_are_sorted_by_name_with_the_bound_of_a_bucket_last(api):
+    api.post("/v3/kv/put", {"key": "YQ=="})
+    _, samples = scrape(api)
+    labels = 'success="true",type="Put",le="+Inf"'
+    assert samples[f"etcd_server_request_duration_seconds_bucket{{{labels}}}"] == "1"
+
+
 def test_an_unknown_alarm_type_is_shown_by_its_number(api):
     api.call("Maintenance/Alarm", AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=7, alarm=9))
     _, samples = scrape(api)
-    assert samples['etcd_debugging_server_alarms{server_id="7",alarm_type="9"}'] == "1"
+    assert samples['etcd_debugging_server_alarms{alarm_type="9",server_id="7"}'] == "1"
 
 
 def test_compressed(api):
@@ -103,9 +110,9 @@ def test_compressed(api):
 # Calls ----------------------------------------------------------------------------------------
 def test_every_rpc_is_listed_before_its_first_call(api):
     _, samples = scrape(api)
-    labels = 'grpc_service="etcdserverpb.Watch",grpc_method="Watch",grpc_type="bidi_stream"'
+    labels = 'grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"'
     assert samples[f"grpc_server_started_total{{{labels}}}"] == "0"
-    assert samples[f'grpc_server_handled_total{{{labels},grpc_code="Unavailable"}}'] == "0"
+    assert samples[f'grpc_server_handled_total{{grpc_code="Unavailable",{labels}}}'] == "0"
     handled = [name for name in samples if name.startswith("grpc_server_handled_total")]
     assert len(handled) == len(OPERATIONS) * len(Code)
 
@@ -116,9 +123,9 @@ def test_calls_are_counted(api):
     api.post("/v3/kv/put", b"garbage")  # not counted as a call, as in etcd
     _, samples = scrape(api)
     assert samples[f"grpc_server_started_total{{{PUT}}}"] == "2"
-    assert samples[f'grpc_server_handled_total{{{PUT},grpc_code="OK"}}'] == "1"
-    assert samples[f'grpc_server_handled_total{{{PUT},grpc_code="InvalidArgument"}}'] == "1"
-    assert samples['etcd_server_client_requests_total{type="unary",client_api_version="3.6"}'] == "1"
+    assert samples[f'grpc_server_handled_total{{grpc_code="OK",{PUT}}}'] == "1"
+    assert samples[f'grpc_server_handled_total{{grpc_code="InvalidArgument",{PUT}}}'] == "1"
+    assert samples['etcd_server_client_requests_total{client_api_version="3.6",type="unary"}'] == "1"
     assert int(samples["etcd_network_client_grpc_received_bytes_total"]) == 6
 
 
@@ -144,8 +151,8 @@ def test_health_is_counted(api):
     api.get("/readyz/non_learner")
     _, samples = scrape(api)
     assert samples["etcd_server_health_success"] == "1"
-    assert samples['etcd_server_healthcheck{type="readyz",name="non_learner"}'] == "1"
-    assert samples['etcd_server_healthchecks_total{type="readyz",name="non_learner",status="success"}'] == "1"
+    assert samples['etcd_server_healthcheck{name="non_learner",type="readyz"}'] == "1"
+    assert samples['etcd_server_healthchecks_total{name="non_learner",status="success",type="readyz"}'] == "1"
 
 
 # Member, storage and peers ------------------------------------------------------------------------
@@ -172,9 +179,9 @@ def test_member_storage_and_peer_metrics(api):
     assert samples['etcd_network_peer_round_trip_time_seconds_count{To="2a"}'] == "1"
     assert samples[f'etcd_network_active_peers{{Local="{MEMBER_ID:x}",Remote="2a"}}'] == "1"
     applied = "etcd_server_apply_duration_seconds_count"
-    assert samples[f'{applied}{{version="v3",op="Put",success="true"}}'] == "1"
-    assert samples[f'{applied}{{version="v3",op="Put",success="false"}}'] == "1"
-    assert samples[f'{applied}{{version="v3",op="Compaction",success="true"}}'] == "1"
+    assert samples[f'{applied}{{op="Put",success="true",version="v3"}}'] == "1"
+    assert samples[f'{applied}{{op="Put",success="false",version="v3"}}'] == "1"
+    assert samples[f'{applied}{{op="Compaction",success="true",version="v3"}}'] == "1"
     # Bounds are formatted as in Go: they are part of the series' names.
     assert samples['etcd_debugging_lease_ttl_total_bucket{le="64"}'] == "1"
     assert samples['etcd_debugging_lease_ttl_total_bucket{le="1.048576e+06"}'] == "1"
@@ -233,8 +240,10 @@ def test_requests_and_ranges_are_timed_by_type_and_success(api):
     ):
         api.post(f"/v3/{path}", request)
     _, samples = scrape(api)
-    pattern = re.compile(r'etcd_server_request_duration_seconds_count\{type="(\w+)",success="(\w+)"\}')
-    assert {found.groups(): count for name, count in samples.items() if (found := pattern.match(name))} == {
+    pattern = re.compile(r'etcd_server_request_duration_seconds_count\{success="(\w+)",type="(\w+)"\}')
+    assert {
+        found.group(2, 1): count for name, count in samples.items() if (found := pattern.match(name))
+    } == {
         ("Put", "true"): "1",
         ("Put", "false"): "1",
         ("Range", "true"): "2",
@@ -257,8 +266,8 @@ def test_a_malformed_request_is_a_stream_failure_and_a_cancellation_is_none(api)
         )
     name = "etcd_network_server_stream_failures_total"
     assert {series: count for series, count in scrape(api)[1].items() if series.startswith(name)} == {
-        f'{name}{{Type="receive",API="watch"}}': "1",
-        f'{name}{{Type="receive",API="lease-keepalive"}}': "1",
+        f'{name}{{API="watch",Type="receive"}}': "1",
+        f'{name}{{API="lease-keepalive",Type="receive"}}': "1",
     }
 
 

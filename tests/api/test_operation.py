@@ -160,7 +160,7 @@ def test_a_stream_in_process(api):
 
 def test_everything_else_follows_from_the_declaration(api):
     api.call("Text/Append", PutRequest(key=b"k", value=b"v"))
-    labels = 'grpc_service="test.Text",grpc_method="Append",grpc_type="unary"'
+    labels = 'grpc_method="Append",grpc_service="test.Text",grpc_type="unary"'
     assert f"grpc_server_started_total{{{labels}}} 1\n" in api.get("/metrics").text
 
     api.service.member.is_learner = True

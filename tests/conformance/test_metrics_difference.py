@@ -4,7 +4,6 @@ Counters must be equal, and no histogram that has samples in etcd may be empty i
 """
 
 import contextlib
-import functools
 import re
 import urllib.request
 
@@ -135,18 +134,9 @@ def scraped(member):
 
 def parse(text):
     types = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
-    samples = {}
-    for name, labels, value in re.findall(r"^([a-z]\w*)(?:\{(.*)\})? (\S+)$", text, re.MULTILINE):
-        samples[series(name, labels)] = float(value)
-    return types, samples
-
-
-@functools.cache
-def series(name, labels):
-    """Returns the name of a series with its labels sorted."""
-    pairs = sorted(re.findall(r'(\w+)="((?:[^"\\]|\\.)*)"', labels))
-    shown = ",".join(f'{label}="{text}"' for label, text in pairs)
-    return f"{name}{{{shown}}}" if shown else name
+    # The order of the labels is compared too, because checks that use grep depend on it.
+    samples = re.findall(r"^([a-z]\w*(?:\{.*\})?) (\S+)$", text, re.MULTILINE)
+    return types, {series: float(value) for series, value in samples}
 
 
 @pytest.fixture(scope="module")

@@ -123,7 +123,7 @@ def test_grpc_and_http_on_different_listeners():
         refused = request(http_api.address, "/etcdserverpb.KV/Put", [framed(PUT)])
         assert refused.headers[":status"] == "415"
         text = http_api.get("/metrics").text
-    labels = 'grpc_service="etcdserverpb.KV",grpc_method="Put",grpc_type="unary"'
+    labels = 'grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"'
     assert f"grpc_server_started_total{{{labels}}} 2\n" in text, "both listeners count together"
 
 
