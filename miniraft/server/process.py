@@ -8,6 +8,7 @@ import os
 import resource
 import socket
 import sys
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -21,8 +22,10 @@ if TYPE_CHECKING:
 
     from miniraft.api.metrics.families import Metric
 
-_NETWORK_COUNTERS = Path("/proc/self/net/netstat")
-_MEMORY = Path("/proc/self/statm")  # in pages: the total size, the resident size, ...
+_OWN_PROCESS = Path("/proc/self")
+# The URLs of v2 discovery, which are accepted without effect, may contain a token or a password.
+_SECRET_FLAGS = ("discovery-password", "discovery-token", "discovery", "discovery-proxy")
+_REDACTED = "<redacted>"
 
 
 def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
@@ -39,33 +42,46 @@ def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
         "Address space allowed.",
         2.0**64 if space == resource.RLIM_INFINITY else space,
     )
-    try:
-        open_files = len(os.listdir("/proc/self/fd"))  # noqa: PTH208 (names are enough)
-        virtual, resident = (int(pages) * resource.getpagesize() for pages in _MEMORY.read_text().split()[:2])
-        received, sent = _network_bytes(_NETWORK_COUNTERS.read_text())
-    except (OSError, ValueError):
-        return  # not Linux
-    yield gauge("process_open_fds", "File descriptors in use.", open_files)
-    yield gauge("os_fd_used", "File descriptors in use.", open_files)
-    yield gauge("process_virtual_memory_bytes", "Address space in use.", virtual)
-    yield gauge("process_resident_memory_bytes", "Memory in use.", resident)
-    yield counter("process_network_receive_bytes_total", "Bytes received by the host.", received)
-    yield counter("process_network_transmit_bytes_total", "Bytes sent by the host.", sent)
+    # Only Linux has these files, and a sandbox such as gVisor may lack any of them, or some of their lines.
+    with contextlib.suppress(OSError):
+        open_files = len(os.listdir(_OWN_PROCESS / "fd"))  # noqa: PTH208 (names are enough)
+        yield gauge("process_open_fds", "File descriptors in use.", open_files)
+        yield gauge("os_fd_used", "File descriptors in use.", open_files)
+    with contextlib.suppress(OSError, ValueError):
+        page_counts = (_OWN_PROCESS / "statm").read_text().split()[:2]
+        virtual, resident = (int(pages) * resource.getpagesize() for pages in page_counts)
+        yield gauge("process_virtual_memory_bytes", "Address space in use.", virtual)
+        yield gauge("process_resident_memory_bytes", "Memory in use.", resident)
+    with contextlib.suppress(OSError, ValueError, KeyError):
+        received, sent = _network_bytes((_OWN_PROCESS / "net/netstat").read_text())
+        yield counter("process_network_receive_bytes_total", "Bytes received by the host.", received)
+        yield counter("process_network_transmit_bytes_total", "Bytes sent by the host.", sent)
 
 
 def process_variables() -> dict[str, Any]:
-    """Returns the variables that /debug/vars shows."""
+    """Returns the variables that /debug/vars shows, also to clients without a login."""
     return {
-        "cmdline": sys.argv,
+        "cmdline": list(_without_secrets(sys.argv)),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": {"MaxResidentBytes": system.max_resident_bytes()},
     }
 
 
+def _without_secrets(words: Iterable[str]) -> Iterable[str]:
+    """Yields a command line with the values of secret flags replaced, in `-flag value` and `--flag=value`."""
+    for previous, word in pairwise(["", *words]):
+        flag, equals, _ = word.partition("=")
+        if previous.startswith("-") and previous.lstrip("-") in _SECRET_FLAGS:
+            yield _REDACTED
+        elif equals and flag.startswith("-") and flag.lstrip("-") in _SECRET_FLAGS:
+            yield f"{flag}={_REDACTED}"
+        else:
+            yield word
+
+
 def _network_bytes(text: str) -> tuple[int, int]:
-    """Returns the bytes received and sent in this network namespace. Raises ValueError."""
-    lines = [line.split() for line in text.splitlines() if line.startswith("IpExt:")]
-    names, values = lines[0], lines[1]
+    """Returns the bytes received and sent in this network namespace. Raises ValueError, KeyError."""
+    names, values = (line.split() for line in text.splitlines() if line.startswith("IpExt:"))
     counters = dict(zip(names, values, strict=True))
     return int(counters["InOctets"]), int(counters["OutOctets"])
 
