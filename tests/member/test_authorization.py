@@ -407,3 +407,10 @@ def test_an_invalid_password_hash_is_refused(apply, authorization):
     actual = apply(RequestKind.USER_ADD, header(callers(authorization)["root"]), request)
     assert actual == errors.NoPasswordUser.message
     assert authorization.users.user("u") is None
+
+
+@pytest.mark.parametrize("check", [Authorization.check_lease_read, Authorization.check_lease_write])
+def test_without_the_leases_a_check_of_their_keys_fails(authorization, store, check):
+    ann = AuthenticatedUser("ann", authorization.users.revision)
+    with pytest.raises(RuntimeError, match="is not set"):
+        check(Authorization(store, 1000), ann, FOREIGN_LEASE)

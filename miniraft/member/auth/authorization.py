@@ -98,7 +98,7 @@ class Authorization:
     def check_inverted(self, caller: AuthenticatedUser, ranges: Iterable[InvertedRange]) -> None:
         """Raises PermissionDenied for an inverted range (one that ends below its key) that etcd may refuse.
 
-        A write is checked for this before it is proposed, and not at apply: earlier releases allow these
+        A write is checked for this before it is proposed, and not at apply: releases up to 0.9.0 allow these
         ranges, and all members have to apply a log in the same way.
         """
         for key, range_end, is_write in ranges:
@@ -165,7 +165,11 @@ class Authorization:
                 self.check_txn(caller, operation.request_txn)
 
     def _lease_keys(self, lease_id: int) -> SortedList[bytes] | None:
-        lease = self.leases.find(lease_id) if self.enabled and self.leases is not None else None
+        if not self.enabled:
+            return None
+        if self.leases is None:
+            raise RuntimeError("the keys of a lease cannot be checked: `Authorization.leases` is not set")
+        lease = self.leases.find(lease_id)
         return None if lease is None else lease.keys
 
     def _permissions(self, caller: AuthenticatedUser) -> UserPermissions:
