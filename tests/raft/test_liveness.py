@@ -100,6 +100,17 @@ def test_leases_can_be_renewed_only_while_a_quorum_replies():
     assert ticks_while(raft, lambda: liveness.can_renew_leases(raft, within_ticks=4)) == 5
 
 
+def test_data_from_followers_that_do_not_reply_renews_no_lease():
+    def can_renew_while_data_arrives():
+        for follower in (2, 3):
+            raft.report_receiving(follower)
+        return liveness.can_renew_leases(raft, within_ticks=4)
+
+    raft = settled_leader(member())
+    step(raft, HeartbeatReply, term=1)
+    assert ticks_while(raft, can_renew_while_data_arrives) == 5
+
+
 # Progressing ---------------------------------------------------------------------------------
 def test_short_delays_do_not_add_up_to_a_stall():
     raft = settled_leader(member())

@@ -2,6 +2,7 @@
 
 import errno
 import shutil
+from contextlib import closing
 from unittest.mock import patch
 
 import pytest
@@ -138,6 +139,30 @@ def test_the_start_defragments_only_if_that_frees_enough(directory, store):
         assert store.size_bytes() == before_bytes
     directory.defragment_at_start(store, 1)
     assert store.size_bytes() < before_bytes
+
+
+def test_the_start_counts_the_gaps_in_pages_that_are_still_in_use(directory, path):
+    with closing(LmdbStore(path, unsafe_no_fsync=True)) as store:
+        for number in range(10_000):
+            store.put(Bucket.KEY, b"%017d" % number, BIG[:300])
+        commit_all(store)
+        for first in range(0, 10_000, 200):  # in small commits, which reuse the pages that they free
+            for number in range(first, first + 200, 2):
+                store.delete(Bucket.KEY, b"%017d" % number)
+            store.commit_now()
+    with closing(LmdbStore(path, unsafe_no_fsync=True)) as store:
+        before_bytes = store.size_bytes()
+        directory.defragment_at_start(store, 1)
+        assert store.size_bytes() < before_bytes - (1 << 20)
+
+
+def test_a_full_disk_after_the_file_was_replaced_fails_the_start(directory, store):
+    no_space = OutOfSpaceError(errno.ENOSPC, "No space left on device", "db")
+    with (
+        patch("miniraft.datadir.directory.sync_directory", side_effect=no_space),
+        pytest.raises(OutOfSpaceError),
+    ):
+        directory.defragment_at_start(store, 1)
 
 
 def test_a_defragmentation_that_cannot_fit_is_not_begun_and_does_not_prevent_the_start(directory, store):

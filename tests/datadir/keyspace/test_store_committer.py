@@ -478,6 +478,17 @@ def test_an_interval_that_ends_during_a_pause_commits_nothing_and_begins_again(t
     run_with_timeout(scenario())
 
 
+def test_a_committer_keeps_no_finished_read_and_its_thread_ends_with_it(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db") as owner:
+            thread = await owner.committer.in_thread(threading.current_thread)
+            await owner.committer.hash()
+            assert not owner.committer._reads
+        assert not thread.is_alive()
+
+    run_with_timeout(scenario())
+
+
 def test_a_closed_committer_refuses_readers(tmp_path):
     async def scenario():
         async with owning(tmp_path / "db") as owner:
@@ -515,6 +526,37 @@ async def run_out_of_space(owner):
     owner.write()
     with patch.object(LmdbCommit, "write", side_effect=NO_SPACE), pytest.raises(OutOfSpaceError):
         await owner.committer.flush()
+
+
+@pytest.mark.parametrize(("attempt_seconds", "pause_seconds"), [(0, 1), (3, 15)])
+def test_a_full_disk_is_tried_again_after_a_second_or_five_times_as_long_as_the_attempt(
+    tmp_path, monkeypatch, attempt_seconds, pause_seconds
+):
+    now_seconds = 100
+
+    def fail_slowly(_commit):
+        nonlocal now_seconds
+        now_seconds += attempt_seconds
+        raise NO_SPACE
+
+    async def scenario():
+        nonlocal now_seconds
+        asyncio.get_running_loop().time = lambda: now_seconds
+        async with owning(tmp_path / "db", operation_limit=1) as owner:
+            with patch.object(LmdbCommit, "write", fail_slowly):
+                owner.write()
+                while owner.committer.is_committing:  # noqa: ASYNC110 (no timer fires while time stands still)
+                    await asyncio.sleep(0)
+            now_seconds += pause_seconds - 0.25
+            owner.write()  # a full batch, which must wait too
+            await run_ready_callbacks()
+            assert owner.store.pending_operations() > 0
+            now_seconds += 0.5
+            await run_ready_callbacks()
+            assert owner.store.pending_operations() == 0
+
+    monkeypatch.setattr(store_committer, "perf_counter", lambda: now_seconds)
+    asyncio.run(scenario())
 
 
 def test_a_full_disk_does_not_fill_the_memory(tmp_path):

@@ -44,11 +44,20 @@ def test_the_log_and_the_commits_wait_while_the_keyspace_is_replaced(parts, exch
         parts.reset_mock()
         assert exchange.postpone(f"after {index}")
         await eventually(lambda: parts.committer.resume.called)
-        assert [name for name, *_ in parts.mock_calls] == [
-            *("directory.keep_received", "log.submit_snapshot", "committer.pause", "directory.put_in_place"),
-            *("directory.open_keyspace", "member.snapshot_installed", "member.store.close"),
-            *("committer.resume", "log.submit", "drain"),
-        ]
+        steps = [name for name, *_ in parts.mock_calls]
+        assert len(steps) == len(set(steps))
+        for earlier, later in (
+            ("directory.keep_received", "log.submit_snapshot"),  # a restart needs the record's file
+            ("log.submit_snapshot", "directory.put_in_place"),  # the keyspace is never ahead of the log
+            ("committer.pause", "directory.put_in_place"),
+            ("directory.put_in_place", "directory.open_keyspace"),
+            ("member.snapshot_installed", "member.store.close"),  # the old store serves reads until then
+            ("member.snapshot_installed", "committer.resume"),
+            ("directory.put_in_place", "log.submit"),
+            ("member.snapshot_installed", "drain"),
+            ("log.submit", "drain"),  # postponed records go before new ones
+        ):
+            assert steps.index(earlier) < steps.index(later), (earlier, later)
         assert parts.log.submit.call_args == call(f"after {index}")
         assert not exchange.postpone("later")
 

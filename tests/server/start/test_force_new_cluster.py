@@ -15,7 +15,7 @@ from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.server import start_server
 from miniraft.server.start.bootstrap import write_new_cluster
 from miniraft.server.tls.context import TlsOptions
-from miniraft.storage.log.write_ahead_log import create_log, open_log
+from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
 from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
 from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags, fake_peer
 from tests.support.lossy_disk import LossyDisk, PowerLost
@@ -81,6 +81,19 @@ def test_a_completed_recovery_survives_a_power_loss():
     disk = disk_with_log()
     force(disk)
     assert restored(disk.after_power_loss(lambda: False)).applied_snapshot.config == ConfigState((1,))
+
+
+def test_each_record_of_a_recovery_is_durable_before_the_next_is_written(monkeypatch):
+    def append_to_durable_log(*record):
+        _, durable = open_log(disk.after_power_loss(lambda: False), segment_bytes=4096)
+        _, written = open_log(disk.after_power_loss(lambda: True), segment_bytes=4096)
+        were_durable.append((durable.hard_state, durable.entries) == (written.hard_state, written.entries))
+        append(*record)
+
+    disk, were_durable, append = disk_with_log(), [], WriteAheadLog.append
+    monkeypatch.setattr(WriteAheadLog, "append", append_to_durable_log)
+    force(disk)
+    assert set(were_durable) == {True}
 
 
 def test_a_disk_error_aborts_the_start():

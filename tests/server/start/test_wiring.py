@@ -10,7 +10,6 @@ from miniraft.member.identity.new_address import Move
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.maintenance.corruption_checks import CorruptDataError
 from miniraft.member.maintenance.defragmentation import Defragmenter
-from miniraft.server import node as node_module
 from miniraft.server import server as server_module
 from miniraft.server.config.load import load
 from miniraft.server.peers.dialing import PEER_HTTP2
@@ -21,6 +20,7 @@ from miniraft.server.start.placement import DisownedError
 from miniraft.storage.store import StoreDamaged
 from tests.support.free_ports import free_port
 from tests.support.servers import put, single_config
+from tests.support.waiting import eventually
 
 
 def spy_on(monkeypatch, module, name):
@@ -56,17 +56,25 @@ def test_all_ports_are_subject_to_the_connection_limit(start_member, monkeypatch
     assert (options.max_unidentified_connections, options.http2) == (64, PEER_HTTP2)
 
 
-def test_the_wal_and_the_keyspace_are_written_as_the_flags_say(start_member, monkeypatch):
-    writer = spy_on(monkeypatch, node_module, "LogWriter")
-    committer = spy_on(monkeypatch, node_module, "StoreCommitter")
-    node = start_member(max_wals=7, backend_batch_limit=9).node
-    assert writer.call_args.kwargs == {
-        "keep_segments": 7,
-        "metrics": node.storage_metrics,
-        "on_synced": node.delays.sync_took,
-    }
-    *_, policy, metrics = committer.call_args.args
-    assert (policy.operation_limit, metrics) == (9, node.storage_metrics)
+def test_the_keyspace_is_committed_when_the_flags_say(start_member, on_loop):
+    server = start_member(backend_batch_limit=30, backend_batch_interval_seconds=1000)
+    store, commits = server.node.member.store, server.node.storage_metrics.commit_seconds
+    on_loop(put(server, "k", "v"))
+    assert store.pending_operations() > 0
+    assert commits.count == 0
+    for _ in range(30):
+        on_loop(put(server, "k", "v"))
+    on_loop(eventually(lambda: commits.count, "a commit"))
+
+
+def test_the_wal_keeps_as_many_files_as_the_flag_says(start_member):
+    assert start_member(max_wals=7).node._log_writer._keep_segments == 7
+
+
+def test_the_syncs_of_the_wal_are_counted_and_slow_ones_logged(start_member, logged, monkeypatch):
+    monkeypatch.setattr("miniraft.server.reporting.delays._SLOW_SYNC_SECONDS", 0)
+    assert start_member().node.storage_metrics.log_sync_seconds.count > 0
+    assert "slow-disk" in [fields.get("cause") for *_, fields in logged]
 
 
 def test_a_member_publishes_the_ports_that_the_system_has_chosen(start_member):

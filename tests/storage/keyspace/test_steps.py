@@ -340,12 +340,13 @@ def test_a_compaction_goes_on_during_a_write_and_does_not_change_it(steps_of_two
     assert keyspace.hash_kv(0) == undisturbed.hash_kv(0)
 
 
-def test_nothing_else_is_written_or_committed_during_a_write(steps_of_two):
+@pytest.mark.parametrize("is_awaited", [True, False])
+def test_nothing_else_is_written_or_committed_during_a_write(steps_of_two, is_awaited):
     store = MemoryStore()
     keyspace = Keyspace(store)
     for name in (b"a", b"b", b"c", b"d"):
         put(keyspace, name)
-    writing = keyspace.delete_range_in_steps(rpc.DeleteRangeRequest(**EVERYTHING))
+    writing = keyspace.delete_range_in_steps(rpc.DeleteRangeRequest(**EVERYTHING), is_awaited)
     next(writing)
     assert store.begin_commit() is None
     with pytest.raises(RuntimeError, match="another write is in progress"):

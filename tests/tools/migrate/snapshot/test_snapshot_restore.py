@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import closing
 
 import pytest
 
@@ -22,6 +23,7 @@ from miniraft.pb.rpc_pb2 import AlarmRequest, AlarmType
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.server import RunningServer
 from miniraft.storage.keyspace.encoding import revision_key
+from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.log.write_ahead_log import open_log
 from miniraft.storage.store import Bucket
 from miniraft.tools.migrate.restore import RestoreRequest, restore_snapshot
@@ -170,6 +172,15 @@ def test_invalid_contents_are_refused(tmp_path, buckets, message):
     with pytest.raises(SnapshotError, match=message):
         restore(snapshot, tmp_path / "data", skip_hash_check=True)
     assert not (tmp_path / "data").exists()
+
+
+def test_a_bump_marks_all_earlier_revisions_as_compacted(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
+    bumped = restore(snapshot, tmp_path / "plain").revision + 1000
+    restore(snapshot, tmp_path / "data", bump_revision=1000)
+    with closing(LmdbStore(tmp_path / "data" / "member" / "snap" / "db")) as store:
+        keyspace = Keyspace(store)
+        assert (keyspace.revision, keyspace.compact_revision) == (bumped, bumped)
 
 
 def test_a_bump_beyond_the_maximum_revision_is_refused(tmp_path):
