@@ -49,7 +49,7 @@ def test_an_election_won():
         "gave its pre-vote to itself (1 of 2 needed)",
         "received the pre-vote of m2 (2 of 2 needed)",
         "standing for election in term 3",
-        "m3 refused its vote (1 of 2 needed): it has heard from a leader recently",
+        "m3 refused its vote (1 of 2 needed): it still leads, or has heard from a leader recently",
         "received the vote of m2 (2 of 2 needed)",
         "elected leader of term 3, 300 ms after the election started"
         " and 350 ms after the previous leader sent its last message",
