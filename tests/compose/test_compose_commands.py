@@ -5,11 +5,14 @@ import shutil
 import socket
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+import yaml
 
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.make import Member, Request, make
+from miniraft.client.transport import sockets
 from miniraft.compose import health, size
 from miniraft.compose.certificates import issue
 from tests.support.free_ports import free_port
@@ -71,6 +74,24 @@ def test_the_size_is_confirmed_by_a_majority(lists, reason):
 
 def test_a_member_that_is_down_has_no_list():
     assert size.read_member_lists([f"http://127.0.0.1:{free_port()}"]) == [None]
+
+
+def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members():
+    services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
+    minutes = int(services["view"]["healthcheck"]["timeout"].removesuffix("m"))
+    assert 60 * minutes > 5 * size.TIMEOUT_SECONDS
+
+
+def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):
+    limits = set()
+
+    def refuse(_endpoint, _wait_seconds, limit_seconds):
+        limits.add(limit_seconds)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(sockets, "_open_socket", refuse)
+    size.read_member_lists([f"http://127.0.0.1:{free_port()}"])
+    assert min(limits) >= 60
 
 
 def test_a_member_needs_a_leader_only_until_it_is_first_healthy(tmp_path, monkeypatch):
