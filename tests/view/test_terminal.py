@@ -56,6 +56,17 @@ def test_a_long_message_is_shown_in_full():
     assert " ".join(lines[-5:]).endswith("the end n2 started: pid 7")
 
 
+@pytest.mark.parametrize("height", [24, 25])
+def test_the_lines_of_an_election_are_wrapped_and_shown_whole(height):
+    text = "refused its pre-vote to n3 for term 5: the candidate's log lacks entries that the voter has"
+    events = tuple(event._replace(text=text, kind="election") for event in VIEW.events)
+    lines = render(VIEW._replace(events=events), 80, height, colour=False)
+    assert len(lines) == height
+    assert max(map(len, lines)) <= 80
+    words = " ".join(" ".join(lines).split())
+    assert words.count(text) == words.count("the voter has") == 6
+
+
 def test_the_page_url_is_shown():
     assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
     named = VIEW._replace(page_url="http://127.0.0.1:2378/")

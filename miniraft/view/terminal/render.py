@@ -35,6 +35,7 @@ _COLUMNS = (  # with their least widths; all but the last fit into 80 characters
     ("pid", 7),
 )
 _MAX_WRITES = 5  # lines, so that steady writes do not push out an election
+_EVENT_INDENT = " " * len("07:01:02.123 n1   ")
 _RESET = "\x1b[0m"
 _BOLD = "\x1b[1m"
 _DIM = "\x1b[2m"
@@ -83,8 +84,13 @@ def render(
     foot = ["", *(paint(part, _DIM) for line in help_ for part in _wrapped(line, width)), prompt, *rest]
     free_rows = max(0, height - len(head) - len(foot))
     earlier_writes = set([event for event in view.events if event.kind == "write"][:-_MAX_WRITES])
-    shown = [event for event in view.events if event not in earlier_writes][-free_rows:] if free_rows else []
-    events = [_event_line(event, width, paint) for event in shown]
+    events: list[str] = []
+    for event in reversed(view.events):
+        parts = [] if event in earlier_writes else _event_lines(event, width, paint)
+        if len(events) + len(parts) > free_rows:
+            events = events or parts[:free_rows]
+            break
+        events[:0] = parts
     events.extend([""] * (free_rows - len(events)))
     lines = [*head, *events, *foot]
     return lines if len(lines) <= height else [*lines[: max(0, height - 1)], prompt][:height]
@@ -162,10 +168,14 @@ def _table(view: ClusterView, width: float = inf) -> list[str]:
     return [row.rstrip() for row in rows]
 
 
-def _event_line(event: ViewEvent, width: int, paint: _Paint) -> str:
-    line = _fit(event_text(event), width)
+def _event_lines(event: ViewEvent, width: int, paint: _Paint) -> list[str]:
+    """Wraps an event of an election. Others are cut, so that they do not push an election off the screen."""
+    text = printable(event_text(event))
+    lines = [text]
+    if event.kind == "election" and width > 2 * len(_EVENT_INDENT):
+        lines = wcwidth.wrap(text, width, subsequent_indent=_EVENT_INDENT, break_on_hyphens=False)
     colour = _KIND_COLOURS.get(event.kind)
-    return paint(line, colour) if colour else line
+    return [paint(_fit(line, width), colour) if colour else _fit(line, width) for line in lines]
 
 
 def event_text(event: ViewEvent) -> str:
