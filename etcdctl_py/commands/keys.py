@@ -123,8 +123,9 @@ def get(call: Invocation) -> None:
     """Read a key or a range of keys.
 
     With <range_end>, reads the keys from <key> up to, but not including, <range_end>.
-    Without <key>, --prefix, --from-key, --keys-only and --count-only apply to all keys:
-      get --prefix --keys-only
+    Without <key>, --prefix, --from-key, --keys-only and --count-only apply to all keys.
+    etcdctl refuses that; this works in both:
+      get "" --prefix --keys-only
     """
     flags = call.flags
     listing = flags["keys-only"] or flags["prefix"] or flags["from-key"] or flags["count-only"]
@@ -138,6 +139,10 @@ def get(call: Invocation) -> None:
     values = call.output.formatter(_show_values) if flags["print-value-only"] else None
     show = values or call.output.formatter(show_pairs, show_range_fields)
     show(call.send(rpcs.RANGE, request))
+    if not call.arguments and call.console.stderr.isatty():
+        switches = ["from-key" if flags["from-key"] else "prefix"]
+        switches += [name for name in ("keys-only", "count-only") if flags[name]]
+        call.console.error_line(f'Note: etcdctl needs a key here: get "" --{" --".join(switches)}')
 
 
 def show_pairs(output: Output, answer: pb.RangeResponse) -> None:

@@ -17,7 +17,7 @@ from miniraft.client.transport.interfaces import ConnectionFailure
 from miniraft.client.transport.sockets import SETTINGS, SocketGrpc
 from miniraft.common.advice import Advice, Setting
 from miniraft.common.system import WAIT_SLICE_SECONDS
-from miniraft.errors import Code
+from miniraft.errors import Code, NoLeader
 
 if TYPE_CHECKING:
     import ssl
@@ -151,8 +151,9 @@ class Cluster:
             may_wait = timed_out and any(cause.is_silent for cause in found.causes.values())
             count_seconds = _COUNT_SECONDS if found.lacks_quorum else _QUICK_COUNT_SECONDS
             if (found.lacks_quorum or may_wait) and (lost := self.lost_quorum(count_seconds)):
-                found.message = f"no leader: {lost.sentence}"
-                found.notes = (lost.next_step,)
+                # Scripts may take etcd's own message as proof that a write was not applied.
+                found.message = "no leader" if isinstance(error, OutcomeUnknownError) else NoLeader.message
+                found.notes = (f"{lost.sentence}.", lost.next_step)
             if isinstance(error, OutcomeUnknownError):
                 found.notes += (_MAY_BE_APPLIED,)
             raise found from None

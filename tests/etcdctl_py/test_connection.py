@@ -547,8 +547,11 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
             if "no leader" in stderr:
                 break
             assert time.monotonic() < deadline, stderr
-        assert "1 of 2 members is connected; 2 are needed" in stderr
-        assert stderr.endswith("\n  Start or reconnect m2.\n")
+        assert stderr.splitlines() == [
+            "Error: etcdserver: no leader",
+            "  1 of 2 members is connected; 2 are needed.",
+            "  Start or reconnect m2.",
+        ]
         both = f"{address},{ready[1].result()}"
         stderr, _ = failure("--endpoints", both, "endpoint", "health", "--command-timeout", "200ms")
         assert stderr.endswith("cluster\n  1 of 2 members is up; 2 are needed.\n  Start or reconnect m2.\n")

@@ -1,8 +1,11 @@
 """put, get, del, txn and compaction: equal to the real etcdctl's on the same history."""
 
+import sys
+
 import pytest
 
 from tests.support.etcdctl import run_ours
+from tests.support.terminal import Terminal
 
 FORMATS = ("simple", "json", "fields", "protobuf")
 ODD_VALUES = (
@@ -148,7 +151,7 @@ def test_get_without_a_key_lists_all_keys(server, flag):
     run_ours("--endpoints", server, "put", "one", "1")
     run_ours("--endpoints", server, "put", "two", "2")
     without_key = run_ours("--endpoints", server, "get", flag)
-    assert without_key.code == 0
+    assert (without_key.code, without_key.err) == (0, b"")
     assert b"one\n" in without_key.out
     assert (
         without_key.out
@@ -156,6 +159,14 @@ def test_get_without_a_key_lists_all_keys(server, flag):
             "--endpoints", server, "get", "", "--prefix", flag if flag == "--keys-only" else "--prefix"
         ).out
     )
+
+
+@pytest.mark.parametrize("key", [(), ("", "--prefix")])
+def test_a_terminal_is_told_that_etcdctl_needs_a_key(server, key):
+    command = ("--endpoints", server, "get", *key, "--keys-only")
+    with Terminal(sys.executable, "-m", "etcdctl_py", *command) as terminal:
+        assert terminal.finish() == 0
+    assert ('Note: etcdctl needs a key here: get "" --prefix --keys-only\n' in terminal.text) == (not key)
 
 
 def test_compaction(servers):
