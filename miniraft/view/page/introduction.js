@@ -6,7 +6,7 @@ import { Copies } from "./copies.js";
 import { byId, html, setAttributes, setText } from "./dom.js";
 import { setExplained } from "./glossary.js";
 import { closePanel, openPanel, recall, remember } from "./panels.js";
-import { isPossible, offers, preparation, repairs } from "./preparation.js";
+import { isPossible, lineIfPaused, offers, preparation, repairs } from "./preparation.js";
 import { down, followers, kill, SCREENS, USES } from "./screens.js";
 import { actionLine } from "./shell.js";
 import { SlowElection } from "./slow-election.js";
@@ -187,7 +187,10 @@ export class Introduction {
     setText(this.failure, visit.failure);
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
     const line = typed ? actionLine(typed, now, this.cluster) : "";
-    if (this.typed.textContent !== line) this.typed.replaceChildren(...(line ? [commandOf(line)] : []));
+    const ifPaused = typed ? lineIfPaused(this.cluster, typed) : "";
+    const lines = html("div", {}, line ? commandOf(line) : null);
+    if (ifPaused) lines.append("or, if it is paused:", commandOf(ifPaused));
+    if (this.typed.textContent !== lines.textContent) this.typed.replaceChildren(...lines.childNodes);
     this.skip.hidden = visit.state === "seen";
     if (screen?.leavesAllUp && visit.state === "seen") {
       this.#offer("Next, with all members", () => {

@@ -19,6 +19,14 @@ export function lineOfSource({ commands }, command, name) {
 }
 
 /**
+ * Returns the line to type in place of a start if the member is paused, or "". A viewer cannot tell a paused member
+ * from a dead one, and Docker refuses to start a paused container.
+ * @type {(cluster: Cluster, action: Action) => string}
+ */
+export const lineIfPaused = (cluster, { command, member = "" }) =>
+  command === "restart" ? lineOfSource(cluster, "resume", member) : "";
+
+/**
  * Whether a command that was typed in a terminal has had its effect.
  * @param {Action} action
  * @param {Moment} moment

@@ -1,6 +1,6 @@
 // An election takes milliseconds. This shows one in slow motion, from the records of the members.
 
-import { stands } from "./election.js";
+import { isOneTimer, stands } from "./election.js";
 import { list, seconds } from "./words.js";
 
 /** @import { History } from "./history.js" */
@@ -63,9 +63,10 @@ export class SlowElection {
 
   /** @type {(winner: Member | null, hasWon: boolean) => [string, boolean][]} */
   #stations(winner, hasWon) {
-    const { name, why, silenceMs, received } = winner ?? {};
+    const { name, why, silenceMs = 0, received } = winner ?? {};
     const voters = received?.votes.filter(({ granted, member }) => granted && member !== name) ?? [];
-    const timer = `${name}'s timer runs out${silenceMs ? ` after ${seconds(silenceMs)}` : ""}`;
+    const after = isOneTimer(silenceMs, this.history.longestTimerMs) ? ` after ${seconds(silenceMs)}` : "";
+    const timer = `${name}'s timer runs out${after}`;
     const noticed = why === "disconnected" ? `${name} sees its connection close` : timer;
     const hasStood = this.#hasAnyStood || Boolean(winner);
     return [

@@ -3,6 +3,7 @@
 import contextlib
 import re
 import subprocess
+import time
 
 import pytest
 
@@ -370,3 +371,26 @@ def test_an_open_page_follows_a_shrink_under_compose(cluster, browser, tmp_path)
             wait_for_text(page, "#quorum-words", "alive 3/3")
             assert page.locator("#no-introduction").is_hidden()
             assert page.locator("#scenario option[value=introduction]").count() == 1
+
+
+def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
+    endpoint = status(cluster.directory)["members"][0]["client_url"]
+    words = ("--compose-file=my.yml", f"--endpoints={endpoint}", "--listen=0")
+    with opened(cluster, browser) as page, running(tmp_path, *words, command="view") as viewer:
+        page.goto(viewer.wait_for("^web url=").partition("=")[2])
+        wait_for_text(page, "#quorum-words", "alive 3/3")
+        page.locator("#scenario").select_option(label="Kill the leader")
+        miniraft(cluster.directory, "pause", "n3")
+        try:
+            wait_for_text(page, "#picture-words", re.compile(r"alive.2/3.*n3 is unreachable"))
+            page.get_by_role("button", name="start all members").click()
+            wait_for_text(page, "#result", "if it is paused: docker compose -f my.yml unpause n3")
+        finally:
+            miniraft(cluster.directory, "resume", "n3")
+
+        now = time.time()
+        page.clock.set_fixed_time(now)
+        assert viewer.stop() == 0
+        wait_for_text(page, "#leads.warn", "reconnecting")
+        page.clock.set_fixed_time(now + 600)
+        wait_for_text(page, "#mode.bad", "docker compose -f my.yml ps --all")

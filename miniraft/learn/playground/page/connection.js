@@ -1,7 +1,10 @@
 // The connection to the cluster in this tab. A worker runs it, and sends the messages of `miniraft cluster`'s server.
 
-export const LOST = "reload the page";
-export const ENDED = "the cluster in this tab has stopped";
+export const lostWords = () => ({
+  headline: "the cluster in this tab has stopped",
+  mode: "✕ not connected: reload the page",
+  style: "bad",
+});
 
 // The run that the page's address holds, or "".
 export const linkedRun = () => new URLSearchParams(location.hash.slice(1)).get("run") ?? "";
