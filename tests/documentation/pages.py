@@ -11,8 +11,8 @@ console  A transcript: commands after `$ `, each with its whole output. `…` ma
          its output begins with `Error: `.
 python   Saved as a file if the first line is a comment with a file name.
 
-Other languages (yaml, ini, ...) are ignored. `sh` and `console` blocks with a title are examples for other
-machines, and not run.
+Other languages (yaml, ini, ...) are ignored. Blocks of the first three kinds with a title are examples for
+other machines, and not run.
 """
 
 import re

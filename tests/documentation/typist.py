@@ -100,11 +100,11 @@ class Shell:
 class OccupiedTerminal:
     """A terminal that is occupied by a program. Its output is read continuously."""
 
-    def __init__(self, shell, words, environment, directory, leave):
+    def __init__(self, shell, words, environment, directory, leave, rows=24):
         self.words = words
         self._leave = leave  # the key that stops the program
         self._master, slave = os.openpty()
-        fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
+        fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", rows, 80, 0, 0))
         self._process = subprocess.Popen(
             [sys.executable, "-c", IN_TERMINAL, *_WITHOUT_SETTINGS[shell], "-c", words],
             stdin=slave,
@@ -155,10 +155,10 @@ class OccupiedTerminal:
 class Typist:
     """Runs code blocks in several terminals."""
 
-    def __init__(self, directory, environment):
+    def __init__(self, directory, environment, shell="bash"):
         self.directory = directory
         self.environment = environment
-        self.shell = Shell(directory, environment)
+        self.shell = Shell(directory, environment, shell)
         self.occupied = []  # terminals
         self.printed = ""
 
@@ -168,7 +168,7 @@ class Typist:
             for command in block.commands:
                 print(f"$ {command.text}", flush=True)
                 self.type(command)
-        elif block.kind == "text" and not matches(block.text, self.printed):
+        elif block.kind == "text" and not block.title and not matches(block.text, self.printed):
             raise Broken(f"expected output:\n{block.text}actual output:\n{self.printed}")
         elif block.kind == "python" and (name := re.match(r"# (\S+\.py)\n", block.text)):
             (self.directory / name[1]).write_text(block.text)

@@ -14,14 +14,16 @@ import time
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
-from tests.documentation.pages import blocks
+from tests.documentation.pages import blocks, is_transcript
 from tests.documentation.test_commands import prepare_environment
+from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
+from tests.support.requirements import require_program
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
@@ -76,24 +78,69 @@ _AS_READ = (
     (r"^(\$ docker compose (?:kill(?= n1$)|pause)) n\d$", rf'{_FIND_LEADER}\1 "$LEADER"'),
     (r"unpause n\d$", 'unpause "$LEADER"'),
     (r"kill n2$", 'kill "$([ "$LEADER" = n2 ] && echo n1 || echo n2)"'),
-    (r"^(\$ docker compose (?!exec|logs).*)", r"\1\n…"),  # Compose's progress
+    (r"^(\$ docker compose (?!exec).*)", r"\1\n…"),  # Compose's progress
     (r"^(?=.*\nError: )", _AWAIT_NO_LEADER),  # a surviving leader needs some seconds to step down
-    (r"^Error: no leader: (.*)", r"Error: …no leader…\1…"),  # two lines if it quotes the member's own error
     (r"[0-9a-f]{16}", "…"),  # member ids
     (r"kB, (true|false)", "kB, …e"),  # on a busy machine, any member may lead
-    (r"\nn\d-1 \| (.*)", r"\1…"),  # the lines of a log are excerpts
     (r"…+", "…"),
 )
 
 
 def _quick_start(readme):
-    """Returns the README's steps with Docker as a page that holds whichever members are elected."""
-    start, *steps = (block.text for block in blocks(readme) if "Docker" in block.title)
-    transcript = f"$ {start}{''.join(steps)}"
+    """Returns the README's blocks for Docker, changed so that they hold whichever members are elected."""
+    start, *steps = (block for block in blocks(readme) if block.title)
+    steps.insert(0, start._replace(kind="console", text=f"$ {start.text}"))
     for pattern, replacement in _AS_READ:
-        transcript, count = re.subn(pattern, replacement, transcript, flags=re.MULTILINE)
-        assert count, pattern
-    return f"```console\n{transcript}```\n"
+        rule = re.compile(pattern, re.MULTILINE)
+        assert any(rule.search(step.text) for step in steps), pattern
+        steps = [step._replace(title="", text=rule.sub(replacement, step.text)) for step in steps]
+    return steps
+
+
+def _events_in(view):
+    """Returns the lines of events on the last complete screen of `miniraft view`."""
+    screen = view.shown.rpartition("\x1b[J")[0].rpartition("\x1b[H")[2]
+    return re.findall(r"\d\d:\d\d:\d\d\.\d+ [^\x1b]*", screen)
+
+
+def _wait_for_events(view, quoted, earlier):
+    """Waits until the view has the quoted lines, in order, among its events other than `earlier`."""
+    excerpt = "".join(f"…{line.removesuffix('…')}" for line in quoted.splitlines()) + "…"
+
+    def news():
+        return "\n".join(line for line in _events_in(view) if line not in earlier)
+
+    until(lambda: is_transcript(excerpt, news()), lambda: f"{quoted}in:\n{news()}")
+
+
+def _follow_the_readme(clone, environment):
+    readme = (clone / "README.md").read_text()
+    command = re.search(r"In a second terminal, `(.*?)`", readme)[1]
+    start, *steps, growth = _quick_start(readme)
+    require_program(chosen_shell("zsh"))
+    typist = Typist(clone, environment, "zsh")
+
+    def open_view(headline):
+        # So many rows that a split vote does not push the quoted lines off the screen
+        view = OccupiedTerminal(typist.shell.name, command, environment, clone, b"q", rows=100)
+        typist.occupied.append(view)
+        view.wait_until([headline])
+        return view
+
+    try:
+        typist.run_block(start)
+        view, earlier = open_view("alive 3/3"), []
+        for step in steps:
+            if step.kind == "text":
+                _wait_for_events(view, step.text, earlier)
+            else:
+                earlier = _events_in(view)
+                typist.run_block(step)
+        assert typist.occupied.pop().close() == ""
+        typist.run_block(growth)
+        open_view("alive 3/5")
+    finally:
+        typist.leave()
 
 
 @pytest.mark.timeout(1800)
@@ -106,6 +153,8 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     clone = tmp_path / "my projects" / "miniraft-documentation"
     make_clone(clone)
     prepare_environment(clone)
+    # As with umask 077. Other modes for pyproject.toml would make Docker install the dependencies again.
+    subprocess.run(["chmod", "-R", "go=", "miniraft", "etcdctl_py", "certs"], cwd=clone, check=True)
 
     def compose(*arguments):
         command = ["docker", "compose", *arguments]
@@ -114,8 +163,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     # With another clone's project name, `up` would replace its members and `down -v` delete their data.
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
-        (clone / "quick-start.md").write_text(_quick_start((clone / "README.md").read_text()))
-        type_in(clone, environment, clone / "quick-start.md")
+        _follow_the_readme(clone, environment)
         type_in(clone, environment, "docs/operating/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
