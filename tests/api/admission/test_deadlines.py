@@ -9,7 +9,6 @@ import pytest
 
 from miniraft.api import services
 from miniraft.api.admission.scheduler import Stage
-from miniraft.api.admission.windows import write_cost
 from miniraft.api.direct import DirectUnaryCall
 from miniraft.common.tasks import Future
 from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
@@ -51,18 +50,15 @@ def test_a_password_hash_holds_its_place_after_its_call_has_timed_out():
     member.assert_idle()
 
 
-@pytest.mark.parametrize(("size_bytes", "latency_ms", "excess"), [(1, 40, 5), (40_000, 40, 2), (1, 960, 2)])
-def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply(
-    size_bytes, latency_ms, excess
-):
-    window, write = 4 * write_cost(size_bytes), put(size_bytes=size_bytes)
-    member, calls = Member(write_window=window, max_write_window=window), []
+@pytest.mark.parametrize(("latency_ms", "excess"), [(40, 5), (960, 2)])
+def test_a_flood_with_deadlines_completes_as_many_writes_as_the_member_can_apply(latency_ms, excess):
+    member, calls = Member(write_window=4, max_write_window=4), []
     member.service.delay_ms = latency_ms
     connection = Connection(member)
     for _ in range(200 * excess):  # that many times too many
-        calls.append(connection.send(*write, timeout_ms=10 * latency_ms))
+        calls.append(connection.send(*put(), timeout_ms=10 * latency_ms))
         member.run(latency_ms // (4 * excess))
-    patient = [connection.send(*write) for _ in range(40)]  # other work waits until the last deadline
+    patient = [connection.send(*put()) for _ in range(40)]  # other work waits until the last deadline
     member.run(20 * latency_ms)
     member.finish(*calls, *patient)
     assert sum(call.is_ok for call in calls) == member.keyspace.revision - 1 - len(patient) >= 200
@@ -139,6 +135,21 @@ def test_after_a_stall_the_puts_of_a_connection_are_applied_in_order():
         proposed.resolve(None)
     member.finish(*calls)
     assert [rpc.PutResponse.FromString(*call.responses).header.revision for call in calls] == [*range(2, 19)]
+
+
+@pytest.mark.parametrize(("size_bytes", "are_all_served"), [(1, True), (100_000, False)])
+def test_a_few_late_writes_are_a_long_queue_only_if_they_are_large_themselves(size_bytes, are_all_served):
+    member = Member(write_window=4, max_write_window=4)
+    member.service.hold_writes = True
+    Connection(member).send(*put(size_bytes=100_000), timeout_ms=20)
+    member.run(10)
+    connection = Connection(member)
+    calls = [connection.send(*put(size_bytes=size_bytes), timeout_ms=5000) for _ in range(10)]
+    member.run(4200)
+    member.service.hold_writes, member.service.delay_ms = False, 1
+    member.service.held.pop().resolve(None)
+    member.finish(*calls)
+    assert all(call.is_ok for call in calls) is are_all_served
 
 
 @pytest.mark.parametrize("stage", ["start", "read index", "steps"])
