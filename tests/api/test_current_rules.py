@@ -6,6 +6,7 @@ from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
+from miniraft.raft.raft import Raft
 from miniraft.storage.steps import STEP_KEYS
 from tests.api.services.test_observer import Cluster, Viewer
 
@@ -165,6 +166,33 @@ def test_a_member_remembers_only_so_many_watches_that_it_cannot_confirm(cluster)
     assert watch.error is None
     create_and_cancel(37)
     assert watch.error.message == "etcdserver: no leader"
+
+
+def watch_one_by_one(cluster, watch, count):
+    for _ in range(count):
+        cluster.run(0.002)
+        watch.call.read()
+        watch.call.add_request(rpc.WatchRequest(create_request={"key": b"other"}).SerializeToString())
+
+
+def test_watches_that_arrive_one_by_one_share_a_read_index(cluster, monkeypatch):
+    watch, asked = Watch(cluster.late, None), []
+    watch_one_by_one(cluster, watch, 200)
+    read_index = Raft.read_index
+    monkeypatch.setattr(Raft, "read_index", lambda *request: asked.append(1) or read_index(*request))
+    watch_one_by_one(cluster, watch, 100)
+    assert len(watch.responses) == 301
+    assert 0 < len(asked) <= 11
+
+
+def test_a_watch_that_arrives_between_two_read_indexes_is_checked_too(cluster):
+    watch = Watch(cluster.late, None)
+    watch_one_by_one(cluster, watch, 200)
+    cluster.partition()
+    cluster.enable()
+    cluster.write(b"after", key=b"other")
+    cluster.heal()
+    assert (watch.values, watch.error.code) == ([], Code.UNAVAILABLE)
 
 
 def test_running_watches_outlive_their_permission_as_in_etcd(cluster):
