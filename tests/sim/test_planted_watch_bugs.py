@@ -142,7 +142,7 @@ def test_progress_between_the_events_of_a_revision(monkeypatch):
 
 def test_silently_skipping_compacted_revisions(monkeypatch):
     def skip(self, watcher, compact_revision):
-        watcher.next_revision = compact_revision
+        self._hub._advance(watcher, [], compact_revision - 1)
 
     monkeypatch.setattr(WatchStream, "end_compacted", skip)
     expect_violation(", receives", WATCHED)
@@ -157,15 +157,14 @@ def test_reporting_a_wrong_compact_revision(monkeypatch):
 
 
 def test_cancelling_a_watch_whose_revision_is_not_compacted(monkeypatch):
-    next_group = WatchHub._next_group
+    may_continue = WatchHub._may_continue
 
-    def strict(self):
-        for watcher in list(self._replaying):
-            if watcher.next_revision == self._keyspace.compact_revision:
-                watcher.stream.end_compacted(watcher, self._keyspace.compact_revision)
-        return next_group(self)
+    def strict(self, watcher):
+        if may_continue(self, watcher) and watcher.next_revision == self._keyspace.compact_revision:
+            watcher.stream.end_compacted(watcher, self._keyspace.compact_revision)
+        return may_continue(self, watcher)
 
-    monkeypatch.setattr(WatchHub, "_next_group", strict)
+    monkeypatch.setattr(WatchHub, "_may_continue", strict)
     expect_violation("is cancelled for a compaction at", WATCHED)
 
 

@@ -123,7 +123,7 @@ class KeyIndex:
 
     Invariants: `newest` and `existing` contain exactly the existing keys; a key has a history, either in
     `_older` or in `_compacting`, if and only if it has older revisions or is deleted; the tables of
-    `_compacting` from `_tables_left` on are empty.
+    `_compacting` from `_tables_left` on are empty; each deleted key with a history is in `_deleted`.
     """
 
     def __init__(self) -> None:
@@ -134,6 +134,7 @@ class KeyIndex:
         self.newest: list[dict[bytes, Entry]] = [{} for _ in range(_TABLES)]  # read-only for other classes
         self._older: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]
         self._compacting: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]  # not visited yet
+        self._deleted: SortedList[bytes] = SortedList()  # while they have a history; some exist again
         self._tables_left = 0
         self._lifetimes = KeyLifetimes()
         self._earlier: dict[int, EarlierKeys] = {}  # an LRU cache by revision
@@ -176,6 +177,8 @@ class KeyIndex:
         """Completes the restoration of a keyspace whose current revision is `revision`."""
         self.existing.update(chain.from_iterable(self.newest))
         self.existing.discard(b"")
+        tables = zip(self._older, self.newest, strict=True)
+        self._deleted.update(key for older, newest in tables for key in older if key not in newest)
         while self._lifetimes.forget(compact_revision):
             pass
         self.revision = revision
@@ -230,6 +233,8 @@ class KeyIndex:
         self.revision = main
         place = tombstone_key(main, sub)
         older = self._history(key)
+        if not older or key not in self._deleted:
+            self._deleted.add(key)
         before = self.newest[key[-1]].pop(key)
         self.deleted_keys += 1
         self.replaced_bytes += _SIZE_AND_NUMBERS.unpack(before)[0]
@@ -306,6 +311,26 @@ class KeyIndex:
                 keys.sort()
         return keys if len(keys) <= most else None
 
+    def count_known(self, key: bytes, end: bytes | None) -> int:
+        """Returns the number of keys that `places_from` has to examine for a range."""
+        return self.count(key, end) + _count(self._deleted, key, end)
+
+    def places_from(self, key: bytes, end: bytes | None, first: int, most: int) -> list[bytes] | None:
+        """Returns the places of a range's changes from a revision on, in order; None if more than `most`."""
+        bound, records = revision_key(first), bytearray()
+        existing, deleted = (keys.irange(key, end, (True, False)) for keys in (self.existing, self._deleted))
+        for known in {*existing, *deleted}:
+            entry = self.newest[known[-1]].get(known, b"")
+            if entry and entry < bound:
+                continue
+            if older := self._older[known[-1]].get(known) or self._compacting[known[-1]].get(known):
+                start = _first_at(older, bound)
+                records += older[start : start + (most + 1) * _RECORD_BYTES]
+            records += entry[_RECORD]
+            if len(records) > most * _RECORD_BYTES:
+                return None
+        return sorted(_places(records))
+
     def earlier_keys(self, revision: int) -> EarlierKeys:
         """Returns the difference to the keys of an earlier revision. Call `update` on it before use."""
         earlier = self._earlier.pop(revision, None) or EarlierKeys(self._lifetimes, revision)
@@ -343,13 +368,15 @@ class KeyIndex:
                 if not last[_MARK] or main_of(bytes(last)) == revision:
                     end -= _RECORD_BYTES
             end = min(end, budget * _RECORD_BYTES)
-            dropped += [_place(older[at : at + _RECORD_BYTES]) for at in range(0, end, _RECORD_BYTES)]
+            dropped += _places(older[:end])
             del older[:end]
             budget -= 1 + end // _RECORD_BYTES
             if budget < 0:  # the limit may have prevented some drops
                 self._compacting[table][key] = older
             elif older:
                 self._older[table][key] = older
+            else:
+                self._deleted.discard(key)
         return dropped
 
     @property
@@ -472,5 +499,6 @@ def _first_at(older: bytearray, bound: bytes) -> int:
     return low * _RECORD_BYTES
 
 
-def _place(record: bytearray) -> bytes:
-    return bytes(record if record[_MARK] else record[:_MARK])
+def _places(records: bytearray) -> list[bytes]:
+    starts = range(0, len(records), _RECORD_BYTES)
+    return [bytes(records[at : at + (_RECORD_BYTES if records[at + _MARK] else _MARK)]) for at in starts]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from miniraft.storage.watch.range_tree import RangeTree
 
@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.results import Change
     from miniraft.storage.watch.stream import Watcher
 
-WATCHERS_PER_EVENT: Final = 16  # assigning an event to so many watchers takes about as long as reading one
 _keeps_puts, _keeps_deletes = attrgetter("keeps_puts"), attrgetter("keeps_deletes")
 
 

@@ -80,8 +80,7 @@ class Watcher:
 
     Invariant: the stream has received all events of this watcher below `next_revision`, and none from there
     on. While the watcher is synced, `next_revision` is not updated: if it is lower than the current revision
-    + 1, that one applies instead, or the revision of the first event that it has gathered. Nor is it updated
-    while the watcher is quiet in a sweep (`sweeps.py`).
+    + 1, that one applies instead, or the revision of the first event that it has gathered.
     """
 
     __slots__ = (

@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from tests.storage.keyspace.helpers import compact, put, put_operation, txn
-from tests.storage.watch.watching import Client, catch_up, new_hub
+from tests.storage.watch.watching import Client, catch_up, finishes_compaction, new_hub
 from tests.support.short_steps import shorten_steps
 
 
@@ -41,7 +41,16 @@ def test_a_watch_that_is_cancelled_within_a_revision_holds_up_no_compaction(half
     client.stream.close()
     assert not hub.replay_step()
     compact(keyspace, 2, finish=False)
-    assert not all(keyspace.compact_step(1000) for _ in range(100))
+    assert finishes_compaction(keyspace)
+
+
+def test_a_compaction_within_a_revision_cancels_the_watch_instead_of_sending_a_part(half_read):
+    keyspace, hub, client = half_read
+    write_large_revision(keyspace)
+    compact(keyspace, 3, finish=False)
+    assert finishes_compaction(keyspace)
+    catch_up(hub, client)
+    assert (client.revisions(), client.notices[-1].compact_revision) == ([], 3)
 
 
 def test_a_snapshot_within_a_revision_restarts_the_reading(half_read):

@@ -10,7 +10,7 @@ from miniraft.storage.watch import stream as stream_module
 from miniraft.storage.watch.hub import MAX_UNREAD_MS
 from miniraft.storage.watch.stream import Notice
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
-from tests.storage.watch.watching import Client, catch_up, new_hub, previous_values
+from tests.storage.watch.watching import Client, catch_up, finishes_compaction, new_hub, previous_values
 from tests.support.short_steps import shorten_steps
 
 # Past and future start revisions --------------------------------------------------------------
@@ -409,10 +409,6 @@ def compacted_after_a_large_delete(monkeypatch):
         assert not finishes_compaction(keyspace)
     put(keyspace, b"config")
     return keyspace, hub, client
-
-
-def finishes_compaction(keyspace):
-    return not all(keyspace.compact_step(1000) for _ in range(100))
 
 
 def test_a_compaction_waits_for_watches_that_were_up_to_date(compacted_after_a_large_delete):

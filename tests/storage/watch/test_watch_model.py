@@ -93,6 +93,8 @@ class WatchMachine(RuleBasedStateMachine):
         self.limits.setattr(stream_module, "MAX_BYTES", 500)
         self.limits.setattr(hub_module, "MAX_REVISIONS", 5)
         self.limits.setattr(hub_module, "_MAX_WATCHERS", 2)
+        self.limits.setattr(hub_module, "_MAX_LOOKED_UP", 3)
+        self.limits.setattr(hub_module, "_SENDING_STEPS", 1)
         self.limits.setattr(hub_module, "MAX_GATHERED_BYTES", 200)
         self.thresholds, self.store = thresholds, DictStore()
         self.start()

@@ -101,6 +101,10 @@ def catch_up(hub, *clients):
             return
 
 
+def finishes_compaction(keyspace):
+    return not all(keyspace.compact_step(1000) for _ in range(100))
+
+
 class Timers:
     """Holds the timers of a hub's pauses until the test fires them."""
 

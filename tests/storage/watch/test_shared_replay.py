@@ -4,9 +4,10 @@ from random import Random
 
 import pytest
 
+from miniraft.storage.keyspace.key_index import KeyIndex
+from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import hub as hub_module
-from miniraft.storage.watch.sweeps import Sweep
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import NOPUT, Client, catch_up, new_hub
 
@@ -19,6 +20,19 @@ def short_steps(monkeypatch):
     monkeypatch.setattr(hub_module, "MAX_REVISIONS", STEP)
     monkeypatch.setattr(hub_module, "_MAX_WATCHERS", 4)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", STEP)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_keys", STEP)
+
+
+@pytest.fixture
+def without_lookups(monkeypatch):
+    """Every watch is replayed like one with too many keys for the index."""
+    monkeypatch.setattr(KeyIndex, "count_known", lambda *_: 100_000)
+
+
+@pytest.fixture(params=["narrow", "wide"])
+def any_width(request):
+    if request.param == "wide":
+        request.getfixturevalue("without_lookups")
 
 
 @pytest.fixture
@@ -62,7 +76,33 @@ def test_the_history_is_read_a_few_times_for_any_number_of_watches(aged, kind, r
     assert len(reads) < 5 * REVISIONS  # 50 times, if each four watches read it
 
 
-def test_a_step_reads_and_wakes_a_bounded_amount(aged):
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_watch_that_has_missed_little_needs_no_scan(aged, is_restarted):
+    keyspace, hub, client = aged
+    for key in (b"job/1", b"job/2", b"job/1"):
+        put(keyspace, key)
+        delete(keyspace, key)
+    put(keyspace, b"job/1")
+    if is_restarted:
+        hub.replace_keyspace(keyspace := Keyspace(keyspace._store))
+    reads = record_reads(keyspace)
+    client.watch(b"job/", b"job0", start_revision=1)
+    assert not hub.replay_step()
+    client.read()
+    assert (client.revisions(), reads) == ([*range(REVISIONS + 2, REVISIONS + 9)], [])
+
+
+def test_the_index_forgets_a_deleted_key_with_its_history():
+    keyspace, _ = new_hub()
+    for _ in range(3):
+        put(keyspace, b"lock")
+        delete(keyspace, b"lock")
+    assert keyspace.index.count_known(b"l", b"m") == 1
+    compact(keyspace, put(keyspace, b"other").revision)
+    assert keyspace.index.count_known(b"l", b"m") == 0
+
+
+def test_a_step_reads_and_wakes_a_bounded_amount(aged, without_lookups):
     keyspace, hub, client = aged
     txn(keyspace, success=[put_operation(b"%d" % number) for number in range(100)])
     put(keyspace, b"other")
@@ -78,6 +118,15 @@ def test_a_step_reads_and_wakes_a_bounded_amount(aged):
     assert [client.revisions(number) for number in range(30)] == [[REVISIONS + 2]] * 30
 
 
+def test_a_step_looks_up_a_bounded_number_of_watchers(aged, monkeypatch):
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 10 * hub_module._EVENTS_PER_LOOKUP)
+    _, hub, client = aged
+    for _ in range(30):
+        client.watch(b"quiet", start_revision=1)
+    hub.replay_step()
+    assert hub.slow_watcher_count == 20
+
+
 def test_a_recent_or_compacted_watch_does_not_wait_for_a_crowd_that_is_far_behind(aged):
     keyspace, hub, crowd = aged
     compact(keyspace, 5)
@@ -87,7 +136,7 @@ def test_a_recent_or_compacted_watch_does_not_wait_for_a_crowd_that_is_far_behin
     client = Client(hub)
     client.watch(b"other", start_revision=REVISIONS)
     client.watch(b"other", start_revision=4)
-    for _ in range(2):
+    for _ in range(4):  # these short steps have one lookup each, and the two streams alternate
         hub.replay_step()
     client.read()
     assert client.revisions(0) == [REVISIONS, REVISIONS + 1]
@@ -108,7 +157,7 @@ def test_a_steady_arrival_of_watches_starves_none(aged, arriving_revision):
     assert client.revisions() == [REVISIONS + 2]
 
 
-def test_a_watch_that_never_catches_up_does_not_keep_the_next_sweep_waiting(aged):
+def test_a_watch_that_never_catches_up_does_not_keep_another_waiting(aged):
     keyspace, hub, client = aged
     client.watch(b"other", start_revision=5)
     hub.replay_step()
@@ -122,8 +171,8 @@ def test_a_watch_that_never_catches_up_does_not_keep_the_next_sweep_waiting(aged
 
 
 @pytest.mark.parametrize(("compact_revision", "is_cancelled"), [(101, False), (102, True)])
-def test_a_compaction_cancels_a_quiet_watch_only_if_it_passes_the_search(
-    aged, compact_revision, is_cancelled
+def test_a_compaction_cancels_a_quiet_watch_only_if_it_passes_the_scan(
+    aged, without_lookups, compact_revision, is_cancelled
 ):
     keyspace, hub, client = aged
     client.watch(b"quiet", start_revision=1)
@@ -135,7 +184,7 @@ def test_a_compaction_cancels_a_quiet_watch_only_if_it_passes_the_search(
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_watches_of_rare_keys_get_exactly_their_events(small_streams, seed):
+def test_watches_of_rare_keys_get_exactly_their_events(small_streams, any_width, seed):
     random = Random(seed)
     keyspace, hub = new_hub()
     client, changes, watchers = Client(hub), [], []
@@ -169,7 +218,7 @@ def test_watches_of_rare_keys_get_exactly_their_events(small_streams, seed):
         assert seen == (expected[: len(seen)] if watcher.watch_id in client.ended else expected)
 
 
-def test_a_quiet_watch_catches_up_with_writes_that_are_almost_as_fast_as_the_replay():
+def test_a_quiet_watch_catches_up_with_writes_that_are_almost_as_fast_as_the_replay(any_width):
     keyspace, hub = new_hub()
     for _ in range(5 * STEP):
         put(keyspace, b"other")
@@ -181,7 +230,7 @@ def test_a_quiet_watch_catches_up_with_writes_that_are_almost_as_fast_as_the_rep
     assert hub.slow_watcher_count == 0
 
 
-def test_a_watch_does_not_wait_for_all_events_of_a_sweep_that_it_has_missed(aged):
+def test_a_watch_does_not_wait_for_all_events_of_a_crowd_that_began_just_before_it(aged):
     _, hub, crowd = aged
     busy = [crowd.watch(b"other", start_revision=2) for _ in range(20)]
     hub.replay_step()
@@ -192,13 +241,47 @@ def test_a_watch_does_not_wait_for_all_events_of_a_sweep_that_it_has_missed(aged
     assert busy[0].next_revision < REVISIONS // 4
 
 
-def test_a_quiet_watcher_that_is_ahead_of_the_search_is_not_sent_back():
+@pytest.mark.parametrize("start_revision", [2, REVISIONS // 2, REVISIONS])
+@pytest.mark.parametrize("revisions_apart", [0, 1])
+def test_a_watch_does_not_wait_for_another_clients_replay(
+    aged, any_width, monkeypatch, start_revision, revisions_apart
+):
+    monkeypatch.setattr(hub_module, "_SENDING_STEPS", 2)
+    monkeypatch.setattr(hub_module, "_MAX_SHARING", 8)
+    keyspace, hub, crowd = aged
+    put(keyspace, b"mine")
+    for number in range(1000):
+        crowd.watch(b"other", start_revision=2 + number * revisions_apart)
+    hub.replay_step()
+    client = Client(hub)
+    client.watch(b"mine", start_revision=start_revision)
+    while not client.progress_revision:
+        assert hub.replay_step()
+        crowd.read()
+        client.stream.request_progress()
+        client.read()
+    assert client.revisions() == [REVISIONS + 2]
+    # For each of its scans, the crowd gets up to eight turns of two steps. It needs over a million events.
+    assert hub.event_count <= 8 * 2 * (REVISIONS - start_revision + 2 * STEP)
+
+
+def test_a_narrow_watch_does_not_wait_for_a_large_revision_of_another():
     keyspace, hub = new_hub()
-    for _ in range(9):
-        put(keyspace, b"busy")
-    client, sweep = Client(hub), Sweep()
-    sweep.last_revision = keyspace.revision
-    for key, revision in ((b"rare", 3), (b"busy", 7)):
-        sweep.add(client.watch(key, start_revision=revision), is_quiet=True)
-    sweep.next_turn(keyspace, limit=4)
-    assert [watcher.next_revision for watcher in sweep.next_turn(keyspace, limit=4)] == [7]
+    txn(keyspace, success=[put_operation(b"k%d" % number) for number in range(100 * STEP)])
+    wide = Client(hub).watch(b"k", b"l", start_revision=2)
+    for _ in range(3):
+        hub.replay_step()
+    narrow = Client(hub).watch(b"k7", start_revision=2)
+    hub.replay_step()
+    assert (narrow.has_had_events, wide.has_had_events) == (True, False)
+
+
+def test_a_crowd_shares_the_reading_of_a_large_revision():
+    keyspace, hub = new_hub()
+    txn(keyspace, success=[put_operation(b"k%d" % number) for number in range(10 * STEP)])
+    clients, reads = [Client(hub) for _ in range(100)], record_reads(keyspace)
+    for client in clients:
+        client.watch(b"k", b"l", start_revision=2)
+    catch_up(hub, *clients)
+    assert all(client.revisions() == [2] * 10 * STEP for client in clients)
+    assert len(reads) < 2 * 10 * STEP

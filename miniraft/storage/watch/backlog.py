@@ -1,0 +1,81 @@
+"""The order of turns of the watchers that replay the history.
+
+Each step first looks up some new watchers in the key index, one of each stream at a time. That syncs those
+that have missed little. The rest take turns: a turn scans a part of the history from one watcher's position,
+also for the other watchers in that part. At revision 100,000, these clients have turns in the order A B A C:
+
+    A, from      1   is furthest behind: it catches up with the others, and from then on shares their scans
+    B, from 90,000   is nearest: it is soon done
+    C, from 50,000   is the stream that has waited longest: none starves, however many watches A and B have
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from itertools import chain, cycle, islice
+from typing import TYPE_CHECKING
+
+from sortedcontainers import SortedDict
+
+if TYPE_CHECKING:
+    from miniraft.storage.watch.stream import Watcher, WatchStream
+
+
+class RoundRobin:
+    """A queue of watchers in which the streams take turns, however many watchers each has."""
+
+    def __init__(self) -> None:
+        self._queues: OrderedDict[WatchStream, OrderedDict[Watcher, None]] = OrderedDict()
+
+    def first(self) -> Watcher | None:
+        """Returns the watcher whose turn it is, if any."""
+        return next(chain.from_iterable(self._queues.values()), None)
+
+    def add(self, watcher: Watcher) -> None:
+        """Adds a watcher behind the others of its stream."""
+        if watcher.stream not in self._queues:
+            self._queues[watcher.stream] = OrderedDict()
+        self._queues[watcher.stream][watcher] = None
+
+    def discard(self, watcher: Watcher) -> None:
+        """Removes a watcher, if present. If it was the first of its stream, that has had its turn."""
+        if queue := self._queues.get(watcher.stream):
+            if next(iter(queue)) is watcher:
+                self._queues.move_to_end(watcher.stream)
+            queue.pop(watcher, None)
+            if not queue:
+                del self._queues[watcher.stream]
+
+
+class Backlog:
+    """The watchers that wait for a scan. Their `next_revision` must not change while they are here."""
+
+    def __init__(self) -> None:
+        self._by_revision: SortedDict[int, dict[Watcher, None]] = SortedDict()  # ordered sets
+        self._waiting = RoundRobin()
+        self._turns = cycle(range(4))
+
+    def __bool__(self) -> bool:
+        return bool(self._by_revision)
+
+    def add(self, watcher: Watcher) -> None:
+        """Adds a watcher at its position."""
+        self._by_revision.setdefault(watcher.next_revision, {})[watcher] = None
+        self._waiting.add(watcher)
+
+    def remove(self, watcher: Watcher) -> None:
+        """Removes a watcher. Raises KeyError if it is not here."""
+        del self._by_revision[watcher.next_revision][watcher]
+        if not self._by_revision[watcher.next_revision]:
+            del self._by_revision[watcher.next_revision]
+        self._waiting.discard(watcher)
+
+    def next_turn(self, span_revisions: int, limit: int) -> list[Watcher]:
+        """Returns the watcher whose turn it is, then up to `limit` within the span from its position on."""
+        if (longest_waiting := self._waiting.first()) is None:
+            return []
+        furthest, nearest = (next(iter(self._by_revision.peekitem(end)[1])) for end in (0, -1))
+        first = (furthest, nearest, furthest, longest_waiting)[next(self._turns)]
+        revisions = self._by_revision.irange(first.next_revision, first.next_revision + span_revisions - 1)
+        others = chain.from_iterable(self._by_revision[revision] for revision in revisions)
+        return [*dict.fromkeys([first, *islice(others, limit)])]
