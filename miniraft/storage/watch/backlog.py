@@ -1,12 +1,12 @@
 """The order of turns of the watchers that replay the history.
 
 Each step first looks up some new watchers in the key index, one of each stream at a time. That syncs those
-that have missed little. The rest take turns: a turn scans a part of the history from one watcher's position,
-also for the other watchers in that part. At revision 100,000, these clients have turns in the order A B A C:
+that have missed little. The rest take turns of about equally many steps. A turn scans the history for one
+watcher, and for others near its position. At revision 100,000, these clients have turns in the order A B A C:
 
     A, from      1   is furthest behind: it catches up with the others, and from then on shares their scans
-    B, from 90,000   is nearest: it is soon done
-    C, from 50,000   is the stream that has waited longest: none starves, however many watches A and B have
+    B, from 90,000   is nearest: it needs the fewest turns
+    C, from 50,000   has the stream that has waited longest, however many watches A and B have
 """
 
 from __future__ import annotations
@@ -27,15 +27,16 @@ class RoundRobin:
     def __init__(self) -> None:
         self._queues: OrderedDict[WatchStream, OrderedDict[Watcher, None]] = OrderedDict()
 
-    def first(self) -> Watcher | None:
-        """Returns the watcher whose turn it is, if any."""
-        return next(chain.from_iterable(self._queues.values()), None)
+    def __bool__(self) -> bool:
+        return bool(self._queues)
+
+    def first(self) -> Watcher:
+        """Returns the watcher whose turn it is. There must be one."""
+        return next(chain.from_iterable(self._queues.values()))
 
     def add(self, watcher: Watcher) -> None:
         """Adds a watcher behind the others of its stream."""
-        if watcher.stream not in self._queues:
-            self._queues[watcher.stream] = OrderedDict()
-        self._queues[watcher.stream][watcher] = None
+        self._queues.setdefault(watcher.stream, OrderedDict())[watcher] = None
 
     def discard(self, watcher: Watcher) -> None:
         """Removes a watcher, if present. If it was the first of its stream, that has had its turn."""
@@ -70,12 +71,13 @@ class Backlog:
             del self._by_revision[watcher.next_revision]
         self._waiting.discard(watcher)
 
-    def next_turn(self, span_revisions: int, limit: int) -> list[Watcher]:
-        """Returns the watcher whose turn it is, then up to `limit` within the span from its position on."""
-        if (longest_waiting := self._waiting.first()) is None:
-            return []
+    def next_turn(self) -> Watcher:
+        """Returns the watcher whose turn it is. There must be one."""
         furthest, nearest = (next(iter(self._by_revision.peekitem(end)[1])) for end in (0, -1))
-        first = (furthest, nearest, furthest, longest_waiting)[next(self._turns)]
+        return (furthest, nearest, furthest, self._waiting.first())[next(self._turns)]
+
+    def near(self, first: Watcher, span_revisions: int, limit: int) -> list[Watcher]:
+        """Returns a watcher, then up to `limit` others within the span from its position on."""
         revisions = self._by_revision.irange(first.next_revision, first.next_revision + span_revisions - 1)
         others = chain.from_iterable(self._by_revision[revision] for revision in revisions)
         return [*dict.fromkeys([first, *islice(others, limit)])]

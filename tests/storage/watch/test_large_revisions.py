@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from tests.storage.keyspace.helpers import compact, put, put_operation, txn
-from tests.storage.watch.watching import Client, catch_up, finishes_compaction, new_hub
+from tests.storage.watch.watching import Client, catch_up, finishes_compaction, new_hub, previous_values
 from tests.support.short_steps import shorten_steps
 
 
@@ -44,13 +44,23 @@ def test_a_watch_that_is_cancelled_within_a_revision_holds_up_no_compaction(half
     assert finishes_compaction(keyspace)
 
 
-def test_a_compaction_within_a_revision_cancels_the_watch_instead_of_sending_a_part(half_read):
-    keyspace, hub, client = half_read
-    write_large_revision(keyspace)
-    compact(keyspace, 3, finish=False)
-    assert finishes_compaction(keyspace)
+@pytest.mark.parametrize(("compact_revision", "event_count"), [(3, 40), (4, 0)])
+def test_a_compaction_during_the_reading_of_a_revision_leaves_no_part_of_it(
+    monkeypatch, compact_revision, event_count
+):
+    shorten_steps(monkeypatch, 1)
+    keyspace, hub = new_hub()
+    for _ in range(3):
+        write_large_revision(keyspace)
+    client = Client(hub)
+    client.watch(b"k", b"l", start_revision=3, prev_kv=True)
+    hub.replay_step()
+    compact(keyspace, compact_revision, finish=False)
+    finishes_compaction(keyspace)
     catch_up(hub, client)
-    assert (client.revisions(), client.notices[-1].compact_revision) == ([], 3)
+    assert previous_values(client) == [bytes(100)] * event_count
+    assert bool(client.ended) is (event_count == 0)
+    assert finishes_compaction(keyspace)
 
 
 def test_a_snapshot_within_a_revision_restarts_the_reading(half_read):

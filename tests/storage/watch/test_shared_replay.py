@@ -246,8 +246,7 @@ def test_a_watch_does_not_wait_for_all_events_of_a_crowd_that_began_just_before_
 def test_a_watch_does_not_wait_for_another_clients_replay(
     aged, any_width, monkeypatch, start_revision, revisions_apart
 ):
-    monkeypatch.setattr(hub_module, "_SENDING_STEPS", 2)
-    monkeypatch.setattr(hub_module, "_MAX_SHARING", 8)
+    monkeypatch.setattr(hub_module, "_MAX_SHARING", 32)
     keyspace, hub, crowd = aged
     put(keyspace, b"mine")
     for number in range(1000):
@@ -255,14 +254,18 @@ def test_a_watch_does_not_wait_for_another_clients_replay(
     hub.replay_step()
     client = Client(hub)
     client.watch(b"mine", start_revision=start_revision)
-    while not client.progress_revision:
+    # It gets at least one turn in eight. The crowd needs over 100,000 steps, and the writes go on.
+    for step in range(16 * ((REVISIONS - start_revision) // STEP + 16)):
+        if client.progress_revision:
+            break
+        if step % 4 == 0:
+            put(keyspace, b"other")
         assert hub.replay_step()
         crowd.read()
         client.stream.request_progress()
         client.read()
     assert client.revisions() == [REVISIONS + 2]
-    # For each of its scans, the crowd gets up to eight turns of two steps. It needs over a million events.
-    assert hub.event_count <= 8 * 2 * (REVISIONS - start_revision + 2 * STEP)
+    assert client.progress_revision
 
 
 def test_a_narrow_watch_does_not_wait_for_a_large_revision_of_another():
