@@ -121,6 +121,17 @@ def test_a_long_queue_drops_work_in_the_last_quarter_of_its_timeout_or_its_last_
     assert served == sorted(served)
 
 
+def test_a_stall_within_one_read_does_not_make_a_short_queue_seem_long():
+    member = Member()
+    exact_ms = member.host.now_ms
+    member.host.now_ms = lambda: int(exact_ms())  # deadlines need whole milliseconds
+    connection = Connection(member)
+    costs_us = [11_000, 4_000_000, *[100] * 300]
+    calls = [connection.send(*get(cost_us, serializable=True), timeout_ms=5000) for cost_us in costs_us]
+    member.finish(*calls)
+    assert all(call.is_ok for call in calls)
+
+
 def test_after_a_stall_the_puts_of_a_connection_are_applied_in_order():
     member, calls = Member(write_window=4), []
     member.service.hold_writes = True
