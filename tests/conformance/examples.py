@@ -16,7 +16,7 @@ def examples(default_count):
     return settings(
         backend="independent",
         max_examples=_REQUESTED_COUNT or default_count,
-        derandomize=not _REQUESTED_COUNT,
+        derandomize=settings.default.derandomize and not _REQUESTED_COUNT,
         phases=[Phase.generate, Phase.shrink] if _REQUESTED_COUNT else [Phase.generate],
         database=None,
         suppress_health_check=list(HealthCheck),

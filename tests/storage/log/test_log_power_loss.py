@@ -165,7 +165,6 @@ def run_machine(machine, examples, steps=30, phases=tuple(Phase)):
             stateful_step_count=steps,
             suppress_health_check=list(HealthCheck),
             database=None,
-            derandomize=True,
             print_blob=False,
             report_multiple_bugs=False,
         ),
