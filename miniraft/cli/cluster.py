@@ -42,7 +42,7 @@ _SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections w
 _KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
 _COUNT_SECONDS = 2.0  # for each question that counts the members
 _QUICK_COUNT_SECONDS = 0.5  # the same, if a member may really hang
-_MAY_BE_APPLIED = "The write was sent and may still be applied. Check before you repeat it."
+_MAY_BE_APPLIED = "The write was sent and may still be applied. Repeating it may apply it twice."
 _HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
 
