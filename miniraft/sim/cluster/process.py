@@ -230,6 +230,10 @@ class Process(Driver):
         self._is_drain_scheduled = False
         self._drain_and_carry_out()
 
+    def _drain_and_carry_out(self) -> None:
+        if not self._has_ended:  # a disk error may end it between two steps of applying
+            super()._drain_and_carry_out()
+
     def _begin(self, effects: Effects) -> bool:
         if self._has_ended:
             return False
