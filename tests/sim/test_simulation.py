@@ -203,6 +203,14 @@ def test_growing_and_shrinking_all_the_time():
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [731100106, 731100200], ids=["full disk in a replay", "login without heartbeats"]
+)
+def test_rare_runs(seed):
+    assert main(["--seed", str(seed)]) == 0
+
+
+@pytest.mark.slow
 def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     calm = {name: 0.0 for name in Options.__slots__ if name.endswith("_rate")}
     simulation = Simulation(1, Options(**calm))

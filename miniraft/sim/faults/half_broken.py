@@ -26,6 +26,7 @@ _FAILOVER_US = 10_000_000  # a quorum check and a few elections
 _HANDOVER_US = 2_500_000  # the first; each one before it makes that four times as long
 _WRITE_TIMEOUT_US = 1_000_000
 _TRANSFER_AFTER_US = 1_900_000  # so that the lease expires while the leader accepts no proposals
+_PING_TIMEOUT_US = 5_000_000  # of `PEER_HTTP2`
 _MTU_BYTES = 400
 _LEADER_SHARE = 0.6
 
@@ -110,7 +111,19 @@ class HalfBroken:
                 self._world.network.break_connection(Direction(victim.member_id, other, is_bulk), fault)
             if "to" in way:
                 self._world.network.break_connection(Direction(other, victim.member_id, is_bulk), fault)
+        if not is_bulk and "from" in way:
+            self._world.scheduler.after(_PING_TIMEOUT_US, partial(self._close_links, victim))
         return f"each {part} connection {way} {victim.name} {fault}", healthy
+
+    def _close_links(self, victim: SimServer) -> None:
+        """Ends the bulk connections too, as a real link does when its control connection is silent.
+
+        Plain writes have to resume without that. But a login needs a read index, and so heartbeats.
+        """
+        if self._unserved and victim.member and victim.member.authorization.enabled:
+            for other in self._world.all_servers.keys() - {victim.member_id}:
+                direction = Direction(victim.member_id, other, is_bulk=True)
+                self._world.network.break_connection(direction, ConnectionFault())
 
     def _transfer(self, leader: SimServer, victim: SimServer) -> None:
         if self._unserved:

@@ -79,6 +79,22 @@ def test_a_broken_bulk_connection_is_replaced_without_touching_the_control_conne
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
+def test_a_silent_control_connection_is_replaced_together_with_the_bulk_connection(tmp_path):
+    """Or entries would keep a leader in office that can confirm no read."""
+
+    async def scenario():
+        async with pair(tmp_path) as (one, two):
+            bulk = (await bulk_stream(one, two)).connection.transport
+            one.transport._links[2]._route.connection.transport.pause_reading()
+            await eventually(bulk.is_closing)
+            await eventually(lambda: one.transport.statistics[2].is_connected)
+            one.transport.send(CONTROL)
+            await eventually(lambda: two.messages == CONTROL)
+
+    asyncio.run(scenario())
+
+
 def test_entries_use_the_control_connection_until_a_second_one_can_be_opened(tmp_path, monkeypatch):
     async def fail(*_):
         raise OSError(errno.EMFILE, "Too many open files")
