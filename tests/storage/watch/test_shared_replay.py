@@ -92,6 +92,20 @@ def test_a_watch_that_has_missed_little_needs_no_scan(aged, is_restarted):
     assert (client.revisions(), reads) == ([*range(REVISIONS + 2, REVISIONS + 9)], [])
 
 
+def test_a_lookup_finds_the_same_changes_at_each_step_of_a_compaction():
+    keyspace, hub = new_hub()
+    for key in (b"a", b"b", b"c") * 2:
+        put(keyspace, key)
+        delete(keyspace, key)
+    compact(keyspace, 7, finish=False)
+    while keyspace.is_compacting:
+        keyspace.compact_step(1)
+        client = Client(hub)
+        client.watch(b"a", b"z", start_revision=7)
+        catch_up(hub, client)
+        assert client.revisions() == [*range(7, 14)]
+
+
 def test_the_index_forgets_a_deleted_key_with_its_history():
     keyspace, _ = new_hub()
     for _ in range(3):
