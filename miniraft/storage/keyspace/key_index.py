@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import sys
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from itertools import chain, compress, filterfalse, islice
 from operator import itemgetter
 from struct import Struct
@@ -77,6 +77,7 @@ _MARK: Final = 17
 
 _MAX_EARLIER_KEYS: Final = 4
 _TABLES: Final = 256
+_RUN_KEYS: Final = 4096  # deleted keys are sorted in runs: one long list would slow down deletes and restarts
 
 
 def numbers_of(entry: Entry) -> tuple[int, int, int] | None:
@@ -123,7 +124,7 @@ class KeyIndex:
 
     Invariants: `newest` and `existing` contain exactly the existing keys; a key has a history, either in
     `_older` or in `_compacting`, if and only if it has older revisions or is deleted; the tables of
-    `_compacting` from `_tables_left` on are empty; each deleted key with a history is in `_deleted`.
+    `_compacting` from `_tables_left` on are empty; `_deleted` has each delete that is not compacted.
     """
 
     def __init__(self) -> None:
@@ -134,7 +135,7 @@ class KeyIndex:
         self.newest: list[dict[bytes, Entry]] = [{} for _ in range(_TABLES)]  # read-only for other classes
         self._older: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]
         self._compacting: list[dict[bytes, bytearray]] = [{} for _ in range(_TABLES)]  # not visited yet
-        self._deleted: SortedList[bytes] = SortedList()  # while they have a history; some exist again
+        self._deleted: list[tuple[int, list[bytes]]] = [(sys.maxsize, [])]  # (last revision, a run's keys)
         self._tables_left = 0
         self._lifetimes = KeyLifetimes()
         self._earlier: dict[int, EarlierKeys] = {}  # an LRU cache by revision
@@ -159,6 +160,7 @@ class KeyIndex:
             if has_tombstones and is_tombstone(place):
                 newest.pop(key, None)
                 self._history(key).extend(place)
+                self._add_deleted(key, place)
                 changes[place] = key
                 continue
             if may_be_incomplete:
@@ -177,8 +179,6 @@ class KeyIndex:
         """Completes the restoration of a keyspace whose current revision is `revision`."""
         self.existing.update(chain.from_iterable(self.newest))
         self.existing.discard(b"")
-        tables = zip(self._older, self.newest, strict=True)
-        self._deleted.update(key for older, newest in tables for key in older if key not in newest)
         while self._lifetimes.forget(compact_revision):
             pass
         self.revision = revision
@@ -233,8 +233,6 @@ class KeyIndex:
         self.revision = main
         place = tombstone_key(main, sub)
         older = self._history(key)
-        if not older or key not in self._deleted:
-            self._deleted.add(key)
         before = self.newest[key[-1]].pop(key)
         self.deleted_keys += 1
         self.replaced_bytes += _SIZE_AND_NUMBERS.unpack(before)[0]
@@ -242,7 +240,13 @@ class KeyIndex:
         older += place
         self.existing.remove(key)
         self._lifetimes.add(place, key)
+        self._add_deleted(key, place)
         return place
+
+    def _add_deleted(self, key: bytes, place: bytes) -> None:
+        insort(run := self._deleted[-1][1], key)
+        if len(run) == _RUN_KEYS:
+            self._deleted[-1:] = (main_of(place), run), (sys.maxsize, [])
 
     def _history(self, key: bytes) -> bytearray:
         table = key[-1] if key else 0  # the empty key occurs in snapshots whose revision was raised
@@ -311,19 +315,26 @@ class KeyIndex:
                 keys.sort()
         return keys if len(keys) <= most else None
 
-    def count_known(self, key: bytes, end: bytes | None) -> int:
-        """Returns the number of keys that `places_from` has to examine for a range."""
-        return self.count(key, end) + _count(self._deleted, key, end)
+    def known(self, key: bytes, end: bytes | None, first: int, most: int) -> tuple[set[bytes] | None, int]:
+        """Returns a range's keys, also those deleted from `first` on (None: too many), and the cost."""
+        runs = self._deleted[bisect_left(self._deleted, first, key=itemgetter(0)) :]
+        if self.count(key, end) + len(runs) > most + 1:
+            return None, 0
+        keys = self.keys(key, end, most)
+        for _, run in runs:
+            keys += run[bisect_left(run, key) : None if end is None else bisect_left(run, end)]
+            if len(keys) > most:
+                return None, len(runs)
+        return set(keys), len(keys) + len(runs)
 
-    def places_from(self, key: bytes, end: bytes | None, first: int, most: int) -> list[bytes] | None:
-        """Returns the places of a range's changes from a revision on, in order; None if more than `most`."""
+    def places_from(self, keys: Iterable[bytes], first: int, most: int) -> list[bytes] | None:
+        """Returns the places of some keys' changes from a revision on, in order; None if more than `most`."""
         bound, records = revision_key(first), bytearray()
-        existing, deleted = (keys.irange(key, end, (True, False)) for keys in (self.existing, self._deleted))
-        for known in {*existing, *deleted}:
-            entry = self.newest[known[-1]].get(known, b"")
+        for key in keys:
+            entry = self.newest[key[-1]].get(key, b"")
             if entry and entry < bound:
                 continue
-            if older := self._older[known[-1]].get(known) or self._compacting[known[-1]].get(known):
+            if older := self._older[key[-1]].get(key) or self._compacting[key[-1]].get(key):
                 start = _first_at(older, bound)
                 records += older[start : start + (most + 1) * _RECORD_BYTES]
             records += entry[_RECORD]
@@ -375,8 +386,6 @@ class KeyIndex:
                 self._compacting[table][key] = older
             elif older:
                 self._older[table][key] = older
-            else:
-                self._deleted.discard(key)
         return dropped
 
     @property
@@ -390,6 +399,7 @@ class KeyIndex:
         """Drops cached data about revisions before a compacted one. Returns whether there is more to drop."""
         for earlier in [earlier for earlier in self._earlier if earlier < revision]:
             del self._earlier[earlier]
+        del self._deleted[: bisect_left(self._deleted, revision, key=itemgetter(0))]
         return self._lifetimes.forget(revision)
 
 

@@ -26,7 +26,7 @@ def short_steps(monkeypatch):
 @pytest.fixture
 def without_lookups(monkeypatch):
     """Every watch is replayed like one with too many keys for the index."""
-    monkeypatch.setattr(KeyIndex, "count_known", lambda *_: 100_000)
+    monkeypatch.setattr(KeyIndex, "known", lambda *_: (None, 0))
 
 
 @pytest.fixture(params=["narrow", "wide"])
@@ -106,14 +106,15 @@ def test_a_lookup_finds_the_same_changes_at_each_step_of_a_compaction():
         assert client.revisions() == [*range(7, 14)]
 
 
-def test_the_index_forgets_a_deleted_key_with_its_history():
+def test_the_index_keeps_deleted_keys_only_from_the_compact_revision_on(monkeypatch):
+    monkeypatch.setattr("miniraft.storage.keyspace.key_index._RUN_KEYS", 1)
     keyspace, _ = new_hub()
-    for _ in range(3):
-        put(keyspace, b"lock")
-        delete(keyspace, b"lock")
-    assert keyspace.index.count_known(b"l", b"m") == 1
-    compact(keyspace, put(keyspace, b"other").revision)
-    assert keyspace.index.count_known(b"l", b"m") == 0
+    for key in (b"a", b"b", b"c"):
+        put(keyspace, key)
+        delete(keyspace, key)  # at 3, 5 and 7
+    assert keyspace.index.known(b"a", None, 5, STEP)[0] == {b"b", b"c"}
+    compact(keyspace, 5)
+    assert keyspace.index.known(b"a", None, 1, STEP)[0] == {b"b", b"c"}
 
 
 def test_a_step_reads_and_wakes_a_bounded_amount(aged, without_lookups):

@@ -95,6 +95,7 @@ class WatchMachine(RuleBasedStateMachine):
         self.limits.setattr(hub_module, "_MAX_WATCHERS", 2)
         self.limits.setattr(hub_module, "_MAX_LOOKED_UP", 3)
         self.limits.setattr(hub_module, "_SENDING_STEPS", 1)
+        self.limits.setattr("miniraft.storage.keyspace.key_index._RUN_KEYS", 3)
         self.limits.setattr(hub_module, "MAX_GATHERED_BYTES", 200)
         self.thresholds, self.store = thresholds, DictStore()
         self.start()
