@@ -182,17 +182,18 @@ def test_prev_kv_left_out(monkeypatch):
 
 
 def test_ignoring_filters(monkeypatch):
-    monkeypatch.setattr(hub.WatcherIndex, "wanting", lambda self, change: self.watching(change.key))
+    for name in ("_keeps_puts", "_keeps_deletes"):
+        monkeypatch.setattr(f"miniraft.storage.watch.index.{name}", lambda watcher: True)
     expect_violation(", receives", WATCHED)
 
 
 def test_ranges_that_are_too_wide(monkeypatch):
-    bounds = hub.WatcherIndex.watching
+    wanting = hub.WatcherIndex.wanting
 
-    def all_of_them(self, key):
-        return [*dict.fromkeys([*bounds(self, key), *bounds(self, b"key0")])]
+    def all_of_them(self, change):
+        return [*dict.fromkeys([*wanting(self, change), *wanting(self, change._replace(key=b"key0"))])]
 
-    monkeypatch.setattr(hub.WatcherIndex, "watching", all_of_them)
+    monkeypatch.setattr(hub.WatcherIndex, "wanting", all_of_them)
     expect_violation(", receives", WATCHED)
 
 

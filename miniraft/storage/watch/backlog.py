@@ -48,33 +48,31 @@ class RoundRobin:
                 del self._queues[watcher.stream]
 
 
-class Backlog:
+class Backlog(RoundRobin):
     """The watchers that wait for a scan. Their `next_revision` must not change while they are here."""
 
     def __init__(self) -> None:
+        super().__init__()
         self._by_revision: SortedDict[int, dict[Watcher, None]] = SortedDict()  # ordered sets
-        self._waiting = RoundRobin()
         self._turns = cycle(range(4))
-
-    def __bool__(self) -> bool:
-        return bool(self._by_revision)
 
     def add(self, watcher: Watcher) -> None:
         """Adds a watcher at its position."""
         self._by_revision.setdefault(watcher.next_revision, {})[watcher] = None
-        self._waiting.add(watcher)
+        super().add(watcher)
 
-    def remove(self, watcher: Watcher) -> None:
-        """Removes a watcher. Raises KeyError if it is not here."""
-        del self._by_revision[watcher.next_revision][watcher]
-        if not self._by_revision[watcher.next_revision]:
-            del self._by_revision[watcher.next_revision]
-        self._waiting.discard(watcher)
+    def discard(self, watcher: Watcher) -> None:
+        """Removes a watcher, if present."""
+        same_revision = self._by_revision.get(watcher.next_revision, {})
+        same_revision.pop(watcher, None)
+        if not same_revision:
+            self._by_revision.pop(watcher.next_revision, None)
+        super().discard(watcher)
 
     def next_turn(self) -> Watcher:
         """Returns the watcher whose turn it is. There must be one."""
         furthest, nearest = (next(iter(self._by_revision.peekitem(end)[1])) for end in (0, -1))
-        return (furthest, nearest, furthest, self._waiting.first())[next(self._turns)]
+        return (furthest, nearest, furthest, self.first())[next(self._turns)]
 
     def near(self, first: Watcher, span_revisions: int, limit: int) -> list[Watcher]:
         """Returns a watcher, then up to `limit` others within the span from its position on."""

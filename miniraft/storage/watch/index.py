@@ -38,15 +38,9 @@ class WatcherIndex:
         if not same_key:
             del self._by_key[watcher.key]
 
-    def watching(self, key: bytes) -> list[Watcher]:
-        """Returns the watchers of `key` in a new list."""
-        same_key = self._by_key.get(key)
-        found = list(same_key) if same_key is not None else []
-        if self._ranges:
-            self._ranges.collect(key, found)
-        return found
-
     def wanting(self, change: Change) -> list[Watcher]:
-        """Returns the watchers of a change's key whose filters accept it."""
-        found = self.watching(change.key)
+        """Returns the watchers of a change's key whose filters accept it, in a new list."""
+        found = [*self._by_key.get(change.key, ())]
+        if self._ranges:
+            self._ranges.collect(change.key, found)
         return found and list(filter(_keeps_deletes if change.is_delete else _keeps_puts, found))

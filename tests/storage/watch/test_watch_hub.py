@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniraft.storage.keyspace.results import Change
 from miniraft.storage.watch.stream import EventsMessage, Notice
 from tests.storage.keyspace.helpers import compact, delete, delete_operation, put, put_operation, txn
 from tests.storage.watch.watching import NODELETE, NOPUT, Client, catch_up, new_hub, previous_values
@@ -276,7 +277,7 @@ def test_a_stream_that_closes_leaves_nothing_behind(small_streams):
         0,
     )
     assert not hub.replay_step()
-    assert hub._synced.watching(b"a") == []
+    assert hub._synced.wanting(Change(b"a", b"", is_delete=False)) == []
     put(keyspace, b"a")
     assert client.read() == []
 
