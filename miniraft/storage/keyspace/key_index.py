@@ -258,8 +258,7 @@ class KeyIndex:
     # Reading ----------------------------------------------------------------------------------
     def find(self, key: bytes, revision: int) -> Entry | None:
         """Returns the entry of the key's pair as of a main revision, or None if the key did not exist."""
-        table = key[-1] if key else 0
-        entry = self.newest[table].get(key)
+        entry = self.newest[key[-1] if key else 0].get(key)
         if self.revision <= revision:
             return entry
         bound = revision_key(revision + 1)
@@ -317,6 +316,8 @@ class KeyIndex:
 
     def known(self, key: bytes, end: bytes | None, first: int, most: int) -> tuple[set[bytes] | None, int]:
         """Returns a range's keys, also those deleted from `first` on (None: too many), and the cost."""
+        if end == key + b"\0":
+            return {key}, 1
         runs = self._deleted[bisect_left(self._deleted, first, key=itemgetter(0)) :]
         if self.count(key, end) + len(runs) > most + 1:
             return None, 0

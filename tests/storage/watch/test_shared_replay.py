@@ -92,6 +92,20 @@ def test_a_watch_that_has_missed_little_needs_no_scan(aged, is_restarted):
     assert (client.revisions(), reads) == ([*range(REVISIONS + 2, REVISIONS + 9)], [])
 
 
+@pytest.mark.parametrize(("deleted", "run_keys"), [(b"leader", 4096), (b"other", 1)])
+def test_no_number_of_deletes_makes_a_key_that_has_missed_little_scan(monkeypatch, deleted, run_keys):
+    monkeypatch.setattr("miniraft.storage.keyspace.key_index._RUN_KEYS", run_keys)
+    keyspace, hub = new_hub()
+    for _ in range(3 * STEP):
+        put(keyspace, deleted)
+        delete(keyspace, deleted)
+    put(keyspace, b"leader")
+    client, reads = Client(hub), record_reads(keyspace)
+    client.watch(b"leader", start_revision=keyspace.revision if deleted == b"leader" else 1)
+    catch_up(hub, client)
+    assert (client.revisions(), reads) == ([keyspace.revision], [])
+
+
 def test_a_lookup_finds_the_same_changes_at_each_step_of_a_compaction():
     keyspace, hub = new_hub()
     for key in (b"a", b"b", b"c") * 2:
