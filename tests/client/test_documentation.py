@@ -156,6 +156,25 @@ def test_a_work_queue(cluster, client):
         until(lambda: not cluster.client.get_range(prefix("queue/jobs/")))
 
 
+@on_one_cluster
+def test_a_work_queue_loses_no_job_whose_key_is_reused(cluster, client):
+    done = []
+
+    def handle(job):
+        if not done:
+            client.delete("queue/jobs/c")
+            for name in "abc":
+                client.put(f"queue/jobs/{name}", f"new {name}")
+        done.append(job.text)
+
+    for name in "abc":
+        client.put(f"queue/jobs/{name}", f"old {name}")
+    with Programs(cluster) as programs:
+        programs.start("worker", recipe("Work queue")["work"], handle, 60)
+        until(lambda: not client.get_range(prefix("queue/")))
+    assert done == ["old a", "new a", "new b", "new c"]
+
+
 def test_the_quick_start(cluster):
     """Runs in a subprocess; its last loop prints the changes made by other clients."""
     cluster.heal()
