@@ -78,7 +78,7 @@ class Simulation:
         self.faults = Faults(self.world, self._random("faults"), self.clients, self.operators)
         members = MembershipChecker(self.membership, self.raft)
         self.world.observers += [self.raft, MessageRules(), members, self.access, self.leases, self.clients]
-        self.world.observers.append(self.replicas)
+        self.world.observers += [self.replicas, self.answers]
 
     def _random(self, purpose: str) -> Random:
         return Random(f"{self.seed} {purpose}")

@@ -8,9 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from miniraft.errors import TooManyRequests
+from miniraft.member.maintenance import own_proposals
+from miniraft.member.maintenance.compaction import auto_compaction
 from miniraft.pb.log_pb2 import ConfigChange
+from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.sim.__main__ import main
-from miniraft.sim.options import Options, Overrides, generate_options
+from miniraft.sim.options import CALM, Options, Overrides, generate_options
 from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.seeds import any_seed
@@ -208,6 +212,17 @@ def test_growing_and_shrinking_all_the_time():
 )
 def test_rare_runs(seed):
     assert main(["--seed", str(seed)]) == 0
+
+
+@pytest.mark.slow
+def test_an_auto_compaction_is_not_taken_for_a_refused_request(monkeypatch):
+    monkeypatch.setattr(own_proposals, "auto_compaction", lambda *_: auto_compaction(200, 0))
+    simulation = Simulation(1, replace(CALM, nodes=1, compaction_share=0, safety_ms=1_000))
+    simulation.run()
+    request = CompactionRequest(revision=simulation.model.compactions[0])
+    answers = simulation.answers
+    answers.answered(answers.invoked(request, simulation.world.servers[0]), None, TooManyRequests(), 0)
+    answers.check_end()
 
 
 @pytest.mark.slow

@@ -30,15 +30,18 @@ from miniraft.errors import (
     TimedOutLeaderFailure,
     TooManyRequests,
 )
+from miniraft.member.effects import CompactionDue
 from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.sim.checkers.model import identity
 from miniraft.sim.checkers.users import Caller
-from miniraft.sim.world import Violation
+from miniraft.sim.world import Observer, Violation
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
+    from miniraft.member.effects import Effects
+    from miniraft.member.member import Member
     from miniraft.sim.checkers.access import AccessChecker
     from miniraft.sim.checkers.membership import MembershipModel
     from miniraft.sim.checkers.model import Model, Outcome
@@ -74,7 +77,7 @@ class Invocation:
         return f"request {self.number} ({name} {key} at {self.server.name})"
 
 
-class AnswerChecker:
+class AnswerChecker(Observer):
     """Checks all answers of a run."""
 
     def __init__(
@@ -140,6 +143,13 @@ class AnswerChecker:
                 self._check_read(invocation, response, error_text, index)
             elif type(invocation.request) in _KINDS:
                 self._check_write(invocation, response, error_text, index)
+
+    def drained(self, server: SimServer, member: Member, effects: Effects) -> None:  # noqa: ARG002
+        """Counts auto-compactions as requests, because their entries look like those of a client."""
+        for note in effects.notes:
+            if isinstance(note, CompactionDue):
+                request = rpc.CompactionRequest(revision=note.target)
+                self._sent[_entry_key(request, request.SerializeToString())] += 1
 
     def check_end(self) -> None:
         """Checks that no request that definitely failed has taken effect."""
