@@ -1,9 +1,12 @@
 """A cluster as it runs in production: TLS on one port, users, and perhaps a load balancer in front."""
 
 import contextlib
+import re
+import ssl
 from pathlib import Path
 
 from miniraft.client import Client, EtcdError, prefix
+from miniraft.client.inspection import read_page
 from miniraft.testing.flags import member_flags
 from tests.client.clusters import Cluster
 from tests.client.relay import Relay
@@ -104,6 +107,12 @@ class Deployment(Cluster):
 
     def at(self, name):
         return self.client.at(self.client_url(name))
+
+    def metric(self, name, metric):
+        context = ssl.create_default_context(cafile=self.tls["cacert"])
+        context.load_cert_chain(self.tls["cert"], self.tls["key"])
+        page = read_page(self.client_url(name), "/metrics", PATIENCE_SECONDS, lambda: context)
+        return float(re.search(rf"^{metric} (.+)", page, re.MULTILINE)[1])
 
     def issue_certificates(self):
         """Overwrites the files that members, proxies and clients share. Without a token, they are root."""

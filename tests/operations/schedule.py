@@ -155,6 +155,8 @@ class Operator:
                 assert not lost, f"locks were lost while {name} was paused: {lost}"
             self.deployment.resume(name)
             self.deployment.catch_up()
+        if followers and self.deployment.program != "miniraft":
+            self._wait_for_revocations(leader)
 
     def move_leader(self):
         """A sole member hands over in `replace_members`."""
@@ -200,6 +202,20 @@ class Operator:
         self.deployment.start(name)
         self.deployment.catch_up()
         self.wait_for_readers()
+
+    def _wait_for_revocations(self, old_leader):
+        """Waits until a resumed etcd leader has stopped revoking leases, and the locks have noticed.
+
+        It proposes 16 revocations at a time. Those from before it steps down are dropped, and time out after
+        6 s. The rest then go to the new leader, and would end locks during a later operation.
+        """
+        until(
+            lambda: not self.deployment.metric(old_leader, "etcd_server_proposals_pending"),
+            f"{old_leader} has pending proposals",
+        )
+        locks = [lock for application in self.applications for lock in application.locks]
+        revoked = [lock for lock in locks if self.deployment.client.get(lock.key) is None]
+        self.wait_for(lambda: [lock.key for lock in revoked if not lock.lost])
 
     def _listed(self, name):
         url = self.deployment.peer_urls[name]
