@@ -134,6 +134,8 @@ class Etcd:
             self._thread.run(self._server.stop(hand_over=False))
         finally:
             self._thread.close()
+            log = self._server.node.member.raft.log
+            log.compact(log.applied)  # or its values stay in memory until the next full garbage collection
             self._thread = self._server = None
 
     def restart(self) -> None:

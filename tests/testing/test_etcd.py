@@ -2,6 +2,7 @@
 
 import json
 import threading
+import tracemalloc
 import urllib.request
 
 import pytest
@@ -112,3 +113,17 @@ def test_two_servers_are_independent():
     with Etcd() as one, Etcd() as other:
         put(one, "k", "v")
         assert get(other, "k") == ""
+
+
+def test_a_stopped_server_frees_its_values_without_a_garbage_collection():
+    with Etcd() as etcd:
+        _uncollected = etcd._server
+        tracemalloc.start()
+        try:
+            for number in range(10):
+                etcd.client.put(f"key{number}", bytes(1_000_000))
+            etcd.stop()
+            held_bytes, _ = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert held_bytes < 5_000_000
