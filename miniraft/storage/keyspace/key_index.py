@@ -194,9 +194,7 @@ class KeyIndex:
             self.existing.add(key)
             self._lifetimes.add(entry, key)
             return entry[PLACE], main, 1
-        older = self._older[key[-1]].get(key)
-        if older is None:
-            older = self._history(key)
+        older = self._older[key[-1]].get(key) or self._history(key)
         older += before[_RECORD]
         replaced_bytes, create_revision, version = _SIZE_AND_NUMBERS.unpack(before)
         self.replaced_bytes += replaced_bytes
@@ -250,10 +248,7 @@ class KeyIndex:
 
     def _history(self, key: bytes) -> bytearray:
         table = key[-1] if key else 0  # the empty key occurs in snapshots whose revision was raised
-        older = self._older[table].get(key) or self._compacting[table].get(key)
-        if older is None:
-            older = self._older[table][key] = bytearray()
-        return older
+        return self._compacting[table].get(key) or self._older[table].setdefault(key, bytearray())
 
     # Reading ----------------------------------------------------------------------------------
     def find(self, key: bytes, revision: int) -> Entry | None:
