@@ -5,7 +5,7 @@ that have missed little. The rest take turns of about equally many steps. A turn
 watcher, and for others near its position. At revision 100,000, these clients have turns in the order A B A C:
 
     A, from      1   is furthest behind: it catches up with the others, and from then on shares their scans
-    B, from 90,000   is nearest: it needs the fewest turns
+    B, from 90,000   is nearest: it needs the fewest turns, and gets the rest of a turn that ends early
     C, from 50,000   has the stream that has waited longest, however many watches A and B have
 """
 
@@ -71,8 +71,12 @@ class Backlog(RoundRobin):
 
     def next_turn(self) -> Watcher:
         """Returns the watcher whose turn it is. There must be one."""
-        furthest, nearest = (next(iter(self._by_revision.peekitem(end)[1])) for end in (0, -1))
-        return (furthest, nearest, furthest, self.first())[next(self._turns)]
+        furthest = next(iter(self._by_revision.peekitem(0)[1]))
+        return (furthest, self.nearest(), furthest, self.first())[next(self._turns)]
+
+    def nearest(self) -> Watcher:
+        """Returns the watcher that is least behind. There must be one."""
+        return next(iter(self._by_revision.peekitem(-1)[1]))
 
     def near(self, first: Watcher, span_revisions: int, limit: int) -> list[Watcher]:
         """Returns a watcher, then up to `limit` others within the span from its position on."""

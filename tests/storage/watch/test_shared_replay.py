@@ -8,6 +8,7 @@ from miniraft.storage.keyspace.key_index import KeyIndex
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import hub as hub_module
+from miniraft.storage.watch.stream import WatcherState
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import NOPUT, Client, catch_up, new_hub
 
@@ -295,6 +296,35 @@ def test_a_watch_does_not_wait_for_another_clients_replay(
         client.read()
     assert client.revisions() == [REVISIONS + 2]
     assert client.progress_revision
+
+
+@pytest.mark.parametrize("steps_apart", [5, 20])
+def test_wide_watches_that_arrive_beside_a_crowd_starve_neither_each_other_nor_a_resumed_one(
+    aged, without_lookups, steps_apart
+):
+    keyspace, hub, client = aged
+    for number in range(300):
+        Client(hub).watch(b"other", start_revision=2 + number)
+    resumed, arrived = client.watch(b"quiet", start_revision=REVISIONS - 30 * STEP), []
+    for step in range(600):  # the crowd needs over 50,000
+        if step % steps_apart == 0:
+            put(keyspace, b"other")
+            arrived.append(Client(hub).watch(b"quiet", start_revision=keyspace.revision))
+        hub.replay_step()
+    assert resumed.state is WatcherState.SYNCED
+    assert {watcher.state for watcher in arrived[: len(arrived) // 2]} == {WatcherState.SYNCED}
+
+
+def test_the_rest_of_a_turn_serves_only_a_few_of_the_nearest_watches(aged, without_lookups, monkeypatch):
+    monkeypatch.setattr(hub_module, "MAX_REVISIONS", 100)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 100)
+    keyspace, hub, client = aged
+    furthest = client.watch(b"quiet", start_revision=1)
+    for behind in range(100):
+        client.watch(b"quiet", start_revision=keyspace.revision - behind)
+    for _ in range(10):  # one for the furthest, eight for the nearest, and another for the furthest
+        hub.replay_step()
+    assert furthest.next_revision == 201
 
 
 def test_a_narrow_watch_does_not_wait_for_a_large_revision_of_another():
