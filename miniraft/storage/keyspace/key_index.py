@@ -154,15 +154,14 @@ class KeyIndex:
         may_be_incomplete = main_of(places[0]) <= compact_revision
         for place, key, pair in zip(places, keys_of(pairs), pairs, strict=True):
             newest = tables[key[-1] if key else 0]
-            before = newest.get(key)
-            if before is not None:
-                self._history(key).extend(before[_RECORD])
             if has_tombstones and is_tombstone(place):
-                newest.pop(key, None)
-                self._history(key).extend(place)
+                self._history(key).extend(newest.pop(key, b"")[_RECORD] + place)
                 self._add_deleted(key, place)
                 changes[place] = key
                 continue
+            before = newest.get(key)
+            if before is not None:
+                self._history(key).extend(before[_RECORD])
             if may_be_incomplete:
                 entry = entry_of(place, KeyValue.FromString(pair), len(pair))
             elif before is None:
@@ -230,12 +229,10 @@ class KeyIndex:
         """Records the delete of an existing key; returns the tombstone's place in the store."""
         self.revision = main
         place = tombstone_key(main, sub)
-        older = self._history(key)
         before = self.newest[key[-1]].pop(key)
         self.deleted_keys += 1
         self.replaced_bytes += _SIZE_AND_NUMBERS.unpack(before)[0]
-        older += before[_RECORD]
-        older += place
+        self._history(key).extend(before[_RECORD] + place)
         self.existing.remove(key)
         self._lifetimes.add(place, key)
         self._add_deleted(key, place)
@@ -479,9 +476,7 @@ class KeyCursor:
         return keys
 
     def _next_of(self, keys: SortedList[bytes], limit: int) -> list[bytes]:
-        between: Iterable[bytes] = keys.irange(
-            self._start, self._end, (self._includes_start, False), reverse=self._reverse
-        )
+        between = keys.irange(self._start, self._end, (self._includes_start, False), reverse=self._reverse)
         return list(islice(between, limit))
 
 
