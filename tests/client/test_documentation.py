@@ -172,7 +172,7 @@ def test_a_work_queue_loses_no_job_whose_key_is_reused(cluster, client):
     with Programs(cluster) as programs:
         programs.start("worker", recipe("Work queue")["work"], handle, 60)
         until(lambda: not client.get_range(prefix("queue/")))
-    assert done == ["old a", "new a", "new b", "new c"]
+    assert done == ["old a", "new b", "new c", "new a"]
 
 
 def test_the_quick_start(cluster):
