@@ -315,16 +315,19 @@ def test_wide_watches_that_arrive_beside_a_crowd_starve_neither_each_other_nor_a
     assert {watcher.state for watcher in arrived[: len(arrived) // 2]} == {WatcherState.SYNCED}
 
 
-def test_the_rest_of_a_turn_serves_only_a_few_of_the_nearest_watches(aged, without_lookups, monkeypatch):
-    monkeypatch.setattr(hub_module, "MAX_REVISIONS", 100)
-    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 100)
+@pytest.mark.parametrize(("least_behind", "served"), [(0, 8), (200, 1)])
+def test_a_turn_of_one_step_serves_a_few_watches_only_if_their_scans_are_short(
+    aged, without_lookups, monkeypatch, least_behind, served
+):
+    monkeypatch.setattr(hub_module, "MAX_REVISIONS", 500)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 500)
     keyspace, hub, client = aged
     furthest = client.watch(b"quiet", start_revision=1)
     for behind in range(100):
-        client.watch(b"quiet", start_revision=keyspace.revision - behind)
-    for _ in range(10):  # one for the furthest, eight for the nearest, and another for the furthest
+        client.watch(b"quiet", start_revision=keyspace.revision - least_behind - behind)
+    for _ in range(1 + served + 1):  # the turns of the furthest, the nearest and the furthest
         hub.replay_step()
-    assert furthest.next_revision == 201
+    assert (furthest.next_revision, hub.slow_watcher_count) == (1001, 101 - served)
 
 
 def test_a_narrow_watch_does_not_wait_for_a_large_revision_of_another():
