@@ -350,3 +350,15 @@ def test_a_crowd_shares_the_reading_of_a_large_revision():
     catch_up(hub, *clients)
     assert all(client.revisions() == [2] * 10 * STEP for client in clients)
     assert len(reads) < 2 * 10 * STEP
+
+
+def test_a_crowds_messages_are_short_enough_to_share_their_encoding(aged, monkeypatch):
+    monkeypatch.undo()  # steps of their real size
+    _, hub, _ = aged
+    clients = [Client(hub) for _ in range(100)]
+    for client in clients:
+        client.watch(b"other", start_revision=2)
+        assert client.stream.take().created
+    while not clients[-1].stream.event_count:
+        assert hub.replay_step()
+    assert not any(client.stream.take().is_long for client in clients)
