@@ -104,11 +104,12 @@ class Recognition:
         raft: Raft | None = None,
         revision: Callable[[], int] = lambda: 1,
         store_identity: StoreIdentity = keep_in_memory,
+        commit_index: int | None = None,
     ) -> None:
         """Starts without having met any peer.
 
         `ids` are the cluster id and the member id. `state` returns the last log index and whether there is a
-        leader. `raft` is None while the member only fetches a keyspace.
+        leader. `raft` is None while the member only fetches a keyspace; then give `commit_index`, if known.
         `revision` returns the keyspace's revision. `store_identity` saves a changed identity, and returns
         whether it could.
         """
@@ -122,6 +123,7 @@ class Recognition:
         self._cluster = cluster
         self._state = state
         self._raft = raft
+        self._commit_index = commit_index
         self._revision = revision
         self._served_from: int | None = None  # the revision when this process began to serve clients
         self._first_tick_ms: int | None = None
@@ -153,7 +155,7 @@ class Recognition:
             self._cluster.is_removed(receiver_id),
             log=LogSummary() if self._raft is None else summarise(self._raft),
             has_other_entries=receiver_id in self._contradicted,
-            held_index=None if self._raft is None else self._raft.committed,
+            held_index=self._commit_index if self._raft is None else self._raft.committed,
         )
 
     def meet(self, peer: Introduction, *, is_listed: bool, listed_id: int = 0) -> Verdict | None:

@@ -12,6 +12,7 @@ and the store still behind it. The driver keeps the snapshot's data until both s
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import format_id
@@ -20,11 +21,12 @@ from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.member import Member
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.position import load_position
-from miniraft.raft.log import RestoredState
+from miniraft.raft.log import RestoredState, commit_at_start
 from miniraft.raft.raft import Raft
 from miniraft.storage.keyspace.keyspace import Keyspace
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from random import Random
 
     from miniraft.member.config import MemberConfig
@@ -37,6 +39,21 @@ if TYPE_CHECKING:
 
 class RestoreError(Exception):
     """Log and store are inconsistent. The message says in what way and what to do."""
+
+
+def commit_despite_damage(recovered: RecoveredLog, open_store: Callable[[], Store]) -> int | None:
+    """Returns the commit index of a member with a damaged store, or None if the store's position is lost.
+
+    The log's own commit index is not enough: it may lag, which would make a current directory look stale.
+    """
+    try:
+        with closing(open_store()) as store:
+            applied = load_position(store).index
+    except (OSError, ValueError):
+        return None
+    if not applied or applied < recovered.snapshot.index:
+        return None
+    return commit_at_start(recovered.hard_state.commit, applied, recovered.entries)
 
 
 def needs_received_snapshot(recovered: RecoveredLog, store: Store) -> bool:

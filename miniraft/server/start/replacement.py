@@ -24,6 +24,7 @@ from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.membership.member_list import Cluster
 from miniraft.member.start.bootstrap import BootstrapError
+from miniraft.member.start.restore import commit_despite_damage
 from miniraft.pb import peer_pb2
 from miniraft.server.peers.address_book import AddressBook
 from miniraft.server.peers.handshake import LocalMember, RefusalKind, Refused
@@ -81,6 +82,9 @@ async def replace_keyspace(
         )
         known = Cluster(MemoryStore())
         known.assume(members)
+        commit_index = await asyncio.to_thread(
+            commit_despite_damage, recovered, directory.open_damaged_keyspace
+        )
         recognition = Recognition(
             (cluster_id, member_id),
             config.name,
@@ -88,6 +92,7 @@ async def replace_keyspace(
             known,
             lambda: (recovered.last_index, False),
             store_identity=partial(store_identity, directory),  # the directory may be stale, too
+            commit_index=commit_index,
         )
         local = LocalMember(
             cluster_id,

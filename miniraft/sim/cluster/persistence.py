@@ -156,15 +156,17 @@ class Persistence:
         self.store = directory.store.copy(self.disk.check_space)
         self._received = dict(directory.received)
 
-    def replace_store(self, metadata: WalMetadata, copies: Callable[[int], Iterable[MemoryStore]]) -> None:
+    def replace_store(
+        self, metadata: WalMetadata, copies: Callable[[RecoveredLog], Iterable[MemoryStore]]
+    ) -> None:
         """Replaces the damaged store with the first peer's copy that reaches the start of the log.
 
-        `copies` is called with the log's last index, and yields those copies. Raises BootstrapError if none
+        `copies` is called with the log, and yields those copies. Raises BootstrapError if none
         is recent enough, and OSError.
         """
         wal, recovered = open_log(self.disk, metadata, segment_bytes=self._options.segment_bytes)
         try:
-            for copy in copies(recovered.last_index):
+            for copy in copies(recovered):
                 position = load_position(copy)
                 if position.index >= recovered.snapshot.index:
                     self._received[position] = copy

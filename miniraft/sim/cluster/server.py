@@ -17,7 +17,7 @@ from miniraft.member.identity.ids import first_request_id, new_identity
 from miniraft.member.identity.recognition import Recognition
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import BootstrapError, find_own_member, new_cluster
-from miniraft.member.start.restore import RestoreError, restore_member
+from miniraft.member.start.restore import RestoreError, commit_despite_damage, restore_member
 from miniraft.raft.state import InvariantViolation, RaftConfig, Role
 from miniraft.sim.cluster.network import Handshake
 from miniraft.sim.cluster.persistence import Persistence
@@ -229,24 +229,24 @@ class SimServer:
             and network.reach(self.member_id, server.member_id, [server.url])
         ]
 
-    def _fetch_copies(self, last_index: int) -> Iterator[MemoryStore]:
+    def _fetch_copies(self, recovered: RecoveredLog) -> Iterator[MemoryStore]:
         """Yields copies of the peers' intact stores. A peer with a damaged store detects that here.
 
-        `last_index` is the end of this server's log, by which a peer can detect a stale data directory.
+        `recovered` is this server's log, by which a peer can detect a stale data directory.
         """
         for server in self._reachable_peers():
             store = server.persistence.store
             with suppress(StoreDamaged):
                 store.check()
                 if server.member is not None:
-                    self._meet_without_keyspace(server.member, last_index)
+                    self._meet_without_keyspace(server.member, recovered)
                 copy = store.copy()
                 for observer in self._world.observers:
                     observer.stored(server, copy, load_position(copy).index)
                 yield copy
 
-    def _meet_without_keyspace(self, peer: Member, last_index: int) -> None:
-        """Marks this directory as stale if a peer knows of more than its log, which ends at `last_index`.
+    def _meet_without_keyspace(self, peer: Member, recovered: RecoveredLog) -> None:
+        """Marks this directory as stale if a peer knows that it once held more.
 
         This precedes replacing the keyspace, after which a stale log would no longer look short.
         `server/start/replacement.py` does the same.
@@ -257,8 +257,9 @@ class SimServer:
             self.name,
             identity,
             peer.cluster,
-            lambda: (last_index, False),
+            lambda: (recovered.last_index, False),
             store_identity=self.persistence.store_identity,
+            commit_index=commit_despite_damage(recovered, self.persistence.store.copy),
         )
         recognition.meet(peer.recognition.introduce(self.member_id), is_listed=True)
 

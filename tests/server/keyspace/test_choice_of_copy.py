@@ -5,10 +5,14 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.member.identity.introduction import Record
+from miniraft.member.identity.stale_directories import is_stale
+from miniraft.member.position import APPLIED_INDEX_KEY
 from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.server.config.settings import ServerConfig
 from miniraft.server.start import replacement
-from miniraft.storage.store import StoreDamaged
+from miniraft.storage.memory_store import MemoryStore
+from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.peer_ends import CLUSTER_ID, member
 from tests.support.waiting import run_with_timeout
 
@@ -21,6 +25,8 @@ class Member:
     def __init__(self, root):
         self.wal, self.server, self.directory = Mock(), Mock(), Mock(root=root)
         recovered = Mock(metadata=(CLUSTER_ID, 1), snapshot=Mock(index=10), last_index=20)
+        recovered.hard_state.commit, recovered.entries = 12, []
+        self.store = self.directory.open_damaged_keyspace.return_value = MemoryStore()
         self.directory.open_log.return_value = self.wal, recovered
         self.directory.read_identity.return_value = IDENTITY
         self.transport = Mock(close=AsyncMock())
@@ -68,6 +74,21 @@ def test_peers_can_recognise_and_reject_its_directory_meanwhile(damaged):
     assert (own.directory, own.last_index, own.has_leader, len(own.records)) == (IDENTITY, 20, False, 3)
     recognition.store_identity(IDENTITY)
     replacement.store_identity.assert_called_once_with(damaged.directory, IDENTITY)
+
+
+@pytest.mark.parametrize(
+    ("position", "held_index"),
+    [((15).to_bytes(8), 15), ((10).to_bytes(8), 12), ((9).to_bytes(8), 20), (b"bad", 20)],
+    ids=["applied", "committed", "before the log", "unreadable"],
+)
+def test_uncommitted_entries_do_not_hide_that_its_directory_is_stale(damaged, position, held_index):
+    damaged.store.put(Bucket.META, APPLIED_INDEX_KEY, position)
+    with pytest.raises(BootstrapError):
+        damaged.replace_keyspace(lambda _: damaged.events.on_rejected("enough"))
+    own = damaged.transport.local.recognition.introduce(2)
+    for published in (held_index, held_index + 1):
+        witness = own._replace(member_id=2, records=(Record(1, True, IDENTITY.id, published),))
+        assert is_stale(own, witness) == (published > held_index)
 
 
 @pytest.mark.parametrize(("has_log", "is_forced"), [(False, False), (True, True)])

@@ -76,6 +76,7 @@ def assert_consistent(members):
         }
     revision = max(member.status().header.revision for member in members)
     assert len({member.hash_kv(revision) for member in members}) == 1
+    assert not any("stale copy" in member.log() for member in members)
     assert [path.name for path in file_of(members[0]).parent.iterdir()] == ["db"]
 
 
