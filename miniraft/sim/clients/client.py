@@ -84,11 +84,12 @@ class Clients(Observer):
         user: str = "root",
         expected_error: str = "",
         timeout_us: int = 0,
+        login_server: SimServer | None = None,
     ) -> Answer:
         """Sends a request to `server`, by default a random one, and returns the answer.
 
         `expected_error`: the error message, if the request is invalid. `timeout_us`: 0 for a random
-        timeout.
+        timeout. `login_server`: where to replace a refused token; by default at a random server.
         """
         if server is None:
             server = self.random.choice(self.world.servers)
@@ -125,7 +126,7 @@ class Clients(Observer):
         )
         answer = await future
         if answer.error is not None and answer.error.message in TOKEN_ERROR_MESSAGES:
-            await self.log_in(user)
+            await self.log_in(user, login_server)
         return answer
 
     def _end(self, future: Future[Answer], answer: Answer) -> None:
@@ -156,11 +157,11 @@ class Clients(Observer):
     def _certified(self, user: str) -> str:
         return user if user in self.world.options.certified else ""
 
-    async def log_in(self, user: str) -> None:
+    async def log_in(self, user: str, server: SimServer | None = None) -> None:
         """Discards a user's token and tries once to get a new one."""
         self._tokens.pop(user, None)
         if user and not self._certified(user):
-            answer = await self.ask(AuthenticateRequest(name=user, password=PASSWORD), user="")
+            answer = await self.ask(AuthenticateRequest(name=user, password=PASSWORD), server, user="")
             if answer.error is None:
                 self._tokens[user] = answer.response.token.encode()
 

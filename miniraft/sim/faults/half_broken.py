@@ -136,8 +136,9 @@ class HalfBroken:
         while server in self._unserved:
             counts = self._world.scheduler.now_us >= self._since_us
             put = PutRequest(key=b"key0", value=server.name.encode())
-            error = (await self._clients.ask(put, server, timeout_us=_WRITE_TIMEOUT_US)).error
-            if counts and (error is None or isinstance(error, NoSpace)):
+            # A login at the broken member could use up the time in which writes have to resume.
+            answer = await self._clients.ask(put, server, timeout_us=_WRITE_TIMEOUT_US, login_server=server)
+            if counts and (answer.error is None or isinstance(answer.error, NoSpace)):
                 self._unserved.remove(server)
             await self._clients.pause(_STEP_US, 3 * _STEP_US)
 
