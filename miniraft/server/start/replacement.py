@@ -82,6 +82,7 @@ async def replace_keyspace(
         )
         known = Cluster(MemoryStore())
         known.assume(members)
+        # Opened again, because damage in the member list makes the store refuse all further reads.
         commit_index = await asyncio.to_thread(
             commit_despite_damage, recovered, directory.open_damaged_keyspace
         )
