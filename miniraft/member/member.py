@@ -175,7 +175,7 @@ class Member:
         if note := self.own_proposals.compact_if_due(self.raft, self.keyspace, now_ms):
             self._effects.notes.append(note)
         self.continue_compaction(self.config.compaction_batch_revisions)
-        if self._removal_grace is not None and self._removal_grace.is_over(self.raft.leader):
+        if self._removal_grace is not None and self._removal_grace.is_over(self.raft.term):
             self._stop_because(REMOVED, is_removed=True)
 
     def _tick_raft(self) -> None:
@@ -396,7 +396,7 @@ class Member:
         """Keeps a removed member running for a grace period: it may be the only one that knows of its
         removal. `led`: it may have been the leader."""
         if self._removal_grace is None and self.cluster.is_removed(self.member_id):
-            self._removal_grace = RemovalGracePeriod(led, self.config.raft.election_ticks)
+            self._removal_grace = RemovalGracePeriod(led, self.raft.term, self.config.raft.election_ticks)
 
     def _after_apply(self) -> None:
         machine = self._machine

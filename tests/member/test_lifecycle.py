@@ -110,10 +110,53 @@ def test_removed_member_stops_after_the_others_know(number):
     assert others[0].answers.result("after").revision == 2
 
 
-@pytest.mark.parametrize("led", [False, True])
-def test_a_removed_member_stays_for_a_second_although_there_is_a_leader(led):
-    period = RemovalGracePeriod(led, election_ticks=10)
-    assert [period.is_over(leader=2) for _ in range(10)] == [False] * 9 + [True]
+@pytest.mark.parametrize(("led", "term", "ticks"), [(False, 2, 10), (False, 3, 50), (True, 2, 50)])
+def test_a_removed_member_stays_for_a_second_or_else_for_five_election_timeouts(led, term, ticks):
+    period = RemovalGracePeriod(led, term=2, election_ticks=10)
+    assert [period.is_over(term) for _ in range(ticks)] == [False] * (ticks - 1) + [True]
+
+
+def tick_running(cluster, count):
+    for _ in range(count):
+        cluster.tick(1, [node for node in cluster.nodes if node not in cluster.down])
+        cluster.down.update(node for node in cluster.nodes if node.stopped)
+
+
+@pytest.mark.parametrize(("count", "number"), [(2, 0), (4, 3)], ids=["the leader", "a follower"])
+def test_a_removed_member_that_has_elected_a_leader_stays_for_its_first_commit(count, number):
+    cluster = MemoryCluster(count)
+    leader = cluster.elect()
+    removed = cluster.nodes[number]
+    others = [node for node in cluster.nodes if node not in (leader, removed)]
+    before = leader.member.raft.committed
+    cluster.lose = lambda message: (
+        leader.member.raft.committed > before and message.receiver != removed.member.member_id
+    )
+    leader.change_members("remove", kind="REMOVE", member_id=removed.member.member_id)
+    cluster.pump()
+    assert removed.member.is_leaving
+
+    def slow_down_disk_after_the_election(_message):
+        removed.hold_log = any(node.member.raft.role == "leader" for node in others)
+        return False
+
+    cluster.lose = slow_down_disk_after_the_election
+    if leader is not removed:
+        cluster.down.add(leader)
+    for node in cluster.nodes[1:]:
+        node.member.report_disconnected(leader.member.member_id)
+    tick_running(cluster, 10)
+    assert removed.hold_log
+    assert {len(node.member.raft.config.voters) for node in others} == {count}
+    cluster.lose = lambda message: False
+    tick_running(cluster, 1)
+    assert not removed.stopped
+    cluster.release(removed)
+    tick_running(cluster, 40)
+    assert removed.stopped == REMOVED
+    others[0].put("after", now_ms=cluster.now_ms)
+    tick_running(cluster, 30)
+    assert others[0].answers.result("after").revision == 2
 
 
 def test_the_only_voter_can_change_its_address():

@@ -127,7 +127,7 @@ def test_a_removed_leader_that_keeps_leading(monkeypatch):
 
 
 def test_a_removed_member_that_keeps_running(monkeypatch):
-    monkeypatch.setattr(RemovalGracePeriod, "is_over", lambda self, leader: False)
+    monkeypatch.setattr(RemovalGracePeriod, "is_over", lambda self, term: False)
     expect_violation("does not stop", replace(BUSY, accept_removed_peers=True))
 
 

@@ -265,21 +265,24 @@ class RemovalGracePeriod:
 
     Its removal is committed, but a follower may not know that yet and still count this member in its quorum.
     In a cluster of two, the remaining member could then never be elected. A removed member therefore keeps
-    running for a few ticks (in etcd, a second). If it was the leader, it keeps running until there is a new
-    leader, but not longer than five election timeouts.
+    running for a few ticks (in etcd, a second).
+
+    It stays for five election timeouts if the leader that committed the removal may be gone: if it was that
+    leader itself, or has seen a later term. Hearing from a new leader is no reason to stop. That leader calls
+    it only because it does not know of the removal, and may need its acknowledgement to commit anything.
     """
 
-    __slots__ = ("_led", "_max_ticks", "_ticks")
+    __slots__ = ("_led", "_max_ticks", "_term", "_ticks")
 
-    def __init__(self, led: bool, election_ticks: int) -> None:
-        """Starts the period. `led`: this member may have been the leader."""
+    def __init__(self, led: bool, term: int, election_ticks: int) -> None:
+        """Starts the period in `term`. `led`: this member may have been the leader."""
         self._led = led
+        self._term = term
         self._max_ticks = max(_MIN_GRACE_TICKS, _MAX_GRACE_ELECTION_TIMEOUTS * election_ticks)
         self._ticks = 0
 
-    def is_over(self, leader: int) -> bool:
-        """Called once per tick; returns whether the member may stop. `leader`: the current one, or 0."""
+    def is_over(self, term: int) -> bool:
+        """Called once per tick with the current term; returns whether the member may stop."""
         self._ticks += 1
-        if self._ticks < _MIN_GRACE_TICKS:
-            return False
-        return not self._led or leader != 0 or self._ticks >= self._max_ticks
+        may_be_needed = self._led or term > self._term
+        return self._ticks >= (self._max_ticks if may_be_needed else _MIN_GRACE_TICKS)
