@@ -57,7 +57,7 @@ class Introduction(NamedTuple):
     expected_id: int = 0  # of the member that the sender expects at the receiver's address
     log: LogSummary = LogSummary()
     has_other_entries: bool = False  # the sender has found that the receiver's log contradicts its own
-    held_index: int | None = None  # its commit index; None: it cannot say, and `last_index` has to do
+    held_index: int | None = None  # its commit index; None from earlier releases: `last_index` has to do
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""

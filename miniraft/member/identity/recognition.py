@@ -109,7 +109,7 @@ class Recognition:
         """Starts without having met any peer.
 
         `ids` are the cluster id and the member id. `state` returns the last log index and whether there is a
-        leader. `raft` is None while the member only fetches a keyspace; then give `commit_index`, if known.
+        leader. `raft` is None while the member only fetches a keyspace; then give `commit_index`.
         `revision` returns the keyspace's revision. `store_identity` saves a changed identity, and returns
         whether it could.
         """

@@ -12,7 +12,7 @@ and the store still behind it. The driver keeps the snapshot's data until both s
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
 from miniraft.member.identity.ids import format_id
@@ -41,18 +41,16 @@ class RestoreError(Exception):
     """Log and store are inconsistent. The message says in what way and what to do."""
 
 
-def commit_despite_damage(recovered: RecoveredLog, open_store: Callable[[], Store]) -> int | None:
-    """Returns the commit index of a member with a damaged store, or None if the store's position is lost.
+def commit_despite_damage(recovered: RecoveredLog, open_store: Callable[[], Store]) -> int:
+    """Returns the commit index of a member with a damaged store, which shows whether its directory is stale.
 
-    The log's own commit index is not enough: it may lag, which would make a current directory look stale.
+    If the store's position is lost, the log alone has to do. Its commit index may lag, but not behind the
+    index that the member has published, once the log has the entry that published it. A member that stopped
+    before it stored that entry may be taken for stale. It then catches up before it votes, which is safe.
     """
-    try:
-        with closing(open_store()) as store:
-            applied = load_position(store).index
-    except (OSError, ValueError):
-        return None
-    if not applied or applied < recovered.snapshot.index:
-        return None
+    applied = recovered.snapshot.index
+    with suppress(OSError, ValueError), closing(open_store()) as store:
+        applied = max(applied, load_position(store).index)
     return commit_at_start(recovered.hard_state.commit, applied, recovered.entries)
 
 

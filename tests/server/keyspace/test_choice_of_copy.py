@@ -78,11 +78,12 @@ def test_peers_can_recognise_and_reject_its_directory_meanwhile(damaged):
 
 @pytest.mark.parametrize(
     ("position", "held_index"),
-    [((15).to_bytes(8), 15), ((10).to_bytes(8), 12), ((9).to_bytes(8), 20), (b"bad", 20)],
-    ids=["applied", "committed", "before the log", "unreadable"],
+    [((15).to_bytes(8), 15), ((10).to_bytes(8), 12), ((9).to_bytes(8), 12), (b"bad", 12), (b"", 12)],
+    ids=["applied", "committed", "before the log", "unreadable", "no keyspace"],
 )
 def test_uncommitted_entries_do_not_hide_that_its_directory_is_stale(damaged, position, held_index):
-    damaged.store.put(Bucket.META, APPLIED_INDEX_KEY, position)
+    if position:
+        damaged.store.put(Bucket.META, APPLIED_INDEX_KEY, position)
     with pytest.raises(BootstrapError):
         damaged.replace_keyspace(lambda _: damaged.events.on_rejected("enough"))
     own = damaged.transport.local.recognition.introduce(2)

@@ -6,6 +6,7 @@ import signal
 import grpc
 import pytest
 
+from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse
 from tests.storage.keyspace.helpers import put_operation
 from tests.support.damage import damage_value
@@ -136,9 +137,16 @@ def half_a_file(member):
     file_of(member).write_bytes(content[: len(content) // 2])
 
 
+def has_stored_its_report(member):
+    """Whether the member has stored the entry in which it published its position after its start."""
+    pattern = rb'"name":"%s"[^{}]*"heldIndex":(\d+)' % member.name.encode()
+    return any(int(index) > FIRST_INDEX for index in re.findall(pattern, file_of(member).read_bytes()))
+
+
 @pytest.mark.parametrize("fault", [damaged_value, no_file, empty_file, half_a_file])
 def test_damage_found_at_startup_is_repaired(cluster, fault):
     member = cluster[1]
+    retry_until(lambda: has_stored_its_report(member), "it cannot be taken for stale")
     member.kill()
     fault(member)
     member.start(initial_cluster(*cluster))
