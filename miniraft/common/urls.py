@@ -73,11 +73,13 @@ def reach_of(text: str) -> Reach:
     return Reach.UNSPECIFIED if address.is_unspecified else Reach.NETWORK
 
 
-def parse_initial_cluster(text: str, source: str = "--initial-cluster") -> dict[str, tuple[str, ...]]:
+def parse_initial_cluster(
+    text: str, source: str = "--initial-cluster", *, allows_unnamed: bool = False
+) -> dict[str, tuple[str, ...]]:
     """Parses `name=url,name=url` into name -> sorted peer URLs; a name may occur several times.
 
     Raises ValueError for a part that is not NAME=URL, an invalid URL, or a URL that occurs twice. Its message
-    names `source` as the origin of the text.
+    names `source` as the origin of the text. With `allows_unnamed`, each `=URL` is listed under "".
     """
     parts = [part.strip() for part in text.split(",") if part.strip()]
     if not parts:
@@ -85,7 +87,7 @@ def parse_initial_cluster(text: str, source: str = "--initial-cluster") -> dict[
     owners: dict[str, str] = {}
     for part in parts:
         name, _, url = part.partition("=")
-        if not name or not url:
+        if not url or not (name or allows_unnamed):
             raise ValueError(f"{source} has {part!r}, which is not NAME=URL (NAME=http://HOST:2380)")
         try:
             url = parse_url(url.rstrip("/")).text

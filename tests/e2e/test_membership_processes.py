@@ -1,6 +1,9 @@
 """Member processes are added, removed and replaced while a client writes."""
 
+import re
 import shutil
+import subprocess
+import sys
 
 import grpc
 import pytest
@@ -147,6 +150,27 @@ def test_a_replaced_member_cannot_return_with_its_old_data(processes):
         assert "has been removed" in n3.log()
     writer.assert_nothing_lost(n1)
     writer.assert_nothing_lost(n2, serializable=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [(), ("--self-heal",)], ids=["by flags", "self-healing"])
+def test_members_start_with_what_member_add_prints_beside_others_that_have_not_started(processes, flags):
+    first, *learners, voter = [processes.new(f"n{number}") for number in range(1, 5)]
+    first.start(initial_cluster(first), "new", "--max-learners=2", *flags)
+    retry_until(first.members, "n1 serves")
+    printed = {}
+    for member in (*learners, voter):
+        role = () if member is voter else ("--learner",)
+        adding = (f"--endpoints={first.client}", "member", "add", member.name, *role)
+        output = subprocess.check_output(
+            [sys.executable, "-m", "etcdctl_py", *adding, f"--peer-urls={member.peer_url}"], text=True
+        )
+        printed[member] = re.search('ETCD_INITIAL_CLUSTER="(.*)"', output)[1]
+    assert [sum(part[0] == "=" for part in value.split(",")) for value in printed.values()] == [0, 1, 2]
+    for member in (voter, learners[1]):
+        member.start(printed[member], "existing", *flags)
+        retry_until(member.status, f"{member.name} serves")
+    retry_until(lambda: sorted(member.name for member in voter.members()) == ["", "n1", "n3", "n4"], "names")
 
 
 def test_membership_changes_that_risk_the_quorum_are_refused(processes):

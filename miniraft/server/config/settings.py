@@ -382,14 +382,21 @@ class ServerConfig:
         return self.election_timeout_ms // self.heartbeat_interval_ms
 
     @property
-    def initial_members(self) -> dict[str, tuple[str, ...]]:
+    def initial_peer_urls(self) -> dict[str, tuple[str, ...]]:
         """Member name -> peer URLs. Without `initial_cluster`, only this member with its advertised URLs.
 
+        `member add` prints a member that has not started yet as `=URL`. All such URLs are listed under "".
         Raises ValueError for an invalid `initial_cluster`.
         """
         if not self.initial_cluster:
             return {self.name: self.initial_advertise_peer_urls}
-        return parse_initial_cluster(self.initial_cluster)
+        is_joining = self.initial_cluster_state == "existing"
+        return parse_initial_cluster(self.initial_cluster, allows_unnamed=is_joining)
+
+    @property
+    def initial_members(self) -> dict[str, tuple[str, ...]]:
+        """The same as `initial_peer_urls`, without the members whose names are unknown."""
+        return {name: urls for name, urls in self.initial_peer_urls.items() if name}
 
     @property
     def auto_compaction_period_seconds(self) -> float:

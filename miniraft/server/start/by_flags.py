@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.ids import format_id, new_identity
+from miniraft.member.identity.remedies import PROMOTE
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import (
     BootstrapError,
@@ -112,7 +113,7 @@ async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
                 Fix(". "),
                 "Add the name to DNS, or write the URLs in --initial-cluster as "
                 "'etcdctl member list' shows them; if this member is not listed, add it with "
-                "'etcdctl member add'",
+                f"'etcdctl member add --learner'; {PROMOTE}",
             )
         )
     if match.position is not None:
@@ -256,5 +257,5 @@ async def fetch_members(config: ServerConfig, tls: TlsOptions, cluster_id: int) 
 def other_urls(config: ServerConfig) -> list[str]:
     """Returns the peer URLs of the other members in --initial-cluster."""
     own = set(config.initial_advertise_peer_urls)
-    listed = config.initial_members.items()
+    listed = config.initial_peer_urls.items()
     return [url for name, urls in listed for url in urls if name != config.name and url not in own]
