@@ -1,6 +1,7 @@
 """A DNS server on loopback that answers with SRV records."""
 
 import contextlib
+import io
 import socket
 import threading
 
@@ -13,12 +14,19 @@ import dns.rrset
 from miniraft.client.transport import srv
 from tests.support.patience import PATIENCE_SECONDS
 
+SILENCE = "no answer"
+
 
 class DnsServer:
-    """Answers over UDP until it is closed. `records`: name -> list of (priority, weight, port, target)."""
+    """Answers over UDP until it is closed.
 
-    def __init__(self, records):
+    `records`: name -> list of (priority, weight, port, target), or an error code, or SILENCE.
+    `resolv_conf` has further lines for the resolver's configuration.
+    """
+
+    def __init__(self, records, resolv_conf=""):
         self.records = records
+        self._resolv_conf = resolv_conf
         self.asked = []
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind(("127.0.0.1", 0))
@@ -34,16 +42,19 @@ class DnsServer:
                 return
             if not packet:
                 return
-            self._socket.sendto(self._answer(dns.message.from_wire(packet)).to_wire(), sender)
+            if response := self._answer(dns.message.from_wire(packet)):
+                self._socket.sendto(response.to_wire(), sender)
 
     def _answer(self, query):
         name = query.question[0].name
         self.asked.append(name.to_text(omit_final_dot=True))
         response = dns.message.make_response(query)
         response.flags |= dns.flags.RA
-        found = self.records.get(self.asked[-1])
-        if found is None:
-            response.set_rcode(dns.rcode.NXDOMAIN)
+        found = self.records.get(self.asked[-1], dns.rcode.NXDOMAIN)
+        if found is SILENCE:
+            return None
+        if isinstance(found, dns.rcode.Rcode):
+            response.set_rcode(found)
         else:
             texts = [" ".join(map(str, record)) for record in found]
             response.answer.append(dns.rrset.from_text(name, 60, "IN", "SRV", *texts))
@@ -51,8 +62,9 @@ class DnsServer:
 
     def resolver(self):
         resolver = dns.asyncresolver.Resolver(configure=False)
-        resolver.nameservers = ["127.0.0.1"]
         resolver.port = self.port
+        # Without a domain, that of the machine's name would be searched.
+        resolver.read_resolv_conf(io.StringIO(f"nameserver 127.0.0.1\ndomain .\n{self._resolv_conf}"))
         return resolver
 
     def close(self):
@@ -63,9 +75,9 @@ class DnsServer:
 
 
 @contextlib.contextmanager
-def dns_records(monkeypatch, records):
+def dns_records(monkeypatch, records, resolv_conf=""):
     """Makes the code under test query a server with these records."""
-    server = DnsServer(records)
+    server = DnsServer(records, resolv_conf)
     monkeypatch.setattr(srv, "make_resolver", server.resolver)
     try:
         yield server

@@ -6,14 +6,18 @@ _etcd-client-ssl._tcp.<domain>     client endpoints with https
 _etcd-client._tcp.<domain>         client endpoints with http
 
 If the cluster has a name, it follows the service: _etcd-server-ssl-<name>._tcp.<domain>.
+The search domains of /etc/resolv.conf complete a short domain, by the rules of Go's resolver.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     import dns.asyncresolver
+    import dns.name
+    import dns.resolver
 
 _SCHEMES = ("https", "http")
 _MAX_RECORDS = 1000
@@ -71,7 +75,7 @@ async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
     for scheme in _SCHEMES:
         name = f"_{service_name(service, suffix, scheme)}._tcp.{domain}"
         try:
-            answer = await resolver.resolve(name, "SRV")
+            answer = await _search(resolver, name)
         except (dns.exception.DNSException, OSError, ValueError) as error:
             problems.append(f"lookup {name}: {error}")
             continue
@@ -83,6 +87,44 @@ async def look_up(service: str, suffix: str, domain: str) -> list[Target]:
             f"dns lookup errors: {' and '.join(problems)}; set the SRV records, or correct the domain"
         )
     return found[:_MAX_RECORDS]
+
+
+async def _search(resolver: dns.asyncresolver.Resolver, name: str) -> dns.resolver.Answer:
+    """Returns the records of the first completion of `name` that has any. Raises dnspython's errors.
+
+    Like Go, it goes on after any error. dnspython's own search ends at an empty answer, a failure of the
+    server or a timeout, so one broken search domain would hide a name that is complete already.
+    """
+    import dns.exception
+    import dns.resolver
+
+    names = _completions(resolver, name)
+    failure: Exception | None = None
+    for completion in names:
+        try:
+            return await resolver.resolve(completion, "SRV")
+        except dns.resolver.NXDOMAIN:
+            continue
+        except (dns.exception.DNSException, OSError) as error:
+            failure = failure or error
+    raise failure or dns.resolver.NXDOMAIN(qnames=names)  # type: ignore[no-untyped-call]
+
+
+def _completions(resolver: dns.asyncresolver.Resolver, text: str) -> list[dns.name.Name]:
+    """Returns the absolute names to try, in order. A name with a trailing dot is complete."""
+    import dns.name
+
+    name = dns.name.from_text(text, origin=None)
+    if name.is_absolute():
+        return [name]
+    searched = []
+    for domain in resolver.search or [resolver.domain]:
+        if domain != dns.name.root:
+            with suppress(dns.name.NameTooLong):
+                searched.append(name + domain)
+    as_written = name + dns.name.root
+    min_dots = 1 if resolver.ndots is None else resolver.ndots
+    return [as_written, *searched] if text.count(".") >= min_dots else [*searched, as_written]
 
 
 def service_name(service: str, suffix: str, scheme: str) -> str:

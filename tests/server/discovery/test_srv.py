@@ -3,7 +3,9 @@
 import asyncio
 
 import pytest
+from dns.rcode import NOERROR, REFUSED, SERVFAIL
 
+from miniraft.client.transport import srv
 from miniraft.datadir.directory import DataDirectory
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id
 from miniraft.server.discovery import DiscoveryError
@@ -11,7 +13,7 @@ from miniraft.server.discovery.srv import find_members, look_up
 from miniraft.server.server import StartError, start_server
 from miniraft.storage.store import Bucket
 from tests.server.start.test_bootstrap_decisions import bootstrap_by_flags
-from tests.support.dns_server import dns_records
+from tests.support.dns_server import SILENCE, dns_records
 from tests.support.servers import TestCluster, as_asyncio, linearizable_get, put
 from tests.support.waiting import eventually
 
@@ -71,10 +73,60 @@ def test_missing_or_mismatched_records_are_reported(monkeypatch, records, url, w
         found(monkeypatch, records, url)
 
 
-def test_an_invalid_domain_is_refused():
+def test_an_invalid_domain_is_refused(monkeypatch):
     for domain in ("a" * 64, "a..b"):
-        with pytest.raises(DiscoveryError, match="dns lookup errors"):
+        with dns_records(monkeypatch, {}), pytest.raises(DiscoveryError, match="dns lookup errors"):
             asyncio.run(look_up("etcd-server", "", domain))
+
+
+LONG_DOMAIN = ".".join(["x" * 60] * 4)
+
+
+@pytest.mark.parametrize(
+    ("resolv_conf", "domain", "tried"),
+    [
+        (
+            "search a.test b.test\noptions ndots:5",
+            "etcd.shop",
+            ["etcd.shop.a.test", "etcd.shop.b.test", "etcd.shop"],
+        ),
+        ("search a.test\noptions ndots:4", "etcd.shop", ["etcd.shop.a.test", "etcd.shop"]),
+        (
+            "search a.test\noptions ndots:3",
+            "etcd.shop",
+            ["etcd.shop", "etcd.shop.a.test"],
+        ),  # the service has two
+        ("search a.test", "etcd", ["etcd", "etcd.a.test"]),
+        ("domain a.test", "etcd", ["etcd", "etcd.a.test"]),
+        ("search a.test\noptions ndots:5", "etcd.", ["etcd"]),
+        (f"search . {LONG_DOMAIN} a.test", "etcd", ["etcd", "etcd.a.test"]),
+    ],
+)
+def test_search_domains_are_tried_in_the_order_of_go(monkeypatch, resolv_conf, domain, tried):
+    with dns_records(monkeypatch, {}, resolv_conf) as server, pytest.raises(DiscoveryError) as failure:
+        asyncio.run(look_up("etcd-server", "", domain))
+    assert server.asked == [f"_etcd-server{ssl}._tcp.{name}" for ssl in ("-ssl", "") for name in tried]
+    assert all(name in str(failure.value) for name in server.asked)
+
+
+@pytest.mark.parametrize("answer", [NOERROR, SERVFAIL, REFUSED, SILENCE])
+def test_only_records_end_the_search(monkeypatch, answer):
+    records = {f"{PLAIN}.a.test": answer, f"{PLAIN}.b.test": [record(1)], PLAIN: [record(2)]}
+    with dns_records(monkeypatch, records, "search a.test b.test\noptions ndots:5") as server:
+        resolver = server.resolver()
+        resolver.lifetime = 1 if answer is SILENCE else resolver.lifetime
+        monkeypatch.setattr(srv, "make_resolver", lambda: resolver)
+        assert asyncio.run(find_members(DOMAIN, "", "n1", ["http://localhost:1"])) == {
+            "n1": ("http://localhost:1",)
+        }
+
+
+def test_a_failure_of_the_server_is_reported_rather_than_a_missing_name(monkeypatch):
+    with (
+        dns_records(monkeypatch, {f"{PLAIN}.a.test": SERVFAIL}, "search a.test b.test"),
+        pytest.raises(DiscoveryError, match=f"{PLAIN}.a.test.*SERVFAIL"),
+    ):
+        asyncio.run(look_up("etcd-server", "", DOMAIN))
 
 
 def test_three_members_form_a_cluster_and_restart_without_dns(tmp_path, monkeypatch):
