@@ -293,6 +293,8 @@ def test_discovered_endpoints_must_present_a_certificate_for_the_domain(tmp_path
             with dns_records(monkeypatch, records):
                 options = Discovery("etcd.test", trusted_ca_file=ca.cert_file)
                 assert [found.port for found in await discover(options)] == [good]
+                absolute = options._replace(domain="etcd.test.")
+                assert [found.port for found in await discover(absolute)] == [good]
                 everything = await discover(options._replace(insecure=True))
                 assert sorted(found.port for found in everything) == sorted((good, bad, 1))
                 pinned = options._replace(trusted_ca_file=right.cert_file)  # as in Go, it need not be a CA
