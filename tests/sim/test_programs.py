@@ -49,13 +49,88 @@ def test_an_unknown_endpoint_refuses_connections(etcd):
 
 
 @pytest.mark.slow
-def test_an_endless_wait_times_out(etcd, monkeypatch):
-    monkeypatch.setattr("miniraft.sim.programs.virtual_thread._MAX_WAIT_SECONDS", 100)
+def test_no_wait_is_longer_than_the_maximum(etcd, monkeypatch):
+    monkeypatch.setattr("miniraft.sim.programs.virtual_thread.MAX_WAIT_SECONDS", 100)
     with etcd.client.watch("key") as watch:
         with pytest.raises(TimeoutError, match="timed out after 100 virtual seconds"):
-            watch.next()
+            watch.next(timeout=1000)
         revision = etcd.client.put("key", "value").revision
         assert watch.next().revision == revision
+
+
+def wait_for_event(client, timeout):
+    with client.watch("key") as watch:
+        watch.next(timeout)
+
+
+def wait_for_events(client, timeout):
+    with client.watch("key") as watch:
+        watch.read(timeout)
+
+
+def wait_for_revision(client, timeout):
+    with client.mirror("key") as mirror:
+        mirror.wait_for(1000, timeout)
+
+
+def wait_for_lock(client, timeout):
+    with client.lock("lock"), client.lock("lock", timeout=timeout):
+        pass
+
+
+def wait_for_leader(client, timeout):
+    with client.election("election").observe() as leaders:
+        leaders.next(timeout)
+
+
+def wait_for_loss_of_lock(client, timeout):
+    with client.lock("lock") as lock:
+        lock.wait_lost(timeout)
+
+
+def wait_for_loss_of_lease(client, timeout):
+    with client.lease(10) as lease:
+        lease.wait_lost(timeout)
+
+
+@pytest.mark.parametrize(
+    "wait",
+    [
+        wait_for_event,
+        wait_for_events,
+        wait_for_revision,
+        wait_for_lock,
+        wait_for_leader,
+        wait_for_loss_of_lock,
+        wait_for_loss_of_lease,
+    ],
+)
+def test_an_endless_wait_fails_early_and_a_limited_one_takes_its_time(wait, monkeypatch):
+    monkeypatch.setattr(
+        "miniraft.sim.programs.virtual_thread.MAX_WAIT_SECONDS", 1000
+    )  # so that a bug is quick
+    with SimulatedEtcd() as etcd:
+        now = etcd.connect()[1].now
+        etcd.client.put("cached", "value", ttl=365 * 86_400)
+        with pytest.raises(TimeoutError, match="would wait forever"):
+            wait(etcd.client, None)
+        began_at = now()
+        assert began_at < 140
+        with contextlib.suppress(TimeoutError):
+            wait(etcd.client, 200)
+        assert 200 <= now() - began_at < 210
+
+
+def test_a_wait_without_a_timeout_outlasts_each_lease():
+    with SimulatedEtcd() as etcd:
+        client = etcd.client
+        client.put("key", "value", ttl=300)
+        client.leases.grant(5)
+        with client.watch("key") as watch:
+            assert next(watch).deleted
+        with client.lease(1500) as lease:
+            client.leases.revoke(lease)
+            assert lease.wait_lost()  # at its next renewal
 
 
 @pytest.mark.slow

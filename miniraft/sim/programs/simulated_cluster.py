@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from miniraft.client import AsyncClient, Client
 from miniraft.sim.options import CALM
 from miniraft.sim.programs.client_network import ClientNetwork
+from miniraft.sim.programs.stuck_waits import StuckWaits
 from miniraft.sim.programs.virtual_thread import VirtualThread
 from miniraft.sim.programs.virtual_time import VirtualLoop, VirtualTasks, in_event_loop
 from miniraft.sim.simulation import Simulation
@@ -143,11 +144,12 @@ class SimulatedEtcd:
     """An etcd in the calling thread, without a network or disk. Time passes only while the caller waits.
 
     No faults are injected. `client` is an ordinary `Client`. As a context manager, it is closed on exit. A
-    call that is still waiting after a virtual day raises TimeoutError.
+    call raises TimeoutError when nothing is left that could end its wait, or else after a virtual day.
     """
 
     def __init__(self, nodes: int = 1, *, seed: int = 1) -> None:
         self._simulation = Simulation(seed, replace(CALM, nodes=nodes))
+        self._stuck_waits = StuckWaits(self._simulation)
         self._simulation.start()
         self.endpoints = _endpoints(self._simulation)
         self.client = self.make_client()
@@ -166,7 +168,9 @@ class SimulatedEtcd:
     def connect(self) -> tuple[Transport, Runtime]:
         """Returns the transport and runtime that replace network and clock for a client or etcdctl-py."""
         world, random = self._simulation.world, Random(f"{self._simulation.seed} client")
-        return ClientNetwork(world, random), VirtualThread(world.scheduler, random)
+        return ClientNetwork(world, random), VirtualThread(
+            world.scheduler, random, stuck_waits=self._stuck_waits
+        )
 
     def close(self) -> None:
         """Stops the cluster and discards its data."""

@@ -15,11 +15,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from random import Random
 
+    from miniraft.sim.programs.stuck_waits import StuckWaits
     from miniraft.sim.world import Scheduler
 
 Result = TypeVar("Result")
 
-_MAX_WAIT_SECONDS = 24 * 60 * 60  # a call that waits for longer is considered stuck
+MAX_WAIT_SECONDS = 24 * 60 * 60  # of one call, whatever its timeout
 
 
 class VirtualThread:
@@ -27,24 +28,34 @@ class VirtualThread:
 
     blocking = True
 
-    def __init__(self, scheduler: Scheduler, random: Random, wait: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        scheduler: Scheduler,
+        random: Random,
+        wait: Callable[[], None] | None = None,
+        stuck_waits: StuckWaits | None = None,
+    ) -> None:
         """Sets up the runtime on a scheduler's clock.
 
         `wait` advances virtual time; by default, to the next scheduled event.
         """
         self._scheduler = scheduler
         self._wait = wait or scheduler.run_next
+        self._stuck_waits = stuck_waits
         self.random = random.random
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Advances time until a coroutine returns. Raises TimeoutError after a virtual day."""
-        latest_us = self._scheduler.now_us + to_us(_MAX_WAIT_SECONDS)
+        """Advances time until a coroutine returns. Raises TimeoutError if it is stuck, or after a day."""
+        began_at_us = self._scheduler.now_us
+        latest_us = began_at_us + to_us(MAX_WAIT_SECONDS)
         ended: list[tuple[Result, BaseException | None]] = []
         task = Task(work, lambda result, error: ended.append((result, error)))
         try:
             while not ended:
                 if self._scheduler.now_us > latest_us:
-                    raise TimeoutError(f"timed out after {_MAX_WAIT_SECONDS} virtual seconds")
+                    raise TimeoutError(f"timed out after {MAX_WAIT_SECONDS} virtual seconds")
+                if self._stuck_waits is not None:
+                    self._stuck_waits.check(work, began_at_us)
                 self._wait()
         finally:
             task.cancel()
