@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, Self, SupportsInt, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, Self, SupportsFloat, SupportsInt, TypeVar, cast
 
 from miniraft.client import keyspace
 from miniraft.client import messages as pb
@@ -72,6 +72,7 @@ class AnyClient(Handle[Mode]):
         """
         tls = bool(cacert or cert or key or ssl_context)
         addresses = parse_endpoints(endpoints, tls=tls)
+        _check_seconds("timeout", timeout)
         if auto_sync_interval is not None and not auto_sync_interval > 0:
             raise ValueError(
                 f"auto_sync_interval must be above 0 seconds or None, not {auto_sync_interval!r}"
@@ -380,6 +381,7 @@ class AnyClient(Handle[Mode]):
 
         Without `wait_for_ready` a request fails as soon as no member can be reached, before the timeout.
         """
+        _check_seconds("seconds", seconds)
         return self._with(timeout=seconds, wait_for_ready=wait_for_ready)
 
     def idempotent(self: _Self) -> _Self:
@@ -509,3 +511,8 @@ class AsyncClient(AnyClient[Async]):
         from miniraft.client.transport.async_sockets import AsyncSocketGrpc
 
         return AsyncSocketGrpc(tls)
+
+
+def _check_seconds(name: str, timeout: object) -> None:
+    if not isinstance(timeout, SupportsFloat):
+        raise TypeError(f"{name} must be a number, not {timeout!r}: every request has a timeout, in seconds")

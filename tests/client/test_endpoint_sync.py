@@ -106,3 +106,7 @@ def test_bad_arguments_change_nothing():
     assert client.endpoints == (A,)
     with pytest.raises(ValueError, match="auto_sync_interval must be above 0"):
         AsyncClient(A, auto_sync_interval=0)
+    with pytest.raises(TypeError, match=r"^timeout must be a number, not None"):
+        AsyncClient(A, timeout=None)
+    with pytest.raises(TypeError, match=r"^seconds must be a number, not '5'"):
+        client.within("5")

@@ -141,6 +141,15 @@ def test_a_key_expires_by_the_ttl_of_its_last_put(client):
     assert [pair.text for pair in client.get_range(prefix(""))] == ["2", "2"]
 
 
+def test_a_ttl_is_any_whole_number(client):
+    with client.lock("lock", ttl=5.0), client.lease(5.0), client.election("election").campaign("a", ttl=5.0):
+        client.leases.revoke(client.leases.grant(5.0))
+    for use in (client.lease, client.leases.grant, lambda ttl: client.lock("lock", ttl=ttl)):
+        for wrong in (1.5, None, "5", float("inf"), float("nan")):
+            with pytest.raises(ValueError, match=f"^ttl must be a whole number of seconds, not {wrong!r}"):
+                use(wrong)
+
+
 def test_a_refused_put_leaves_no_lease(client):
     before = set(client.leases.list())
     with pytest.raises(InvalidRequestError):

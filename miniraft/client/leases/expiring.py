@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.client import messages as pb
 from miniraft.client.errors import OutcomeUnknownError, UnavailableError
+from miniraft.client.leases.ttl import whole_seconds
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_REVOKE, PUT
 from miniraft.errors import EtcdError
 
@@ -19,10 +20,11 @@ async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int)
     """Grants a lease and puts the key with it, both within the connection's timeout. Raises EtcdError."""
     if request.lease or request.ignore_lease:
         raise ValueError("a key has one lease: give either ttl or lease")
-    if ttl < 1 or ttl != int(ttl):
+    ttl = whole_seconds(ttl)
+    if ttl < 1:
         raise ValueError(f"ttl must be a whole number of seconds, at least 1, not {ttl!r}")
     connection = connection.limited(connection.timeout)
-    request.lease = (await connection.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=int(ttl)))).ID
+    request.lease = (await connection.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl))).ID
     try:
         return await connection.call(PUT, request)
     except (OutcomeUnknownError, UnavailableError):

@@ -10,6 +10,7 @@ from miniraft.client import messages as pb
 from miniraft.client.errors import ClosedError, LeaseExpiredError, UnavailableError, inherited, lease_expired
 from miniraft.client.leases.renewer import Renewer
 from miniraft.client.leases.states import IN_USE, RENEWED, LeaseStates, Occurrence, State
+from miniraft.client.leases.ttl import whole_seconds
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.runtime.sync_or_async import Handle, Mode, Part, sync_or_async
 
@@ -54,7 +55,7 @@ class Lease(Handle[Mode]):
     def __init__(self, connection: Connection, ttl: int, lease_id: int = 0) -> None:
         super().__init__(connection)
         self.id: int = lease_id  # unless given, assigned by the server on opening
-        self.ttl: int = ttl  # seconds; servers have a minimum, usually 2
+        self.ttl: int = whole_seconds(ttl)  # seconds; servers have a minimum, usually 2
         self._states = LeaseStates()
         self._renewal = LeaseTerm(0.0, 0.0)  # the last one that was answered
         self._renewer: Renewer | None = None
@@ -259,7 +260,7 @@ class Leases(Part[Mode]):
 
         With a `lease_id` of 0, the server chooses it.
         """
-        request = pb.LeaseGrantRequest(TTL=ttl, ID=lease_id)
+        request = pb.LeaseGrantRequest(TTL=whole_seconds(ttl), ID=lease_id)
         return (await self._connection.call(LEASE_GRANT, request, repeatable=not lease_id)).ID
 
     @sync_or_async
