@@ -240,8 +240,13 @@ def _operand(line: str, target: str, value: str) -> bytes | int:
     try:
         return parse_int(value, 16 if target == "LEASE" else 10)
     except NumberError:
+        expected = (
+            "a lease id, which is hexadecimal, as `lease list` shows it"
+            if target == "LEASE"
+            else "an integer"
+        )
         raise _invalid(
-            f"invalid txn compare request: {line}", f"{quote_text(value)} is not an integer."
+            f"invalid txn compare request: {line}", f"{quote_text(value)} is not {expected}."
         ) from None
 
 

@@ -176,6 +176,11 @@ def test_a_lease_can_be_compared(server):
     ours = run_ours("--endpoints", server, "txn", stdin=text('lease("unleased") = "0"', "", "", "", "", ""))
     assert ours.out == b"SUCCESS\n"
     assert parse_compare('lease("k") = "7b"').lease == 123
+    decimal = run_ours(
+        "--endpoints", server, "txn", stdin=text('lease("k") = "7587883297541386753"', "", "", "")
+    )
+    assert decimal.code == 3
+    assert "is not a lease id, which is hexadecimal" in decimal.error_text
 
 
 # --- properties ---
