@@ -219,6 +219,8 @@ def _show_status_fields(output: Output, answers: list[tuple[str, pb.StatusRespon
         output.header_fields(answer)
         output.field("Version", answer.version)
         output.field("DBSize", answer.dbSize)
+        output.field("DBSizeInUse", answer.dbSizeInUse)
+        output.field("DBSizeQuota", answer.dbSizeQuota)
         output.field("Leader", answer.leader)
         output.field("IsLearner", answer.isLearner)
         output.field("RaftIndex", answer.raftIndex)

@@ -295,3 +295,11 @@ def test_move_leader_in_a_cluster_of_three(program, tmp_path):
             assert (ours.out, ours.code) == (real.out, 0)
             real, ours = both(other, "member", "list", "-w", output)
             assert (ours.out, ours.code) == (real.out, 0)
+
+
+def test_the_fields_of_the_status_have_the_sizes_of_3_7(server):
+    lines = run_ours("--endpoints", server, "endpoint", "status", "-w", "fields").out.decode()
+    found = re.search(r'"DBSize" : (\d+)\n"DBSizeInUse" : (\d+)\n"DBSizeQuota" : (\d+)\n"Leader"', lines)
+    size, in_use, quota = map(int, found.groups())
+    assert 0 < in_use <= size
+    assert quota in (2**31, 0)  # etcd 3.5 does not report it

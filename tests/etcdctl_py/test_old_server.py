@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.etcdctl import run_ours, run_real
+from tests.support.etcdctl import as_in_3_5, run_ours, run_real
 from tests.support.server_under_test import PROGRAMS, running_server
 
 pytestmark = pytest.mark.programs
@@ -39,7 +39,7 @@ def test_the_same_answers(old_server, output):
         *(() if output == "fields" else (("member", "remove", "12"),)),
     ):
         real = run_real("--endpoints", old_server, *words, "-w", output)
-        ours = run_ours("--endpoints", old_server, *words, "-w", output)
+        ours = as_in_3_5(run_ours("--endpoints", old_server, *words, "-w", output))
         assert (ours.out, ours.code) == (real.out, real.code), words
         if ours.code:
             assert ours.last_error == real.last_error

@@ -139,6 +139,7 @@ def without_program_name(text):
 _SINCE_3_6 = re.compile(
     # Fields of `endpoint`'s answers
     rb',"(?:hash_revision":\d+|storageVersion":"[^"]*"|dbSizeQuota":\d+|downgradeInfo":{[^}]*})'
+    rb'|"DBSize(?:InUse|Quota)" : \d+\n'
     # The permission of the role root to read and write everything
     rb'|,"perm":\[{"permType":2,"range_end":"AA=="}\]|\t\[, <open ended> \(prefix \)\n'
 )
