@@ -12,11 +12,12 @@ console  A transcript: commands after `$ `, each with its whole output. `…` ma
 python   Saved as a file if the first line is a comment with a file name.
 
 Other languages (yaml, ini, ...) are ignored. Blocks of the first three kinds with a title are examples for
-other machines, and not run.
+other machines or for emergencies. They are not run with their page; other tests get them from `recipe`.
 """
 
 import re
 import subprocess
+from pathlib import Path
 from typing import NamedTuple
 
 _BLOCK = re.compile(
@@ -76,6 +77,14 @@ def blocks(page):
         line = page.count("\n", 0, match.start()) + 1
         section = headings[-1] if headings else ""
         found.append(Block(match[1], match[2] or "", match[3], section, line, match[4]))
+    return found
+
+
+def recipe(page, words):
+    """Returns the only sh block, or else code span, with these words in a page of docs/operating/."""
+    text = (Path(__file__).parents[2] / "docs" / "operating" / page).read_text()
+    scripts = [block.text for block in blocks(text) if block.kind == "sh" and words in block.text]
+    (found,) = scripts or [span for span in re.findall(r"`([^`\n]+)`", text) if words in span]
     return found
 
 

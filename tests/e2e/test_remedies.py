@@ -1,4 +1,7 @@
-"""Operators' mistakes on real processes. The commands that a member prints are run, to a healthy cluster."""
+"""Operators' mistakes on real processes.
+
+The commands that a member prints, or those of recovery.md, are run, to a healthy cluster.
+"""
 
 import asyncio
 import json
@@ -14,12 +17,15 @@ from miniraft.common.loss import without_destructive_advice
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.tls.context import TlsOptions
+from tests.documentation.pages import recipe
 from tests.support.free_ports import free_port
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.slow
+_REMOVE_OR_ADD = re.compile(r"'etcdctl (member (?:remove|add) \w[^']*)'")
+_TOO_EARLY = re.compile("etcdserver: (unhealthy cluster|can only promote a learner member which is in sync)")
 
 
 class Operator:
@@ -47,6 +53,7 @@ class Operator:
             assert retry_until(member.keys, "a read").keys() == self.written
             listed = {listed.name: list(listed.peerURLs) for listed in member.members()}
             assert listed == {member.name: [member.peer_url] for member in self.members}
+            assert not any(listed.isLearner for listed in member.members())
             assert "Traceback" not in member.log()
 
     def stop(self, *members):
@@ -57,14 +64,14 @@ class Operator:
             member.kill()
 
     def etcdctl(self, contact, *words):
-        """Runs a command. Only the refusal of a change of members just after another is waited out."""
+        """Runs a command. Only the refusal of a change of members that comes too early is waited out."""
         command = [sys.executable, "-m", "etcdctl_py", f"--endpoints={contact.client}", *words]
         command.append(f"--command-timeout={PATIENCE_SECONDS:g}s")
         retry_until(contact.status, f"{contact.name} serves")
 
         def unless_too_early():
             done = subprocess.run(command, capture_output=True, text=True, cwd=self.directory)
-            return None if "etcdserver: unhealthy cluster" in done.stderr else done
+            return None if _TOO_EARLY.search(done.stderr) else done
 
         done = until(unless_too_early, "the members have been connected for long enough")
         assert done.returncode == 0, f"{words}: {done.stderr}"
@@ -88,21 +95,34 @@ class Operator:
             subprocess.run(command, check=True, capture_output=True, cwd=self.directory)
 
     def add(self, member, contact):
-        """Adds a member, and starts it on an empty directory."""
-        self._join(
-            member, self.etcdctl(contact, "member", "add", member.name, f"--peer-urls={member.peer_url}")
-        )
+        """Adds a member as after a loss of quorum, starts it on an empty directory, and promotes it."""
+        self.join(member, self.follow_page("member list", member, contact), contact)
 
-    def _join(self, member, printed):
+    def follow_page(self, words, member, contact, member_id=""):
+        """Runs the block of recovery.md with these words for a member; returns its last output."""
+        text = re.sub(r"\b(NEW_)?ID\b", member_id, recipe("recovery.md", words))
+        text = text.replace("n2", member.name).replace("https://10.0.0.2:2380", member.peer_url)
+        outputs = [self.etcdctl(contact, *shlex.split(line)[1:]) for line in text.splitlines()]
+        return outputs[-1]
+
+    def join(self, member, printed, contact):
+        """Starts a member as `member add` has printed, and promotes it."""
+        self.write(contact)  # the cluster does not depend on its start
         shutil.rmtree(member.data, ignore_errors=True)
         member.start(re.search(r'ETCD_INITIAL_CLUSTER="(.*)"', printed)[1], "existing")
+        self.promote(member, contact)
+
+    def promote(self, member, contact):
+        member_id = retry_until(member.status, f"{member.name} serves").header.member_id
+        self.follow_page("member promote", member, contact, f"{member_id:x}")
+        until(lambda: not member.status().isLearner, f"{member.name} to apply its promotion")
 
     def replace(self, member, advice, contact):
-        """Runs the printed `member remove` and `member add`, and starts the member as the latter says."""
-        for command in re.findall(r"'etcdctl (member (?:remove|add) [^']+)'", advice):
+        """Runs the printed `member remove` and `member add`, and starts and promotes the member."""
+        for command in _REMOVE_OR_ADD.findall(advice):
             printed = self.etcdctl(contact, *shlex.split(command))
-        assert "an empty data directory" in advice
-        self._join(member, printed)
+        assert re.search("an empty data directory.*member promote", advice)
+        self.join(member, printed, contact)
 
 
 def last_words(member, exit_code=1):
@@ -310,10 +330,9 @@ def test_a_member_with_an_unusable_directory_is_replaced(running):
         running.start(broken)
         advice = last_words(broken)
         # These messages leave the id, the name and the URL to the operator.
-        assert re.search("member remove.*member add", advice)
-        assert "an empty data directory" in advice
-        running.etcdctl(first, "member", "remove", f"{member_id:x}")
-        running.add(broken, first)
+        assert re.search("member remove.*member add.*--learner.*an empty data directory.*promote", advice)
+        printed = running.follow_page("member remove", broken, first, f"{member_id:x}")
+        running.join(broken, printed, first)
         running.check_health()
 
 
@@ -361,7 +380,11 @@ def test_two_lost_directories_lead_to_a_forced_new_cluster(running):
     for member in lost:
         assert "stop all members, start the one with the newest data once with --force" in last_words(member)
     running.stop(survivor)
-    survivor.start(initial_cluster(*running.members), "new", "--force-new-cluster")
+    flags = recipe("recovery.md", "miniraft --name").removeprefix("miniraft --name n1 --data-dir n1").split()
+    survivor.start(initial_cluster(*running.members), "new", *flags)
+    running.write(survivor)
+    running.stop(survivor)
+    running.start(survivor)
     for member in lost:
         running.add(member, survivor)
         running.write(member)
@@ -399,9 +422,10 @@ def test_a_second_restore_of_one_snapshot_goes_on_without_a_forgotten_member_tha
     running.stop(forgotten)
     shutil.rmtree(forgotten.data)
     running.start(forgotten)
-    for command in re.findall(r"'etcdctl (member (?:remove|add) [^']+)'", last_words(forgotten)):
+    for command in _REMOVE_OR_ADD.findall(last_words(forgotten)):
         running.etcdctl(first, *shlex.split(command))
     running.start(forgotten)  # with the same flags, as under Compose
+    running.promote(forgotten, first)
     running.check_health()
 
     running.stop()

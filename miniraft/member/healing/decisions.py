@@ -21,11 +21,10 @@ from __future__ import annotations
 import re
 from collections import Counter
 from enum import Enum, auto
-from shlex import quote
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.identity.ids import format_id, is_healed_member_id
-from miniraft.member.identity.remedies import quote_urls
+from miniraft.member.identity.remedies import PROMOTE, add_learner
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
@@ -239,8 +238,8 @@ def place_for_empty(
     reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
     fix = "see the leader's log; it needs --self-heal too"
     if own is None:
-        command = f"etcdctl member add {quote(name)} --peer-urls={quote_urls(desired.members[name])}"
-        fix += f", and {name} among its desired members. Or run '{command}'"
+        command = add_learner(name, desired.members[name])
+        fix += f", and {name} among its desired members. Or run '{command}'; {PROMOTE}"
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 

@@ -11,17 +11,20 @@ from miniraft.member.identity.ids import format_id
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+# Every remedy adds a learner. A new voter counts for quorum at once: if it does not start, a cluster that had
+# one voter can neither commit nor remove it.
+PROMOTE = "once it has caught up, promote it ('etcdctl member promote')"
 _FORCE_BY_HAND = (
     "if a majority of the members is lost permanently: stop all members, start the one with the newest data "
-    "once with --force-new-cluster, then add each of the others with 'etcdctl member add' and start it with "
-    "an empty data directory and --initial-cluster-state=existing"
+    "once with --force-new-cluster, then add the others, one at a time, with 'etcdctl member add --learner'. "
+    f"Start each with an empty data directory and --initial-cluster-state=existing; {PROMOTE}"
 )
 LOST_MAJORITY = Advice(Steps(Task.RECOVER_MAJORITY, _FORCE_BY_HAND))
 REPLACE_THIS = Advice(
     Steps(
         Task.REPLACE_MEMBER,
-        "remove this member ('etcdctl member remove'), add it again ('etcdctl member add') and start it with "
-        "an empty data directory",
+        "remove this member ('etcdctl member remove'), add it again ('etcdctl member add --learner') and "
+        f"start it with an empty data directory; {PROMOTE}",
     )
 )
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
@@ -38,12 +41,17 @@ def quote_urls(urls: Sequence[str]) -> str:
     return f'"{text}"' if "[" in text else text
 
 
+def add_learner(name: str, peer_urls: Sequence[str]) -> str:
+    """Returns the command that adds a member as a learner."""
+    return f"etcdctl member add {quote(name)} --learner --peer-urls={quote_urls(peer_urls)}"
+
+
 def add_member(name: str, peer_urls: Sequence[str]) -> str:
     """Returns the instructions, for an error message, to add a member that is not in the member list."""
     return (
-        f"'etcdctl member add {quote(name)} --peer-urls={quote_urls(peer_urls)}', then start it with an "
-        "empty data directory, --initial-cluster-state=existing and the --initial-cluster that this prints "
-        "(under 'miniraft cluster' or Compose, an empty data directory is enough)"
+        f"'{add_learner(name, peer_urls)}', then start it with an empty data directory, "
+        "--initial-cluster-state=existing and the --initial-cluster that this prints (under 'miniraft "
+        f"cluster' or Compose, an empty data directory is enough); {PROMOTE}"
     )
 
 

@@ -169,9 +169,8 @@ def find_own_member(
             f"the running cluster has no member with peer URLs {','.join(sorted(advertised))} "
             f"(it has {known})",
             Fix("; "),
-            f"add it first with `etcdctl member add {name} "
-            f"--peer-urls={remedies.quote_urls(sorted(advertised))}`,"
-            " or correct --initial-advertise-peer-urls",
+            "correct --initial-advertise-peer-urls, or first add it with "
+            f"`{remedies.add_learner(name, sorted(advertised))}`; {remedies.PROMOTE}",
         )
     )
 

@@ -22,6 +22,7 @@ from miniraft.common.urls import parse_initial_cluster
 from miniraft.errors import Code
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.identity.ids import bootstrap_member_id, format_id
+from miniraft.member.identity.remedies import PROMOTE
 from miniraft.pb.rpc_pb2 import RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.reporting import log
@@ -153,8 +154,8 @@ def check_place(members: Sequence[KeyValue], size: int, own_key: str) -> None:
     if len(members) == size and all(member.key != own_key.encode() for member in members):
         raise DiscoveryError(
             "discovery: cluster is full: all its members have already registered. Use another "
-            "--discovery-token with a larger size, or join the running cluster with 'etcdctl member add' "
-            "and --initial-cluster-state=existing"
+            "--discovery-token with a larger size, or join the running cluster with "
+            f"'etcdctl member add --learner' and --initial-cluster-state=existing; {PROMOTE}"
         )
 
 

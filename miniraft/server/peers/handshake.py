@@ -20,6 +20,7 @@ from miniraft.common.version import SERVER_VERSION
 from miniraft.errors import Code
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Introduction, compare
+from miniraft.member.identity.remedies import PROMOTE
 from miniraft.pb import peer_pb2
 from miniraft.server.network.calls import CallError
 from miniraft.server.network.names import addresses_of, name_of
@@ -243,10 +244,9 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
             Advice(
                 f"{caller} has been removed from cluster {local.cluster_id:x}, and ids are not reused",
                 Fix(),
-                "stop it. If it is to join again, and this cluster has the data that you need: add "
-                "it again with "
-                "'etcdctl member add', and start it with an empty data directory and "
-                "--initial-cluster-state=existing",
+                "stop it. If it is to join again, and this cluster has the data that you need: add it again "
+                "with 'etcdctl member add --learner', and start it with an empty data directory and "
+                f"--initial-cluster-state=existing; {PROMOTE}",
             ),
         )
     if verdict is not None:

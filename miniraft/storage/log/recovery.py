@@ -114,8 +114,9 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
         Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
     }.get(case, "")
     by_hand = (
-        f"`etcdctl-py member remove {member}`, `etcdctl-py member add NAME --peer-urls=URL`, then start it "
-        "with an empty data directory and --initial-cluster-state=existing"
+        f"`etcdctl-py member remove {member}`, `etcdctl-py member add NAME --learner --peer-urls=URL`, then "
+        "start it with an empty data directory and --initial-cluster-state=existing; once it has caught up, "
+        "`etcdctl-py member promote NEW_ID`"
     )
     return Advice(
         f"{first}while" if first else "While",

@@ -15,7 +15,9 @@ from tests.lifecycle.actions.recovery import restore
 from tests.lifecycle.actions.rollbacks import put_back_copy, take_copy
 from tests.lifecycle.cluster import Violation, initial_cluster
 
-_REPLACE = re.compile(r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --peer-urls=([^']+)'")
+_REPLACE = re.compile(
+    r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --learner --peer-urls=([^']+)'"
+)
 
 
 class _Mistake(Action):

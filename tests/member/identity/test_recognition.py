@@ -74,7 +74,7 @@ def test_a_wiped_or_twice_restored_member_stops_and_its_peer_does_not(lineage):
     assert wiped.meet(peer, is_listed=False) == (Difference.DIRECTORY, False), "a caller may be anyone"
     assert wiped.meet(peer) == (Difference.DIRECTORY, True)
     assert (
-        "'etcdctl member remove 1' and 'etcdctl member add n1 --peer-urls=http://n1:2380'"
+        "'etcdctl member remove 1' and 'etcdctl member add n1 --learner --peer-urls=http://n1:2380'"
         in wiped.verdict.text
     )
     assert "--force-new-cluster" not in wiped.verdict.text

@@ -162,7 +162,7 @@ def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
         text = str(refused.value)
         assert f"member m1 ({m1.initial.member_id:x}) has already been bootstrapped" in text
         assert f"etcdctl member remove {m1.initial.member_id:x}" in text
-        assert f"etcdctl member add m1 --peer-urls={m1.urls['m1']}" in text
+        assert f"etcdctl member add m1 --learner --peer-urls={m1.urls['m1']}" in text
         assert list(m1.directory.wal.iterdir()) == []
         m1.close()
 

@@ -76,8 +76,8 @@ def migrate_in_place(
         raise MigrationError(
             f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "
             "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
-            "add', and an empty data directory. Otherwise restore a snapshot: 'etcdutl-py snapshot restore'. "
-            "To save what is left: 'miniraft rescue'"
+            "add --learner', an empty data directory, and 'etcdctl member promote'. Otherwise restore a "
+            "snapshot: 'etcdutl-py snapshot restore'. To save what is left: 'miniraft rescue'"
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""
