@@ -71,7 +71,7 @@ class LeaderChanged(NamedTuple):
 class SteppedDown(NamedTuple):
     """This leader or candidate became a follower."""
 
-    term: int
+    term: int  # in which it is a follower; after a "higher term", not the one in which it had its role
     role: str
     reason: str  # "higher term", "quorum lost", "leader found", "election lost", "removed", ...
 

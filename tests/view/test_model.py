@@ -121,6 +121,53 @@ def test_causes_come_first_whatever_the_clocks_and_delays(seed):
     assert [vote["member"] for vote in states[-1]["received"]["votes"]] == ["n2", "n3"]
 
 
+def test_a_sole_voter_says_why_it_needs_no_other_vote(viewer):
+    own = {"voter": 1, "granted": True, "granted_count": 1, "quorum": 1}
+    steps = [
+        {"election_started": {"pre_vote": True, "reason": "timeout"}},
+        {"vote_received": own | {"pre_vote": True}},
+        {"election_started": {"reason": "timeout"}},
+        {"vote_received": own},
+        {"leader_elected": {}},
+    ]
+    viewer.hears(1, events=[event(viewer.ms, 2, **what) for what in steps])
+    assert viewer.said("election") == [
+        "n1 standing for election in term 2",
+        "n1 is the only voter so far, so its own vote is a majority",
+        "n1 elected leader of term 2",
+    ]
+
+
+def test_an_election_fits_on_a_small_screen_with_its_cause(viewer):
+    """Both survivors start one, and n3 gives way."""
+    events = election(viewer.ms - 100)
+    started = event(viewer.ms - 101, 3, election_started={"pre_vote": True, "reason": "disconnected"})
+    gave_way = {"role": pb.PRE_CANDIDATE, "reason": "another candidate goes first"}
+    for number, more in ((2, []), (3, [{"stepped_down": gave_way}])):
+        first = events[number][0]
+        more.append({"leader_changed": {"previous_leader": 1}})
+        events[number][1:1] = [event(first.uptime_us / 1000, 2, **what) for what in more]
+    viewer.hears(2, events=events[2], term=3, leader=2)
+    viewer.hears(3, events=[started, *events[3]], term=3, leader=2)
+    said = viewer.said("election")
+    assert len(said) == 9
+    # Two more rows are free, for the old leader's silence and the next write.
+    screen = "\n".join(render(viewer.waits(), 80, 24 - 2, colour=False))
+    assert [text for text in said if text.partition(" ")[2] not in screen] == []
+
+
+def test_the_loss_of_the_leader_is_told_unless_another_line_implies_it(viewer):
+    lost = {"leader_changed": {"previous_leader": 1}}
+    steps = [
+        {"vote_cast": {"candidate": 3, "granted": True, "pre_vote": True}},
+        lost,
+        {"leader_changed": {"leader": 1}},
+        lost,
+    ]
+    viewer.hears(2, events=[event(viewer.ms, 2, **what) for what in steps])
+    assert viewer.said("election")[1:] == ["n2 follows n1, leader of term 2", "n2 lost its leader n1"]
+
+
 def test_a_late_viewer_sees_the_last_election_at_its_time_and_only_once():
     viewer = Viewer()
     viewer.ms = 60_000
@@ -178,7 +225,7 @@ def test_the_numbers_are_the_clusters_own(viewer):
     assert viewer.said("membership") == [
         "n4 was added: 4 voters, quorum 3",
         "n1 was removed: 3 voters, quorum 2",
-        "n5 was added as a learner, to copy the data before it may vote: 3 voters, quorum 2",
+        "n5 was added as a learner, which cannot vote: 3 voters, quorum 2",
     ]
 
 

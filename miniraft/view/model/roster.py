@@ -87,7 +87,7 @@ def changes(before: Sequence[Listed], after: Sequence[Listed]) -> Iterator[tuple
     for member in after:
         was = earlier.get(member.id)
         if was is None and member.is_learner:
-            yield member.name, f"was added as a learner, to copy the data before it may vote: {sums}"
+            yield member.name, f"was added as a learner, which cannot vote: {sums}"
         elif was is None:
             yield member.name, f"was added: {sums}"
         elif was.is_learner and not member.is_learner:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from miniraft.pb import observer_pb2 as pb
 from miniraft.raft import observation as raft
 from miniraft.raft.narration import Narrator
+from miniraft.raft.state import Role
 from miniraft.view.model.elections import CANDIDATE, FOLLOWER, LEADER, PRE_CANDIDATE, Step
 
 if TYPE_CHECKING:
@@ -21,26 +22,41 @@ ROLES: dict[int, str] = {
 
 
 class Sentences:
-    """Describes the events of one member process, and leaves out repeated pre-votes."""
+    """Describes the events of one member process, and leaves out those that say nothing new."""
 
     def __init__(self, member_id: int, name_of: Callable[[int], str]) -> None:
         self._member_id = member_id
         self._name_of = name_of
         self._narrator = Narrator(member_id, 1, name_of)  # events have milliseconds where Raft has ticks
         self._said: set[Step] = set()  # about pre-votes, since anything else happened
+        self._has_told_loss = False  # a sentence has shown that it no longer counts on its last leader
 
     def of(self, event: pb.Event) -> tuple[str, Step | None]:
         """Returns an event's sentence (empty if it would say nothing new), and its election step, if any."""
         seen = _observation(event)
         if seen is None:
             return "", None
-        now_ms = event.uptime_us // 1000
-        if isinstance(seen, raft.ElectionStarted) and seen.reason == "disconnected":
-            self._narrator.leader_disconnected(now_ms)
-        line = self._narrator.describe(seen, now_ms)
+        line = self._narrator.describe(seen, event.uptime_us // 1000)
         step = self._step(seen, str(line.fields.get("reason", "")))
-        is_own_vote = isinstance(seen, raft.VoteReceived) and seen.voter == self._member_id
-        return "" if self._repeats(step) or is_own_vote else line.message, step
+        is_implied = self._is_implied(seen)
+        return "" if self._repeats(step) or is_implied else line.message, step
+
+    def _is_implied(self, seen: raft.Observation) -> bool:
+        """Returns whether another sentence implies the observation, and remembers what this one does."""
+        match seen:
+            case raft.VoteReceived(voter=self._member_id):  # every candidate votes for itself
+                return seen.pre_vote or seen.quorum != 1
+            case raft.LeaderChanged(leader=0):
+                return self._has_told_loss
+            case raft.ElectionStarted(pre_vote=True, ticks_without_leader=0, reason="timeout"):
+                return True  # only a sole voter does not wait, and it asks nobody
+            case raft.SteppedDown(role=Role.PRE_CANDIDATE):  # its vote or its new leader shows that
+                return True
+            case raft.ElectionStarted() | raft.SteppedDown() | raft.VoteCast(granted=True):
+                self._has_told_loss = True
+            case raft.LeaderChanged() | raft.LeaderElected():
+                self._has_told_loss = False
+        return False
 
     def _repeats(self, step: Step | None) -> bool:
         """Returns whether this pre-vote or step-down was already described, and remembers it.

@@ -121,7 +121,7 @@ class Track:
             yield ReportedEvent(self.state_ms, self.name, text, Step("follows", term, other=leader))
         elif earlier.leader and not leader:
             yield ReportedEvent(
-                self.state_ms, self.name, f"has no leader in term {term}", Step("leaderless", term)
+                self.state_ms, self.name, f"knows no leader in term {term}", Step("leaderless", term)
             )
 
     def fall_silent(self, now_ms: float) -> None:

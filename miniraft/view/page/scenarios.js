@@ -204,7 +204,7 @@ export const scenarios = [
         shows: "events",
         expect: "The events show that it dropped an uncommitted entry, which conflicted with the leader's log.",
         why: "If logs differ, the leader's log is right. Only uncommitted entries can differ.",
-        seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entries"))?.text,
+        seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entr"))?.text,
       },
     ],
   },

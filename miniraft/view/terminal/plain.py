@@ -4,7 +4,7 @@
     web url=http://127.0.0.1:2378/
     status alive=3/3 quorum=2 can-lose=1 leader=n1 term=2 members=n1:leader,n2:follower,n3:follower
     ready leader=n1 term=2
-    event 07:01:02.123 n2 became leader term=3
+    event 07:01:02.123 n2   elected leader of term 3
     stopped
 
 `member` lines are for the members that `miniraft cluster` starts with. The `web` line has the URL of the web

@@ -23,7 +23,7 @@ SCENARIOS = {
     "Kill the leader": [r"n\d leads in term", "all follow"],
     "Lose the quorum": ["no leader", "failed: ", "is blue", "all follow"],
     "A paused leader": ["failed: ", r"n\d follows n\d"],
-    "A write that reached a minority": ["is not committed", "is blue", "dropped entries"],
+    "A write that reached a minority": ["is not committed", "is blue", "dropped entr"],
     "A stale serializable read": ["is old", "failed: ", "is new"],
     "Restart everything": ["none alive", "is yes"],
     "A leader is cut off": ["is not committed", r"of term \d+ on one side, of term \d+ on the other", AGREE],

@@ -79,7 +79,7 @@ def test_entries_that_only_a_killed_leader_had_are_dropped(tab):
     tab.leader(other_than=first)
     assert tab.get()["text"] == "blue"
     tab.do("restart", first)
-    tab.until(lambda: any(text.startswith("dropped entries") for text in tab.events()))
+    tab.until(lambda: any(text.startswith("dropped entr") for text in tab.events()))
 
 
 def test_a_paused_leader_is_replaced_and_steps_down_when_resumed(tab):

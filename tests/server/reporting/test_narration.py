@@ -44,23 +44,30 @@ def test_an_election_won():
         VoteReceived(3, 2, False, 0, 2, 1, 2),
         LeaderElected(3),
     ) == [
-        "lost its leader m3, and term 2 has no leader yet",
+        "lost its leader m3",
         "no message from a leader for 1200 ms: requesting pre-votes",
         "gave its pre-vote to itself (1 of 2 needed)",
         "received the pre-vote of m2 (2 of 2 needed)",
         "standing for election in term 3",
-        "m3 refused its vote (1 of 2 needed): it still leads, or has heard from a leader recently",
+        "m3 refused its vote (1 of 2 needed): it believes that its own term has a live leader",
         "received the vote of m2 (2 of 2 needed)",
-        "elected leader of term 3, 300 ms after the election started"
-        " and 350 ms after the previous leader sent its last message",
+        "elected leader of term 3",
     ]
 
 
-def test_the_first_election_mentions_no_previous_leader():
-    assert messages(ElectionStarted(2, True, 10, "timeout"), LeaderElected(2)) == [
-        "no message from a leader for 1000 ms: requesting pre-votes",
-        "elected leader of term 2, 50 ms after the election started",
+def test_a_deposed_leader_is_not_called_the_leader_of_the_new_term():
+    assert messages(LeaderElected(4), SteppedDown(5, "leader", "higher term"), LeaderChanged(5, 0, 1)) == [
+        "elected leader of term 4",
+        "steps down as leader: it has seen the higher term 5",
+        "no longer leads",
     ]
+
+
+def test_a_followers_outage_has_its_duration_only_in_a_field():
+    narrator = new_narrator()
+    narrator.describe(LeaderChanged(2, 0, 3), 1000)
+    line = narrator.describe(LeaderChanged(3, 2, 0), 1040)
+    assert (line.message, line.fields["leaderless_ms"]) == ("follows m2, leader of term 3", 40)
 
 
 def test_the_outage_is_measured_from_when_the_leader_closed_its_connection():
@@ -68,10 +75,11 @@ def test_the_outage_is_measured_from_when_the_leader_closed_its_connection():
     narrator.describe(LeaderChanged(2, 3, 0), 1000)
     narrator.leader_disconnected(5000)
     narrator.describe(ElectionStarted(3, True, 12, "disconnected"), 5150)
-    message = narrator.describe(LeaderElected(3), 5190).message
-    assert message.endswith(
-        "40 ms after the election started and 190 ms after the previous leader closed its connection"
-    )
+    assert narrator.describe(LeaderElected(3), 5190).fields == {
+        "term": 3,
+        "took_ms": 40,
+        "leaderless_ms": 190,
+    }
 
 
 def test_a_leader_that_reconnects_ends_the_election():
@@ -137,6 +145,7 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     assert messages(
         SteppedDown(3, "leader", "quorum lost"),
         LogTruncated(4, 10, 12),
+        LogTruncated(4, 10, 10),
         SnapshotNeeded(2, 5, 100),
         TransferStarted(4, 0xAB),
         TransferStarted(4, 2, 10),
@@ -145,6 +154,7 @@ def test_step_downs_truncations_snapshots_and_transfers_are_logged():
     ) == [
         "steps down as leader in term 3: quorum lost",
         "dropped entries 10 to 12, which were uncommitted and conflicted with the leader's log",
+        "dropped entry 10, which was uncommitted and conflicted with the leader's log",
         "m2 needs entry 5, the log starts at 100: sending a snapshot",
         "transfers leadership to ab",
         "transfers leadership to m2: its own disk has completed no write for 1000 ms",
