@@ -124,7 +124,7 @@ class Change:
             done = "is removed"
         else:
             await self._replace(name)
-            done = "is a voter again, with a new id and the others' data"
+            done = "is a voter again, with a new id"
         return f"{name} {done}: {self._owner.standing().quorum_words}"
 
     # Adding ----------------------------------------------------------------------------------

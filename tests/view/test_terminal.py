@@ -10,7 +10,7 @@ from miniraft.view.model.events import EventLog, moment
 from miniraft.view.model.state import Answer, ClusterView, MemberView, ViewEvent, quorum_words
 from miniraft.view.terminal.plain import agrees, status_line
 from miniraft.view.terminal.prompt import MAX_TYPED, KeyParser
-from miniraft.view.terminal.render import render
+from miniraft.view.terminal.render import render, status_text
 
 
 def member(number, state="running", leader=1, term=4, answer=True):
@@ -70,7 +70,7 @@ def test_the_lines_of_an_election_are_wrapped_and_shown_whole(height):
 def test_the_page_url_is_shown():
     assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
     named = VIEW._replace(page_url="http://127.0.0.1:2378/")
-    assert "3 members; in the browser: http://127.0.0.1:2378/" in render(named, 80, 24, colour=False)[0]
+    assert "3 members; web UI: http://127.0.0.1:2378/" in render(named, 80, 24, colour=False)[0]
 
 
 def test_the_help_is_visible_even_on_a_small_terminal():
@@ -117,6 +117,20 @@ def test_the_leader_with_the_higher_term_is_shown():
     assert view.leader.name == "n2"
     assert view.term == 5
     assert not agrees(view)
+
+
+def test_a_deposed_leader_is_not_shown_with_the_new_term():
+    view = ClusterView("/d", (member(1, term=4), member(2, leader=0, term=5), member(3, leader=0, term=5)))
+    assert status_text(view).splitlines()[-1].startswith("n1 leads in term 4;")
+    assert " leader=n1 term=4 " in status_line(view)
+    assert view._replace(members=view.members[1:]).term == 5
+
+
+def test_the_default_cluster_fits_80_columns():
+    view = VIEW._replace(directory="cluster-data", page_url="http://127.0.0.1:2378/")
+    assert render(view, 80, 24, colour=False)[0].endswith("cluster-data")
+    assert status_text(view, 80).splitlines()[1].endswith("https://127.0.0.1:12379")
+    assert status_text(view).splitlines()[1].endswith(" 101")
 
 
 def test_a_member_without_an_answer_or_leader_says_so():

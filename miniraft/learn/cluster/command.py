@@ -15,7 +15,12 @@ import click
 from click.core import ParameterSource
 
 from miniraft.common.program import run_command
-from miniraft.learn.cluster.directory import hides_running_cluster, is_from_variable, with_origin
+from miniraft.learn.cluster.directory import (
+    hides_running_cluster,
+    is_from_variable,
+    missing_cluster,
+    with_origin,
+)
 from miniraft.local import layout as layouts
 from miniraft.local.control import is_served
 from miniraft.local.state import CHANGES, COMMANDS, ClusterError
@@ -136,13 +141,29 @@ def _note(text: str) -> None:
     click.echo(f"miniraft cluster: {text}", err=True)
 
 
+def _terminal_width() -> int:
+    """Returns the number of columns, or 0 if the output goes to no terminal."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
+
+
+def _show_step(step: str) -> None:
+    """Prints a step of a change. On a terminal, a member's long command line continues between its flags."""
+    width = _terminal_width()
+    if not width or not step.startswith("miniraft --"):
+        click.echo(step)
+        return
+    lines = ["miniraft"]
+    for word in map(shlex.quote, shlex.split(step)[1:]):
+        if len(f"{lines[-1]} {word} \\") > width:
+            lines.append(" ")
+        lines[-1] += f" {word}"
+    click.echo(" \\\n".join(lines))
+
+
 def _layout(directory: Path) -> ClusterLayout:
     layout = layouts.load(directory)
     if layout is None:
-        start = f"miniraft cluster --data-dir {shlex.quote(str(directory))}"
-        raise ClusterError(
-            with_origin(f"there is no cluster in {directory}; start one with: {start}", directory)
-        )
+        raise missing_cluster("there is no cluster", directory, str(directory))
     return layout
 
 
@@ -204,7 +225,7 @@ def _change_command(name: str, words: str) -> Callable[..., None]:
     def act(context: click.Context, member: str | None, data_dir: str | None) -> None:
         from miniraft.learn.cluster.control import ask
 
-        click.echo(ask(_directory(context, data_dir), name, member or "", click.echo)["message"])
+        click.echo(ask(_directory(context, data_dir), name, member or "", _show_step)["message"])
 
     return act
 
@@ -248,7 +269,7 @@ def status(context: click.Context, data_dir: str | None, as_json: bool) -> None:
 
     from miniraft.learn.cluster.control import ask
 
-    found = ask(_directory(context, data_dir), "status")
+    found = ask(_directory(context, data_dir), "status", width=_terminal_width())
     click.echo(json.dumps(found["status"]) if as_json else found["message"])
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any
 
-from miniraft.learn.cluster.directory import with_origin
+from miniraft.learn.cluster.directory import missing_cluster
 from miniraft.local import control
 from miniraft.local.layout import as_typed
 from miniraft.local.state import CHANGES, ClusterError
@@ -37,7 +37,8 @@ async def _reply(
 
     source, command, member = supervisor.source, str(request["command"]), str(request.get("member", ""))
     if command == "status":
-        text = "\n".join((status_text(source.view()), *source.offer.lines()))
+        table = status_text(source.view(), float(request.get("width") or inf))
+        text = "\n".join((table, *source.offer.lines()))
         return {"status": status_of(supervisor), "message": text}
     if command == "leader":
         return {"message": (await supervisor.find_leader()).name}
@@ -110,20 +111,21 @@ def wait_until_ready(directory: Path) -> bool:
 
 
 def ask(
-    directory: Path, command: str, member: str = "", report: Callable[[str], object] = str
+    directory: Path, command: str, member: str = "", report: Callable[[str], object] = str, *, width: int = 0
 ) -> dict[str, Any]:
     """Sends a command to the cluster that runs in `directory`, and returns its reply.
 
-    `report` is called with each step. Raises ClusterError if no cluster runs there, or if the command fails.
+    `report` is called with each step. `width` is that of the terminal for a status, if there is one.
+    Raises ClusterError if no cluster runs there, or if the command fails.
     """
     name = as_typed(directory)
     try:
         timeout_seconds = CHANGE_TIMEOUT_SECONDS if command in CHANGES else REPLY_TIMEOUT_SECONDS
-        return control.send(directory, {"command": command, "member": member}, timeout_seconds, report)
+        request = {"command": command, "member": member, "width": width}
+        return control.send(directory, request, timeout_seconds, report)
     except TimeoutError:
         raise ClusterError(f"the cluster in {name} does not answer; check its terminal") from None
     except PermissionError:
         raise ClusterError(f"the cluster in {name} belongs to another user; run this as that user") from None
     except OSError:
-        text = f"no cluster runs in {name}; start one with: miniraft cluster --data-dir {shlex.quote(name)}"
-        raise ClusterError(with_origin(text, directory)) from None
+        raise missing_cluster("no cluster runs", directory, name) from None

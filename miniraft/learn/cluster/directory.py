@@ -1,15 +1,23 @@
-"""Detects when $MINIRAFT_CLUSTER ("the variable") sends a command to another cluster than the default.
+"""Explains why a command finds no cluster, or another than the default.
 
-`miniraft cluster env` sets the variable, and it may stay in a shell after that cluster has stopped.
+`miniraft cluster env` sets $MINIRAFT_CLUSTER ("the variable"), which may stay in a shell after that cluster
+has stopped.
 """
 
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 
 from miniraft.local import control
 from miniraft.local.layout import DEFAULT_DIRECTORY, DIRECTORY_VARIABLE, as_typed
+from miniraft.local.state import ClusterError
+
+_UNDER_COMPOSE = """Docker Compose runs this cluster, so control it from the host:
+  docker compose kill n1     (or stop, start, pause, unpause, logs)
+  docker compose exec view etcdctl-py endpoint status
+  docker compose exec view miniraft view partition n1     (or heal)"""
 
 
 def is_from_variable(directory: Path) -> bool:
@@ -40,3 +48,11 @@ def with_origin(text: str, directory: Path) -> str:
         else f" instead: unset {DIRECTORY_VARIABLE}"
     )
     return f"{text}\n${DIRECTORY_VARIABLE} names {as_typed(directory)}. To use {DEFAULT_DIRECTORY}{remedy}"
+
+
+def missing_cluster(problem: str, directory: Path, name: str) -> ClusterError:
+    """Returns the error of a command that finds no cluster in `directory`, which the user calls `name`."""
+    if os.environ.get("MINIRAFT_COMPOSE_DIR"):  # only docker-compose.yml sets it
+        return ClusterError(_UNDER_COMPOSE)
+    start = f"miniraft cluster --data-dir {shlex.quote(name)}"
+    return ClusterError(with_origin(f"{problem} in {name}; start one with: {start}", directory))

@@ -136,17 +136,18 @@ class ClusterView(NamedTuple):
 
     @property
     def leader(self) -> MemberView | None:
-        """The member with the highest term that reports itself as leader. A deposed one may still do so.
+        """The member with the highest term that reports itself as leader. A deposed one may still do so."""
+        claims = self._claims()
+        return self.member(max(claims)[1]) if claims else None
 
-        A leader that the viewer cannot reach counts if its followers name it.
-        """
+    def _claims(self) -> list[tuple[int, str]]:
+        """Returns each leader's term and name. An unreachable one counts if its followers name it."""
         heard = {member.name for member in self.members if member.is_heard}
-        claims = [
+        return [
             (member.answer.term, member.name if member.role == "leader" else member.leader)
             for member in self.members
             if member.answer and (member.role == "leader" or member.leader in heard)
         ]
-        return self.member(max(claims)[1]) if claims else None
 
     @property
     def refusing(self) -> list[MemberView]:
@@ -155,7 +156,9 @@ class ClusterView(NamedTuple):
 
     @property
     def term(self) -> int:
-        """The highest term of any member."""
+        """The term of `leader`, which may be behind that of others. Without a leader, the highest term."""
+        if claims := self._claims():
+            return max(claims)[0]
         return max((member.answer.term for member in self.members if member.answer), default=0)
 
     @property

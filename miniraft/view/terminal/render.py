@@ -97,14 +97,12 @@ def render(
 
 
 def _title(view: ClusterView) -> str:
-    page = f"; in the browser: {view.page_url}" if view.page_url else ""
+    page = f"; web UI: {view.page_url}" if view.page_url else ""
     count = sum(member.is_listed for member in view.members)
     members = f"1 member{page}" if count == 1 else f"{count} members{page}"
-    return (
-        f"miniraft cluster: {members}; data in {view.directory}"
-        if view.directory
-        else f"miniraft view: {members}"
-    )
+    if view.directory:
+        return f"miniraft cluster: {members}; in {view.directory}"
+    return f"miniraft view: {members}"
 
 
 def _headline(view: ClusterView) -> str:
@@ -132,9 +130,12 @@ def _member_cells(member: MemberView) -> list[str]:
     ]
 
 
-def status_text(view: ClusterView) -> str:
-    """Returns a table of the members, and a line with the leader and the number of members that may fail."""
-    lines = (*_table(view), printable(_headline(view)), refusal_words(view), partition_words(view))
+def status_text(view: ClusterView, width: float = inf) -> str:
+    """Returns a table of the members, and a line with the leader and the number of members that may fail.
+
+    The table ends with the last column that fits into `width`.
+    """
+    lines = (*_table(view, width), printable(_headline(view)), refusal_words(view), partition_words(view))
     return "\n".join(filter(None, (view.mismatch, *lines)))
 
 
@@ -169,10 +170,10 @@ def _table(view: ClusterView, width: float = inf) -> list[str]:
 
 
 def _event_lines(event: ViewEvent, width: int, paint: _Paint) -> list[str]:
-    """Wraps an event of an election. Others are cut, so that they do not push an election off the screen."""
+    """Wraps an event of an election or a membership change. Others are cut, to keep those on the screen."""
     text = printable(event_text(event))
     lines = [text]
-    if event.kind == "election" and width > 2 * len(_EVENT_INDENT):
+    if event.kind in ("election", "membership") and width > 2 * len(_EVENT_INDENT):
         lines = wcwidth.wrap(text, width, subsequent_indent=_EVENT_INDENT, break_on_hyphens=False)
     colour = _KIND_COLOURS.get(event.kind)
     return [paint(_fit(line, width), colour) if colour else _fit(line, width) for line in lines]

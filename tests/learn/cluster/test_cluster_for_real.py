@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.local import layout as layouts
+from tests.documentation.pages import recipe
 from tests.learn.cluster.helpers import process_exists
 from tests.support.free_ports import free_ports
 from tests.support.local_cluster import ENVIRONMENT, Running, hello_of, miniraft, running, status
@@ -101,7 +102,8 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
         assert "nothing was changed" in refused.stderr
         assert shell(tmp_path, f"{etcdctl} get a") == "a\n2\n"
 
-        output = miniraft(tmp_path, "restore", "b.db").stdout
+        words = recipe("recovery.md", "miniraft cluster restore").replace("backup.db", "b.db").split()
+        output = miniraft(tmp_path, *words[2:]).stdout
         assert "etcdutl-py snapshot restore b.db --name=n3 --data-dir=cluster-data/n3.restored" in output
         for number in range(3):
             member = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base + 2 * number}"
@@ -261,6 +263,14 @@ def test_usage_errors_say_what_to_type(tmp_path, words, message):
     assert message in result.stderr
 
 
+@pytest.mark.parametrize("words", [["kill", "leader"], ["env"]])
+def test_under_compose_it_advises_no_second_cluster(tmp_path, words):
+    result = miniraft(tmp_path, *words, check=False, MINIRAFT_COMPOSE_DIR="/cluster")
+    assert result.returncode == 1
+    assert "docker compose kill n1" in result.stderr
+    assert "start one" not in result.stderr
+
+
 def test_the_directory_from_the_environment_is_shown_as_a_relative_path(tmp_path):
     result = miniraft(tmp_path, "status", check=False, MINIRAFT_CLUSTER=str(tmp_path / "mine"))
     assert "no cluster runs in mine; start one with: miniraft cluster --data-dir mine\n" in result.stderr
@@ -360,7 +370,7 @@ def test_the_live_view_in_a_terminal(tmp_path):
         leader, term = found[1], found[2]
         assert "k kill -9" in tmux.screen(), "the keys are on the screen"
         assert 'in another terminal: eval "$(.venv/bin/miniraft cluster env)"' in tmux.screen()
-        tmux.wait_for(r"3 members; in the browser: http://127\.0\.0\.1:\d+/")
+        tmux.wait_for(r"3 members; web UI: http://127\.0\.0\.1:\d+/")
         tmux.run("send-keys", "k")
         tmux.wait_for("> k  kill which member")
         tmux.run("send-keys", leader)
@@ -373,6 +383,13 @@ def test_the_live_view_in_a_terminal(tmp_path):
         tmux.wait_for(rf"n{leader} +paused")
         tmux.run("send-keys", f"c{leader}")
         tmux.wait_for("alive 3/3")
+        commands = "for C in status add; do .venv/bin/miniraft cluster $C; done; echo added; sleep 60"
+        tmux.run("new-window", "-c", str(tmp_path), f"stty columns 80; {commands}")
+        tmux.wait_for("(?m)^added")
+        printed = tmux.screen()
+        assert re.search(r"(?m)client URL$", printed), "the pid does not fit"
+        assert re.search(r"(?m)^miniraft --name=n4 .*\\\n  --", printed), "it continues between flags"
+        tmux.run("kill-window")
         tmux.run("resize-window", "-x", "70", "-y", "20")
         tmux.wait_for(r"(?m)^> ")
         tmux.run("send-keys", "q")

@@ -27,7 +27,7 @@ class Scheduling(Drill):
     The task is the same for both. Whether the pods exist at all shows which one has failed.
     """
 
-    title = "Find out why a Deployment's new pods reach no node"
+    title = "Find out why new pods reach no node"
     topic = TROUBLESHOOTING
     order = 20
     causes = tuple(FAULTS)
