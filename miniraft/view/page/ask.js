@@ -75,7 +75,7 @@ export class Ask {
     const first = before?.map(({ command, member, post: path, body }) => (path ? { path, body } : { path: "/member", body: { command, member } }));
     const answer = await (first ? post("/sequence", { requests: [...first, { path: "/key", body: request }] }) : post("/key", request));
     const words = answer.text ?? answer.message;
-    const how = answer.took_ms === undefined ? "" : ` ${answer.member}, ${answer.took_ms} ms${answer.detail ? `, ${answer.detail}` : ""}`;
+    const how = answer.took_ms === undefined ? "" : ` ${answer.member}, ${answer.took_ms}\u00a0ms${answer.detail ? `, ${answer.detail}` : ""}`;
     item.className = answer.ok ? "ok" : "refused";
     place.className = "";
     place.replaceChildren(html("b", {}, answer.ok ? `✓ ${words}` : `✗ ${words}`), html("small", {}, how));

@@ -115,8 +115,10 @@ export class Guide {
     const lacking = this.known ? null : this.#lacking();
     this.repair.hidden = !lacking && !this.preparing;
     this.list.hidden = !this.repair.hidden;
-    if (lacking) setText(this.lacks, lacking.words);
-    setText(this.prepare, this.preparing ? "working …" : lacking?.label);
+    const typed = this.preparing && this.#typed?.action;
+    if (typed) setText(this.lacks, `Type this in a terminal: ${actionLine(typed, present, this.cluster)}`);
+    else if (lacking) setText(this.lacks, lacking.words);
+    setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
     this.prepare.hidden = !this.preparing && !lacking?.actions.length;
     this.prepare.disabled = !usable || Boolean(this.preparing);
     if (this.list.hidden) return;

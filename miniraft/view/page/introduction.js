@@ -201,8 +201,9 @@ export class Introduction {
       const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
       this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
     } else if (this.lesson?.time) this.#offer("slow motion …", null);
-    else if (visit.state !== "to do" || (lacking && !actions.length)) this.#offer("waiting …", null);
-    else {
+    else if (visit.state !== "to do" || (lacking && !actions.length)) {
+      this.#offer(typed ? "waiting for you …" : "waiting …", null);
+    } else {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
       const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
       this.#offer(lacking?.label ?? screen.label(now, copies, cluster), isReady ? press : null);

@@ -5,7 +5,7 @@ import { ballotsOf, requestsOf, stands } from "./election.js";
 import { answerTag, cardRoom, copyCard } from "./cards.js";
 import { Labels, overlap } from "./labels.js";
 import { draws } from "./lesson.js";
-import { leaderWords, list, quorumWords, roleWords, termClass } from "./words.js";
+import { leaderWords, list, quorumWords, roleWords, termClass, withUnits } from "./words.js";
 import { setAttributes, setDrawing, setText, svg } from "./dom.js";
 import { isCut } from "./network.js";
 import { reducedMotion } from "./motion.js";
@@ -69,10 +69,10 @@ export class Picture {
 }
 
 export function eventWords(event) {
-  if (event.kind === "event") return event.text;
+  if (event.kind === "event") return event.category === "write" ? event.text : withUnits(event.text);
   const request = event.operation === "put" ? `put ${event.key} ${event.value}` : `get ${event.key}`;
   const how = event.serializable ? ", serializable" : "";
-  return `${request}${how}: ${event.ok ? event.text : `refused: ${event.text}`} (${event.tookMs} ms)`;
+  return `${request}${how}: ${event.ok ? event.text : `refused: ${withUnits(event.text)}`} (${event.tookMs}\u00a0ms)`;
 }
 
 function arrowHeads() {

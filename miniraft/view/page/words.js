@@ -9,14 +9,17 @@ export function clock(time) {
   return `${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}.${thousandths}`;
 }
 
-export const seconds = (ms) => (ms < 1000 ? `${Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`);
+// Keeps each number on one line with its unit. Not for users' keys and values, which may be copied.
+export const withUnits = (text) => text.replace(/(\d) (?=(?:ms|s|seconds|B|[KM]iB|[kMG]B)\b)/g, "$1\u00a0");
+
+export const seconds = (ms) => withUnits(ms < 1000 ? `${Math.round(ms)} ms` : `${(ms / 1000).toFixed(1)} s`);
 
 export const list = (names) => (names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`);
 
 export function size(bytes) {
-  if (bytes < 1024) return `${bytes} B`;
-  if (bytes < 1024 ** 2) return `${Math.round(bytes / 1024)} KiB`;
-  return `${(bytes / 1024 ** 2).toFixed(1)} MiB`;
+  if (bytes < 1024) return `${bytes}\u00a0B`;
+  if (bytes < 1024 ** 2) return `${Math.round(bytes / 1024)}\u00a0KiB`;
+  return `${(bytes / 1024 ** 2).toFixed(1)}\u00a0MiB`;
 }
 
 export function quorumWords({ alive, total, quorum, canLose, cuts, refusing }) {

@@ -295,6 +295,13 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         page.locator("#writer").click()
         wait_for_text(page, "#writer", "write once a second")
 
+        page.get_by_role("button", name="restart scenario").click()
+        page.get_by_role("button", name="start all members").click()
+        wait_for_text(page, ".repair button", "waiting for you")
+        wait_for_text(page, ".repair", f"Type this in a terminal: start it {name}")
+        miniraft(cluster.directory, "start", name)
+        page.locator(".steps > li.next").wait_for()
+
 
 def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
     urls = {member["name"]: member["client_url"] for member in status(cluster.directory)["members"]}

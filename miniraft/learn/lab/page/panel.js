@@ -199,7 +199,7 @@ class NodeCard {
       const lease = leases[kind];
       const held = lease?.node === node.name ? lease : undefined;
       const leftMs = held ? Math.max(0, Math.min(held.durationMs, held.renewedMs + held.durationMs - time)) : 0;
-      const words = !held ? "" : leftMs ? `${Math.ceil(leftMs / 1000)} s left` : "expired";
+      const words = !held ? "" : leftMs ? `${Math.ceil(leftMs / 1000)}\u00a0s left` : "expired";
       this.rows[kind].update(node.components[kind], words, usable, held && leftMs / held.durationMs);
     }
     const all = Object.values(node.components);

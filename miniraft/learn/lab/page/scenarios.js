@@ -77,7 +77,7 @@ function takenOver(_moment, known) {
   const before = lease && leasesAt(known.history, lease.acquiredMs)[MANAGER];
   if (!lease?.node || !before || lease.acquiredMs < known.begun || lease.node === victim(known)) return false;
   const seconds = ((lease.acquiredMs - before.renewedMs) / 1000).toFixed(1);
-  return `${lease.node} took over ${seconds} s after the last renewal; the lease lasts ${before.durationMs / 1000} s`;
+  return `${lease.node} took over ${seconds}\u00a0s after the last renewal; the lease lasts ${before.durationMs / 1000}\u00a0s`;
 }
 
 /** @type {Scenario} */
@@ -113,7 +113,7 @@ const nodeDies = {
     {
       say: () => "Look at the leases, and wait for the standby.",
       run: () => [kubectl("get leases -n kube-system")],
-      expect: "Another node's controller-manager becomes active, 15 to 20 seconds after the last renewal.",
+      expect: "Another node's controller-manager becomes active, 15 to 20\u00a0seconds after the last renewal.",
       why:
         "A standby cannot tell a dead holder from a slow one, so it waits for the lease's whole duration. " +
         "Two active controller-managers would both create the missing pods.",
@@ -185,7 +185,7 @@ const twoNodes = {
     {
       say: () => "Kill node1 and node2 once more.",
       run: () => TWO_NODES.map((name) => order("kill", name)),
-      expect: "etcd is not affected. After 20 seconds at most, node3 holds both leases.",
+      expect: "etcd is not affected. After 20\u00a0seconds at most, node3 holds both leases.",
       why: "Only etcd needs a majority. Of each other component, one is enough.",
       seen: (moment, known) =>
         moment.alive === moment.total &&

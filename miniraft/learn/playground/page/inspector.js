@@ -39,7 +39,7 @@ const title = ({ from, to, type }) => `${from} → ${to}: ${type}`;
 function whereabouts({ fate, why, arrives }, nowMs) {
   if (fate === "dropped") return `lost: ${why}`;
   if (arrives === null) return "held by the network";
-  return arrives > nowMs ? `arrives in ${(arrives - nowMs).toFixed(1)} ms` : "has arrived";
+  return arrives > nowMs ? `arrives in ${(arrives - nowMs).toFixed(1)}\u00a0ms` : "has arrived";
 }
 
 /** @type {(fields: Record<string, unknown>) => HTMLElement[]} */
