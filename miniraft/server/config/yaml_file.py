@@ -1,4 +1,4 @@
-"""Reads a YAML file as etcd's Go libraries do.
+"""Reads YAML as the Go libraries of etcd and Kubernetes do.
 
 libyaml parses it, because Go's parser is a port of libyaml: both accept tabs where PyYAML's own parser does
 not. The types of plain values follow Go's rules, in which `1e3` is a number and a date is text.
@@ -16,7 +16,7 @@ from miniraft.common.gotext import parse_int, parse_uint
 from miniraft.server.config.checks import ConfigError, read_file
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Callable, Collection, Iterator
 
     from miniraft.server.config.checks import Warnings
 
@@ -34,6 +34,16 @@ _BOOLEANS = {
     for word in words.split()
     for spelling in (word, word.title(), word.upper())
 }
+
+
+class YamlError(Exception):
+    """A text cannot be read as YAML. `line` is 0 if the problem is in no single line."""
+
+    def __init__(self, problem: str, advice: str, line: int = 0) -> None:
+        super().__init__(problem)
+        self.problem = problem
+        self.advice = advice
+        self.line = line
 
 
 class Setting(NamedTuple):
@@ -77,27 +87,69 @@ def read_settings(path: str, groups: Collection[tuple[str, ...]], warnings: Warn
     """
     content = read_file("config-file", path)
     try:
+        with _explaining_errors(content):
+            composer = _Composer(content)
+            root = composer.get_node() if composer.check_node() else None
+            if root is None or _is_null(root):
+                warnings.add(
+                    "the configuration file is empty, so all settings have their defaults", path=path
+                )
+                return []
+            if not isinstance(root, yaml.MappingNode):
+                raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
+            with contextlib.suppress(yaml.YAMLError):  # etcd does not read beyond the first document
+                if (second := composer.get_node()) is not None and not _is_null(second):
+                    fix = f"remove the --- on or before line {second.start_mark.line + 1}"
+                    warnings.add("only the first YAML document has an effect", path=path, fix=fix)
+            return list(_settings(root, (), groups, path, warnings))
+    except YamlError as error:
+        where = f"line {error.line}: " if error.line else ""
+        raise ConfigError(
+            f"error converting YAML to JSON: yaml: {where}{error.problem}", f"correct {path}: {error.advice}"
+        ) from None
+
+
+def read_document(content: bytes, max_characters: int) -> Any:
+    """Returns the first document as JSON's types, with keys as written; None if there is none.
+
+    Raises YamlError, also if aliases expand it to more than `max_characters`.
+    """
+    mappings = _Mappings()
+    characters = 0
+
+    def convert(node: yaml.Node) -> Any:
+        nonlocal characters
+        characters += 1 + len(node.value)
+        if isinstance(node, yaml.MappingNode):
+            entries = mappings.entries(node)
+            characters += sum(map(len, entries))
+        if characters > max_characters:
+            raise YamlError("its aliases expand to too much text", "write the values out")
+        if isinstance(node, yaml.MappingNode):
+            return {name: convert(value) for name, (_, value) in entries.items()}
+        if isinstance(node, yaml.SequenceNode):
+            return [convert(item) for item in node.value]
+        return None if _is_null(node) else _value(node)
+
+    with _explaining_errors(content):
         composer = _Composer(content)
         root = composer.get_node() if composer.check_node() else None
-        if root is None or _is_null(root):
-            warnings.add("the configuration file is empty, so all settings have their defaults", path=path)
-            return []
-        if not isinstance(root, yaml.MappingNode):
-            raise ConfigError(f"{path} holds no settings", "write YAML, one `key: value` per line")
-        with contextlib.suppress(yaml.YAMLError):  # etcd does not read beyond the first document
-            if (second := composer.get_node()) is not None and not _is_null(second):
-                fix = f"remove the --- on or before line {second.start_mark.line + 1}"
-                warnings.add("only the first YAML document has an effect", path=path, fix=fix)
-        return list(_settings(root, (), groups, path, warnings))
+        return None if root is None else convert(root)
+
+
+@contextlib.contextmanager
+def _explaining_errors(content: bytes) -> Iterator[None]:
+    """Turns the errors of reading `content` into a YamlError."""
+    try:
+        yield
     except yaml.reader.ReaderError as error:
         line = content.count(b"\n", 0, error.position) + 1
-        problem, fix = f"line {line}: {error.reason}", f"save {path} as UTF-8 text"
+        raise YamlError(error.reason, "save it as UTF-8 text", line) from None
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
-        problem, fix = f"line {line}: {error.problem}", f"correct {path}: {_likely_mistake(content, line)}"
+        raise YamlError(str(error.problem), _likely_mistake(content, line), line) from None
     except RecursionError:
-        problem, fix = "nested too deeply", f"correct {path}: write `key: value`"
-    raise ConfigError(f"error converting YAML to JSON: yaml: {problem}", fix)
+        raise YamlError("nested too deeply", "write `key: value`") from None
 
 
 def _likely_mistake(content: bytes, error_line: int) -> str:
@@ -120,7 +172,10 @@ def _settings(
     path: str,
     warnings: Warnings,
 ) -> Iterator[Setting]:
-    for name, (line, node) in _entries(group, path, warnings, {}).items():
+    def warn(name: str, line: int) -> None:
+        warnings.add("repeated key: only the last has an effect", path=path, key=name, line=line)
+
+    for name, (line, node) in _Mappings(str.lower, warn).entries(group).items():
         keys = (*outer, name)
         if _is_null(node):
             continue
@@ -138,30 +193,41 @@ def _settings(
 _Entries = dict[str, tuple[int, yaml.Node]]  # key -> its line and value
 
 
-def _entries(group: yaml.Node, path: str, warnings: Warnings, known: dict[int, _Entries]) -> _Entries:
-    """Returns the line and value of each key of a mapping, including the keys merged by `<<`.
+class _Mappings:
+    """Reads each mapping only once, however many aliases it has.
 
-    `known` caches the results by node, so that each mapping is read only once.
+    `name_of` normalises a key. `on_repeat` gets the name and line of a key that replaces an earlier one.
     """
-    if id(group) in known:
-        return known[id(group)]
-    if not isinstance(group, yaml.MappingNode):
-        raise yaml.MarkedYAMLError(problem="<< needs a group of keys", problem_mark=group.start_mark)
-    own: _Entries = {}
-    merged: _Entries = {}
-    for key, node in group.value:
-        if key.tag == f"{_TAG}merge":
-            for source in node.value if isinstance(node, yaml.SequenceNode) else [node]:
-                merged = _entries(source, path, warnings, known) | merged
-            continue
-        if not isinstance(key, yaml.ScalarNode):
-            raise yaml.MarkedYAMLError(problem="a key must be text", problem_mark=key.start_mark)
-        name, line = key.value.lower(), key.start_mark.line + 1
-        if name in own:
-            warnings.add("repeated key: only the last has an effect", path=path, key=name, line=line)
-        own[name] = line, node
-    known[id(group)] = merged | own
-    return known[id(group)]
+
+    def __init__(
+        self, name_of: Callable[[str], str] = str, on_repeat: Callable[[str, int], None] | None = None
+    ) -> None:
+        self._name_of = name_of
+        self._on_repeat = on_repeat
+        self._known: dict[int, _Entries] = {}
+
+    def entries(self, group: yaml.Node) -> _Entries:
+        """Returns the line and value of each key of a mapping, including the keys merged by `<<`."""
+        if id(group) in self._known:
+            return self._known[id(group)]
+        if not isinstance(group, yaml.MappingNode):
+            raise yaml.MarkedYAMLError(problem="<< needs a group of keys", problem_mark=group.start_mark)
+        own: _Entries = {}
+        merged: _Entries = {}
+        for key, node in group.value:
+            if key.tag == f"{_TAG}merge":
+                for source in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+                    merged = self.entries(source) | merged
+                continue
+            if not isinstance(key, yaml.ScalarNode):
+                raise yaml.MarkedYAMLError(problem="a key must be text", problem_mark=key.start_mark)
+            name = self._name_of(key.value)
+            line = key.start_mark.line + 1
+            if name in own and self._on_repeat:
+                self._on_repeat(name, line)
+            own[name] = line, node
+        self._known[id(group)] = merged | own
+        return self._known[id(group)]
 
 
 def _is_null(node: yaml.Node) -> bool:

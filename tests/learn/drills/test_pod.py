@@ -23,7 +23,7 @@ def read(site, *changes):
         )
         assert old in text
         text = text.replace(old, new)
-    return read_pod(text.encode(), site, site.nodes[0])
+    return read_pod(text.encode(errors="surrogateescape"), site, site.nodes[0])
 
 
 def flag(text):
@@ -77,8 +77,11 @@ def test_the_member_gets_the_directory_that_a_container_would_see(site, changes,
         (("hostNetwork: true", "hostNetwork: false"), "hostNetwork"),
         (("kind: Pod", "kind: Deployment"), "no pod"),
         (("    - --name", "\t- --name"), "invalid YAML in line 26"),
-        (("status: {}", "a: &a [1]\nb: *a"), "aliases"),
-        (("status: {}", "1: 2"), "a key is not text"),
+        (("    - --name", "\t- --name"), "in line 26, indent with spaces"),
+        (("status: {}", f"a: &a [{'1,' * 999}]\nb: [{'*a,' * 999}]"), "aliases expand"),
+        (("status: {}", "a: &a [*a]"), "nested too deeply"),
+        (("status: {}", "[1]: 2"), "a key must be text"),
+        (("status: {}", "a: !!int \udcff"), "UTF-8"),
         (("status: {}", "#" * MAX_MANIFEST_BYTES), "more than 65536 bytes"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
@@ -101,6 +104,30 @@ def test_a_link_does_not_lead_out_of_the_drill(site, tmp_path):
 def test_comments_and_layout_mean_nothing(site):
     assert read(site, ("status: {}", "# mine\nstatus:  {}")).spec == read(site).spec
     assert read(site, ("cpu: 100m", "cpu: 200m")).spec != read(site).spec
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [(" path: DATA", " path: DATA\t")],
+        [(" path: DATA", " path:\tDATA\t# restored")],
+        [("hostNetwork: true", "hostNetwork: y")],
+        [("mountPath: DATA", "mountPath: &data DATA"), (" path: DATA", " path: *data")],
+        [("  hostNetwork: true", "  <<: {hostNetwork: true}")],
+        [(" path: DATA", " path: /var/lib/old\n      path: DATA")],
+        [("status: {}\n", "status: {}\n---\n")],
+        [("status: {}\n", "status: {}\n---\nkind: [\n")],
+        [("\n", "\r\n")],
+    ],
+    ids=repr,
+)
+def test_what_kubernetes_reads_alike_means_the_same(site, changes):
+    assert read(site, *changes).spec == read(site).spec
+
+
+@pytest.mark.parametrize("label", ["1: two", "on: 2027-13-45", "sign: ="])
+def test_a_label_that_only_pythons_yaml_refuses_is_accepted(site, label):
+    assert read(site, ("  labels:\n", f"  labels:\n    {label}\n")).arguments == read(site).arguments
 
 
 def test_a_half_edited_manifest_raises_nothing_else(site):

@@ -16,8 +16,6 @@ import posixpath
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-import yaml
-
 from miniraft.common.urls import Reach, parse_initial_cluster, parse_url, reach_of
 from miniraft.datadir.layout import format_file
 from miniraft.learn.lab.drills.site import ETCD, NODE_DIRECTORIES
@@ -25,6 +23,7 @@ from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import read_command_line
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.values import OUTPUTS, STRINGS, TEXT, URLS
+from miniraft.server.config.yaml_file import YamlError, read_document
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -33,6 +32,7 @@ if TYPE_CHECKING:
     from miniraft.server.config.load import FlagValues
 
 MAX_MANIFEST_BYTES = 1 << 16
+_MAX_EXPANDED_CHARACTERS = 4 * MAX_MANIFEST_BYTES  # aliases can expand without bound
 _PROGRAMS = ("etcd", "/usr/local/bin/etcd", "miniraft")
 # The flags with free text that name neither a file nor a host to connect to. Any other is refused.
 _HARMLESS = frozenset(
@@ -110,7 +110,8 @@ def read_manifest(content: bytes, node: EtcdNode) -> Manifest:
     if spec.get("hostNetwork") is not True:
         raise ManifestError("without `hostNetwork: true` under `spec`, nothing can reach the container")
     command = _command(containers[0])
-    return Manifest(_meaning(pod), containers[0], command, tuple(_mounts(spec, containers[0], node)))
+    meaning = json.dumps(pod, sort_keys=True)
+    return Manifest(meaning, containers[0], command, tuple(_mounts(spec, containers[0], node)))
 
 
 def read_pod(content: bytes, site: Site, node: EtcdNode) -> Pod:
@@ -168,24 +169,11 @@ def _parse(content: bytes) -> dict[str, Any]:
             f"it has more than {MAX_MANIFEST_BYTES} bytes; keep only manifests in this directory"
         )
     try:
-        if any(isinstance(event, yaml.AliasEvent) for event in yaml.parse(content)):
-            raise ManifestError(
-                "a drill reads no YAML aliases; write the value out"
-            )  # they can expand without bound
-        pod = yaml.safe_load(content)
-    except yaml.MarkedYAMLError as error:
-        line = f" in line {error.problem_mark.line + 1}" if error.problem_mark else ""
-        raise ManifestError(f"invalid YAML{line}: {error.problem}") from None
-    except (yaml.YAMLError, ValueError, RecursionError):
-        raise ManifestError("this is not YAML; keep only manifests in this directory") from None
+        pod = read_document(content, _MAX_EXPANDED_CHARACTERS)
+    except YamlError as error:
+        where = f" in line {error.line}" if error.line else ""
+        raise ManifestError(f"invalid YAML{where}: {error.problem}; {error.advice}") from None
     return pod if isinstance(pod, dict) else {}
-
-
-def _meaning(pod: dict[str, Any]) -> str:
-    try:
-        return json.dumps(pod, sort_keys=True, default=str)
-    except TypeError:
-        raise ManifestError("a key is not text; put it in quotes") from None
 
 
 def _get(parent: dict[str, Any], key: str, kind: type[_Kind], where: str = "") -> _Kind:
