@@ -82,6 +82,12 @@ def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members
     assert 60 * minutes > 5 * size.TIMEOUT_SECONDS
 
 
+def test_the_shell_for_drills_has_no_way_to_the_cluster():
+    services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
+    assert services["drills"]["network_mode"] == "none"
+    assert not {"volumes", "depends_on"} & services["drills"].keys()
+
+
 def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):
     limits = set()
 
