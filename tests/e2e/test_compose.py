@@ -115,32 +115,51 @@ def _wait_for_events(view, quoted, earlier):
 
 def _follow_the_readme(clone, environment):
     readme = (clone / "README.md").read_text()
-    command = re.search(r"In a second terminal, `(.*?)`", readme)[1]
+    command = re.search(r"In a second terminal, .*?`(.*?)`", readme, re.DOTALL)[1]
     start, *steps, growth = _quick_start(readme)
     require_program(chosen_shell("zsh"))
     typist = Typist(clone, environment, "zsh")
 
-    def open_view(headline):
+    try:
+        typist.run_block(start)
         # So many rows that a split vote does not push the quoted lines off the screen
         view = OccupiedTerminal(typist.shell.name, command, environment, clone, b"q", rows=100)
         typist.occupied.append(view)
-        view.wait_until([headline])
-        return view
-
-    try:
-        typist.run_block(start)
-        view, earlier = open_view("alive 3/3"), []
+        view.wait_until(["alive 3/3"])
+        earlier = []
+        _wait_for_events(view, "is the only voter so far", earlier)
         for step in steps:
             if step.kind == "text":
                 _wait_for_events(view, step.text, earlier)
             else:
                 earlier = _events_in(view)
                 typist.run_block(step)
-        assert typist.occupied.pop().close() == ""
+        earlier = _events_in(view)
         typist.run_block(growth)
-        open_view("alive 3/5")
+        for name in ("n4", "n5"):
+            _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
+        view.wait_until(["alive 3/5"])
     finally:
         typist.leave()
+
+
+# Solves `restore` with vi. The tab after the path is one that Kubernetes accepts.
+_DRILL = r"""
+miniraft drill start restore; eval "$(miniraft drill env)"
+etcdutl snapshot restore /opt/backup/etcd.db --data-dir /var/lib/etcd-restored
+printf '%s\n' '/ path: .var.lib.etcd/s/$/-restored\t/' wq | vi -es /etc/kubernetes/manifests/etcd.yaml
+miniraft drill check
+"""
+
+
+def _solve_a_drill(clone, environment):
+    command = re.search(r"`(docker compose .* drills)`", (clone / "README.md").read_text())[1]
+    assert f"\n{command}\n" in (clone / "docs/learning/drills.md").read_text()
+    done = subprocess.run(
+        command.split(), input=_DRILL, cwd=clone, env=environment, capture_output=True, text=True, timeout=500
+    )
+    assert "Solved." in done.stdout, done.stdout + done.stderr
+    assert "orphan" not in done.stderr
 
 
 @pytest.mark.timeout(1800)
@@ -164,6 +183,7 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     assert json.loads(compose("config", "--format", "json"))["name"] == clone.name
     try:
         _follow_the_readme(clone, environment)
+        _solve_a_drill(clone, environment)
         type_in(clone, environment, "docs/operating/docker.md")
     finally:
         compose("down", "--volumes", "--timeout", "2")
