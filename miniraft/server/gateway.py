@@ -173,8 +173,7 @@ async def discover(discovery: Discovery) -> list[Target]:
         context = client_context(TlsOptions(trusted_ca_file=discovery.trusted_ca_file))
     except TlsError as error:
         raise DiscoveryError(str(error)) from None
-    server_name = discovery.domain.rstrip(".")
-    problems = await asyncio.gather(*(_problem(target, context, server_name) for target in targets))
+    problems = await asyncio.gather(*(_problem(target, context, discovery.domain) for target in targets))
     for target, problem in zip(targets, problems, strict=True):
         if problem:
             log.event(
