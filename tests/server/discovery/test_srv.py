@@ -87,19 +87,19 @@ LONG_DOMAIN = ".".join(["x" * 60] * 4)
     [
         (
             "search a.test b.test\noptions ndots:5",
-            "etcd.shop",
-            ["etcd.shop.a.test", "etcd.shop.b.test", "etcd.shop"],
+            "store.shop",
+            ["store.shop.a.test", "store.shop.b.test", "store.shop"],
         ),
-        ("search a.test\noptions ndots:4", "etcd.shop", ["etcd.shop.a.test", "etcd.shop"]),
+        ("search a.test\noptions ndots:4", "store.shop", ["store.shop.a.test", "store.shop"]),
         (
             "search a.test\noptions ndots:3",
-            "etcd.shop",
-            ["etcd.shop", "etcd.shop.a.test"],
+            "store.shop",
+            ["store.shop", "store.shop.a.test"],
         ),  # the service has two
-        ("search a.test", "etcd", ["etcd", "etcd.a.test"]),
-        ("domain a.test", "etcd", ["etcd", "etcd.a.test"]),
-        ("search a.test\noptions ndots:5", "etcd.", ["etcd"]),
-        (f"search . {LONG_DOMAIN} a.test", "etcd", ["etcd", "etcd.a.test"]),
+        ("search a.test", "store", ["store", "store.a.test"]),
+        ("domain a.test", "store", ["store", "store.a.test"]),
+        ("search a.test\noptions ndots:5", "store.", ["store"]),
+        (f"search . {LONG_DOMAIN} a.test", "store", ["store", "store.a.test"]),
     ],
 )
 def test_search_domains_are_tried_in_the_order_of_go(monkeypatch, resolv_conf, domain, tried):
