@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
-from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS
+from hypothesis.internal.conjecture import providers
 
 from miniraft.server.network.descriptors import raise_descriptor_limit
 from tests.gate import durations
@@ -57,7 +57,10 @@ settings.register_profile(
 settings.load_profile("miniraft")
 # Hypothesis derives most examples from the previous one by a small change, so long sequences mostly repeat
 # each other: of 1,872 requests, 334 were distinct. Under another name, its backend draws each one anew.
-AVAILABLE_PROVIDERS["independent"] = AVAILABLE_PROVIDERS["hypothesis"]
+providers.AVAILABLE_PROVIDERS["independent"] = providers.AVAILABLE_PROVIDERS["hypothesis"]
+# It also draws the literals of every module that has been imported, so the examples of a test would depend on
+# which other tests are collected. No setting turns that off.
+providers._get_local_constants = lambda: providers._local_constants
 
 _LISTED = (Path(__file__).parent / "gate" / "variations.txt").read_text().splitlines()
 _VARIATIONS = tuple(line for line in _LISTED if line.startswith("tests/"))
