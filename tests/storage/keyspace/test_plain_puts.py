@@ -1,6 +1,7 @@
 """Requests that are recognised by their bytes behave the same as decoded ones."""
 
-from hypothesis import given
+import pytest
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniraft.pb import rpc_pb2 as rpc
@@ -23,10 +24,20 @@ FLAGS = st.fixed_dictionaries(
         "ignore_lease": st.booleans(),
     },
 )
+ANY_PUTS = st.tuples(KEYS, VALUES, FLAGS)
+# Few of those are plain, and hardly ever several in a row.
+PLAIN_PUTS = st.tuples(
+    st.sampled_from([b"k", b"k" * 126, b"k" * 127]),
+    VALUES.filter(lambda value: 0 < len(value) < 200),
+    st.just({}),
+)
+PUTS = PLAIN_PUTS | ANY_PUTS
 
 
-@given(KEYS, VALUES, FLAGS)
-def test_a_put_is_plain_if_it_has_only_a_key_and_a_value(key, value, flags):
+@settings(max_examples=200)
+@given(PUTS)
+def test_a_put_is_plain_if_it_has_only_a_key_and_a_value(fields):
+    key, value, flags = fields
     request = rpc.PutRequest(key=key, value=value, **flags).SerializeToString()
     put = plain_put(request)
     is_small = 0 < len(key) < 128 and len(value) > 0 and len(request) < 4096
@@ -39,17 +50,38 @@ def test_a_put_is_plain_if_it_has_only_a_key_and_a_value(key, value, flags):
         assert stored == pair.SerializeToString()
 
 
-@given(st.binary(max_size=12))
-def test_arbitrary_bytes_are_recognised_only_if_they_decode_to_the_same_put(data):
-    for start in (b"\x0a\x01k\x12", b"\x0a\x01k", b""):
-        put = plain_put(start + data)
-        if put is not None:
-            request = rpc.PutRequest.FromString(start + data)
-            assert request == rpc.PutRequest(key=put[0], value=request.value)
-            assert request.SerializeToString() == start + data
+def is_recognised(data):
+    """Whether `plain_put` accepts the bytes. If so, they must be the usual encoding of that very put."""
+    put = plain_put(data)
+    if put is not None:
+        value = rpc.PutRequest.FromString(data).value
+        assert rpc.PutRequest(key=put[0], value=value).SerializeToString() == data
+    return put is not None
 
 
-@given(st.lists(st.tuples(KEYS, VALUES, FLAGS), min_size=1, max_size=3))
+@pytest.mark.parametrize("key_size", [1, 127])
+@pytest.mark.parametrize("value_size", [1, 127, 128])
+def test_a_changed_put_is_recognised_only_if_it_decodes_to_the_same_put(key_size, value_size):
+    # Each byte of the key and the value could be taken for the tag of the value.
+    valid = rpc.PutRequest(key=b"\x12" * key_size, value=b"\x12" * value_size).SerializeToString()
+    recognised = 0
+    for at in range(len(valid) + 1):
+        before = valid[:at]
+        recognised += is_recognised(before) + is_recognised(before + valid[at + 1 :])
+        for byte in (b"\x00", b"\x01", b"\x0a", b"\x12", b"\x7f", b"\x80", b"\x81", b"\xff"):
+            recognised += is_recognised(before + byte + valid[at + 1 :])
+            recognised += is_recognised(before + byte + valid[at:])
+    assert recognised >= 8 * (key_size + value_size), "each change within the key or the value is a plain put"
+
+
+def test_the_first_byte_of_a_longer_length_is_not_taken_for_the_length():
+    for length in range(256):
+        assert is_recognised(bytes([0x0A, length]) + b"k" * length + b"\x12\x01v") == (0 < length < 128)
+    # Read with a length of 128, the key would end one byte early, and a value of 0x12 bytes would follow.
+    assert not is_recognised(rpc.PutRequest(key=b"k" * 127 + b"\x12", value=b"v" * 17).SerializeToString())
+
+
+@given(st.lists(PUTS, min_size=1, max_size=3))
 def test_a_txn_is_recognised_only_if_it_has_plain_puts(operations):
     request = rpc.TxnRequest(success=[put_operation(key, value, **flags) for key, value, flags in operations])
     each = [plain_put(operation.request_put.SerializeToString()) for operation in request.success]
