@@ -3,13 +3,14 @@
 import random
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdctl_py.commands.txn import parse_compare, parse_operation, split_words
 from miniraft.cli.failure import CommandError
 from miniraft.common.gotext import quote, unquote
 from tests.support.etcdctl import run_ours, run_real
+from tests.support.mutations import mutated
 
 FORMATS = ("simple", "json", "fields", "protobuf")
 
@@ -203,7 +204,20 @@ def test_any_key_and_value_can_be_compared(key, operator, value):
     assert (compare.key, compare.value) == (key, value)
 
 
-@given(st.text(max_size=60))
+VALID_LINES = st.sampled_from(
+    [
+        'mod("key") > "10"',
+        'val("k\\x00") != `raw`',
+        'lease("key") = "7b"',
+        "put key 'a b' --lease=7b --prev-kv",
+        'get "key" end --rev 3 --sort-by=KEY',
+        "del key --prefix",
+    ]
+)
+
+
+@settings(max_examples=300)
+@given(mutated(VALID_LINES, st.sampled_from(" \"'`\\()-=09") | st.text(max_size=3)))
 def test_no_line_crashes_the_parsers(line):
     for parse in (parse_compare, parse_operation):
         try:

@@ -11,6 +11,7 @@ from miniraft.http.http2 import requests
 from miniraft.http.http2.field_blocks import CompressionFault, FieldTable, write_fields
 from miniraft.http.http2.requests import RequestReader
 from tests.http.clients import GoEncoder, go_call, recorded
+from tests.support.mutations import mutated
 
 SIZE_0, SIZE_4096, SIZE_4097 = b"\x20", b"\x3f\xe1\x1f", b"\x3f\xe2\x1f"
 ENTRY = b"\x40\x01a\x01b"  # a new entry
@@ -39,7 +40,12 @@ def test_the_hpack_package_reads_our_blocks(blocks):
         assert list(map(tuple, decoder.decode(write_fields(sent), raw=True))) == sent
 
 
-@given(st.binary(max_size=200))
+valid_blocks = st.builds(
+    lambda sent, huffman: hpack.Encoder().encode(sent, huffman), fields.filter(bool), st.booleans()
+)
+
+
+@given(mutated(valid_blocks, st.binary(max_size=2)))
 def test_random_input_gives_the_same_result_as_the_hpack_package(garbage):
     ours, theirs = FieldTable(), hpack.Decoder()
     try:
@@ -190,6 +196,7 @@ def test_cached_blocks_have_the_right_meaning(monkeypatch):
         for letter, size in zip(b"abcdefgh", (0, 1, 1, 9, 9, 9, 400, 1500), strict=True)
     ]
     cache_uses = 0
+    refusals = 0
     for seed in range(12):
         chance = random.Random(seed)
         reader, decoder, encoder = RequestReader(1 << 20), hpack.Decoder(), GoEncoder()
@@ -201,16 +208,20 @@ def test_cached_blocks_have_the_right_meaning(monkeypatch):
             )
             block = encoder.encode(fields)
             if chance.random() < 0.2:
-                entries = len(decoder.header_table.dynamic_entries) + (chance.random() < 0.01)
+                entries = len(decoder.header_table.dynamic_entries)
                 block += bytes((0x82, 0xBD + chance.randint(1, max(1, min(entries, 65)))))
+            if number == 299:  # an index beyond the table, which ends the connection
+                block += b"\xff\x7f"
             try:
                 expected, timeouts = by_hpack(decoder, block)
             except hpack.HPACKError:
                 with pytest.raises(CompressionFault):
                     read(reader, block)
+                refusals += 1
                 break
             found, timeout, _ = read(reader, block)
             assert found == expected
             assert timeout in timeouts
             cache_uses += bool(reader._repeated)
     assert cache_uses > 2000, "the cache must be used"
+    assert refusals == 12

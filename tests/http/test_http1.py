@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import Http1Connection
 from tests.support.http_connections import CALLER, InMemoryClient
+from tests.support.mutations import mutated
 
 GET = b"GET /version?a=b HTTP/1.1\r\nHost: x\r\n\r\n"
 POST = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n"
@@ -349,9 +350,9 @@ def test_fragmentation_makes_no_difference(cuts):
 
 
 @settings(max_examples=100)
-@given(st.lists(st.sampled_from(STREAM.split()) | st.binary(max_size=8), max_size=20))
-def test_random_input_raises_no_exception(words):
+@given(mutated(st.just(STREAM), st.sampled_from(STREAM.split()) | st.binary(max_size=8)))
+def test_random_input_raises_no_exception(data):
     client = connect(ok)
-    client.send(b" ".join(words), b"\r\n\r\n")
+    client.send(data, b"\r\n\r\n")
     client.send(b"")
     assert client.connection.is_over

@@ -18,6 +18,7 @@ from wsproto.events import (
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from tests.support.http_connections import CALLER, InMemoryClient
+from tests.support.mutations import mutated
 
 HANDSHAKE = (
     b"GET /v3/watch?a=b HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
@@ -276,8 +277,24 @@ def test_invalid_frames_close_the_connection(frame, code):
     assert client.is_over
 
 
+def frame(first_byte, payload):
+    """A client's frame. Its mask of zeros leaves the payload as it is."""
+    return bytes([first_byte, 0x80 | len(payload), 0, 0, 0, 0]) + payload
+
+
+FRAMES = st.sampled_from(
+    [
+        frame(0x81, '{"a":"é"}'.encode()),
+        frame(0x82, b"binary"),
+        frame(0x01, b"first") + frame(0x89, b"ping") + frame(0x80, b"last"),
+        frame(0x8A, b"pong"),
+        frame(0x88, b"\x03\xe8closed"),
+    ]
+)
+
+
 @settings(max_examples=100)
-@given(st.lists(st.binary(max_size=20), max_size=10), st.booleans())
+@given(st.lists(FRAMES | mutated(FRAMES, st.binary(max_size=2)), min_size=3, max_size=10), st.booleans())
 def test_random_input_raises_no_exception(pieces, has_ended):
     client = Client()
     if has_ended:

@@ -80,10 +80,27 @@ json_values = st.recursive(
     ),
     max_leaves=8,
 )
-txn_keys = st.sampled_from(["compare", "success", "requestPut", "request_range", "key", "target", "version"])
 
 
-@given(st.dictionaries(txn_keys, json_values | st.dictionaries(txn_keys, json_values)))
+@st.composite
+def with_garbage(draw, value):
+    """A copy of a JSON value in which one part, at any depth, is arbitrary."""
+    if not isinstance(value, dict | list) or draw(st.integers(0, 7)) == 7:
+        return draw(json_values)
+    place = draw(st.sampled_from(list(value) if isinstance(value, dict) else range(len(value))))
+    changed = value.copy()
+    changed[place] = draw(with_garbage(value[place]))
+    return changed
+
+
+TXN = {
+    "compare": [{"key": "aw==", "target": "VERSION", "version": "1"}],
+    "success": [{"requestPut": {"key": "aw==", "lease": 7, "prev_kv": True}}],
+    "failure": [{"request_txn": {"success": [{"request_range": {"key": "aw==", "sortOrder": 1}}]}}],
+}
+
+
+@given(with_garbage(TXN))
 def test_garbage_is_refused_or_parsed_without_a_crash(value):
     codec = MessageCodec(rpc_pb2.TxnRequest.DESCRIPTOR)
     text = json.dumps(value).encode()
