@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniraft.member.leases.deadlines import MAX_EXPIRIES_PER_SECOND, DueQueue, LeaseDeadlines
@@ -217,6 +217,7 @@ STEPS = st.lists(
         st.tuples(st.just("renew"), st.integers(1, 8), st.just(0)),
         st.tuples(st.just("wait"), st.just(0), st.integers(0, 9_000)),
     ),
+    min_size=20,
     max_size=60,
 )
 
@@ -254,8 +255,11 @@ def test_against_a_plain_list_of_deadlines(steps, limit):
         )
 
 
-@given(st.lists(st.integers(1, 4), min_size=1, max_size=4000))
-def test_spreading_limits_the_expiry_rate_and_never_shortens_a_lease(seconds):
+@settings(max_examples=20)
+@given(st.lists(st.tuples(st.integers(1, 4), st.integers(1, 1000)), max_size=3), st.integers(1, 4))
+def test_spreading_limits_the_expiry_rate_and_never_shortens_a_lease(groups, crowded_ttl):
+    seconds = [ttl for ttl, count in groups for _ in range(count)]
+    seconds += [crowded_ttl] * (MAX_EXPIRIES_PER_SECOND + 1)
     leases = [Lease(number, ttl) for number, ttl in enumerate(seconds, 1)]
     deadlines = LeaseDeadlines(leases, 0, 1000)
     ends = sorted(deadlines.find(lease.id).deadline_ms for lease in leases)

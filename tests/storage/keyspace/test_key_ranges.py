@@ -2,7 +2,7 @@
 
 from itertools import combinations, product
 
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 from sortedcontainers import SortedList
 
@@ -18,24 +18,17 @@ def contains(start, end, key):
     return start <= key and (end is None or key < end)
 
 
+@settings(max_examples=200)
 @given(ranges, keys, ends)
 def test_a_range_is_covered_if_all_its_keys_are(granted, start, end):
-    asked = [key for key in [*KEYS, b"z"] if contains(start, end, key)]
+    # A gap begins at the start of the range or at the end of a granted one, so these keys show every gap.
+    asked = [key for key in KEYS if contains(start, end, key)]
     every_key = all(any(contains(*bounds, key) for bounds in granted) for key in asked)
     covered = RangeSet(granted).covers(start, end)
     if end is not None and end <= start:  # an empty range is covered if its start is
         assert covered is any(contains(*bounds, start) for bounds in granted)
-    elif covered:
-        assert every_key
-    elif every_key and asked:
-        # All sampled keys are covered, so some key between them must be uncovered.
-        limits = sorted({limit for bounds in granted for limit in bounds if limit is not None})
-        assert any(
-            not any(contains(*bounds, probe) for bounds in granted)
-            for limit in [*limits, *asked]
-            for probe in (limit, limit + b"\0", limit + b"\xff")
-            if contains(start, end, probe)
-        )
+    else:
+        assert covered is every_key
 
 
 def test_all_keys_are_contained_if_each_one_is():

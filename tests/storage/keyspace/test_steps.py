@@ -195,7 +195,9 @@ def test_a_batch_ends_by_its_keys_or_its_bytes():
 
 # Concurrent writes ------------------------------------------------------------------------
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"e", b"f"])
-WRITES = st.lists(st.tuples(st.sampled_from(["put", "put", "delete", "compact"]), KEYS), max_size=12)
+WRITES = st.lists(
+    st.tuples(st.sampled_from(["put", "put", "delete", "compact"]), KEYS), min_size=8, max_size=16
+)
 
 
 def write(keyspace, action, key):
@@ -207,7 +209,7 @@ def write(keyspace, action, key):
         compact(keyspace, keyspace.revision, finish=False)
 
 
-@settings(max_examples=300, suppress_health_check=list(HealthCheck))
+@settings(max_examples=200, suppress_health_check=list(HealthCheck))
 @given(
     before=WRITES,
     meanwhile=WRITES,

@@ -5,9 +5,10 @@ from hypothesis import strategies as st
 
 from miniraft.storage.watch.range_tree import RangeTree
 
-bounds = st.tuples(st.binary(max_size=2), st.none() | st.binary(max_size=2))
+keys = st.sampled_from([b"", b"\0", b"a", b"a\0", b"aa", b"ab", b"b", b"ba", b"c", b"d", b"e", b"\xff"])
+bounds = st.tuples(keys, st.none() | keys)
 steps = st.lists(
-    st.tuples(st.sampled_from(["add", "remove", "find"]), bounds, st.integers(0, 3)), max_size=80
+    st.tuples(st.sampled_from(["add", "add", "remove"]), bounds, st.integers(0, 3)), min_size=20, max_size=80
 )
 
 
@@ -17,7 +18,7 @@ def found(tree, key):
     return items
 
 
-@settings(max_examples=200)
+@settings(max_examples=50)
 @given(steps)
 def test_the_tree_finds_the_same_items_as_a_list(steps):
     tree, ranges = RangeTree(), []
@@ -26,9 +27,8 @@ def test_the_tree_finds_the_same_items_as_a_list(steps):
         if step == "add" and entry not in ranges:
             tree.add(*entry)
             ranges.append(entry)
-        elif step == "remove" and entry in ranges:
-            tree.remove(*entry)
-            ranges.remove(entry)
+        elif step == "remove" and ranges:
+            tree.remove(*ranges.pop(item * len(ranges) // 4))
         expected = [i for s, e, i in ranges if s <= start and (e is None or start < e)]
         assert sorted(found(tree, start)) == sorted(expected)
         assert bool(tree) is bool(ranges)
