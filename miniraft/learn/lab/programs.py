@@ -58,6 +58,10 @@ def _find(name: str, directories: list[str]) -> Path | None:
 
 
 def _how_to_get(missing: list[str], where: str) -> str:
+    if "MINIRAFT_HEALTH_SOCKET" in os.environ:  # only the image sets it
+        return (
+            "this image has no Kubernetes; run this on the host, after:\n  make install; . .venv/bin/activate"
+        )
     release = TESTED_VERSION.rpartition(".")[0]
     machine = os.uname().machine
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine)
