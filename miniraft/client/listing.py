@@ -1,4 +1,19 @@
-"""Reads a range in pages that all show the same revision: every pair, or one level like a folder."""
+"""Reads a range in pages that all show the same revision: every pair, or one level like a folder.
+
+etcd walks the whole requested range for each page, to count its keys, and writes wait meanwhile. So once a
+response shows that the range is wide, requests ask only for a part of it. With a million keys, from
+`jobs/000000` to `jobs/999999`:
+
+    request                       finds                      then
+    all of `jobs/`                1,000,000 keys: too wide   the page's keys all begin with `jobs/0000`
+    the rest of `jobs/0000`       84 keys                    the next key, `jobs/0001`, leaves that stem
+    the rest of `jobs/000`        900 keys                   the stem shortens again
+    the rest of `jobs/00`         9,000 keys                 and again
+    the rest of `jobs/0`          90,000 keys: too wide      `jobs/0` is the wide stem; the stem starts over
+
+When the stem has shortened to a wide one again, a request covers only some values of the byte that follows
+it, such as from `jobs/02` up to `jobs/03`. Their number, the step, doubles after each part with few keys.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +45,9 @@ class _Pages(Feed[Mode, Item]):
         self._keys_only = keys_only
         self._limit = _FIRST_PAGE_KEYS
         self._items: deque[Item] = deque()
-        # etcd walks the whole range for each page, to count it, and writes wait meanwhile. So in a wide
-        # range, requests ask only for the keys that begin with this.
-        self._stem = b""
-        # If even those are known to be too many, only for this many values of the byte that follows.
-        self._wide_stem: bytes | None = None
-        self._step = 1
+        self._stem = b""  # requests ask only for keys that begin with this
+        self._wide_stem: bytes | None = None  # the last stem that had too many keys
+        self._step = 1  # under a wide stem: how many values of the next byte a request covers
 
     def _take(self, page: RangeResult) -> bytes | None:
         """Queues a page's items, sets the next page's size, and returns the key at which that page begins.
@@ -77,6 +89,7 @@ class _Pages(Feed[Mode, Item]):
             self._rest = None if start is None or is_over else Keys(start, rest.end)
 
     def _end_of_part(self, start: bytes) -> bytes:
+        """Returns the end of the next request, which begins at `start`. Shortens the stem to cover that."""
         if not start.startswith(self._stem):
             self._stem, self._step = _common_start(self._stem, start), 1
         stem = self._stem

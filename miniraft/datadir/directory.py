@@ -216,18 +216,15 @@ class DataDirectory:
         try:
             return read_identity(self.root)
         except (FileNotFoundError, ValueError) as error:
-            raise DataDirectoryError(
-                Advice(
-                    Cause("directory-incomplete"),
-                    f"{layout.identity_file(self.root)} is missing or damaged ({error}), as after "
-                    "an incomplete "
-                    "copy",
-                    Fix(". "),
-                    "Copy the whole directory again; or, if the other members have a leader, ",
-                    REPLACE_THIS,
-                    _GO_ON_ALONE,
-                )
-            ) from error
+            path = layout.identity_file(self.root)
+            problem = f"{path} is missing or damaged ({error}), as after an incomplete copy"
+            remedy = Advice(
+                "Copy the whole directory again; or, if the other members have a leader, ",
+                REPLACE_THIS,
+                _GO_ON_ALONE,
+            )
+            advice = Advice(Cause("directory-incomplete"), problem, Fix(". "), remedy)
+            raise DataDirectoryError(advice) from error
 
     def set_identity(self, identity: DirectoryIdentity) -> None:
         """Durably replaces member/identity, which holds the directory's id and lineage."""

@@ -104,4 +104,6 @@ def _decode_strings(
     stop = first + sum(lengths)
     if stop > end:
         raise ValueError(f"a run of {count} entries cut off: it ends at byte {stop} of {end}")
-    return Struct("%ds" * count % lengths).unpack_from(encoded, first), stop
+    template = "%ds" * count  # one byte string for each entry
+    layout = template % lengths  # for the lengths 5 and 12: "5s12s"
+    return Struct(layout).unpack_from(encoded, first), stop

@@ -24,7 +24,7 @@ CONFIRM_SECONDS = 2.0  # until the members' streams show a change
 
 
 class ViewCutter:
-    """Connects a `Cutter` to the members of a source, and installs itself as the source's `offer.cut`."""
+    """Connects a `Cutter` to the members of a source."""
 
     def __init__(self, source: LiveSource) -> None:
         self.cutter = Cutter(self._tell)
@@ -32,7 +32,11 @@ class ViewCutter:
         self._model = source.model
         self._reached: dict[str, tuple[str, State]] = {}  # each member's URL and last state
         self._changing = asyncio.Lock()
-        source.offer.cut, source.tracker.is_outdated = self.cut, self._catch_up
+
+    def attach(self) -> None:
+        """Makes the source offer cuts, and bring the cuts of each member that it reaches up to date."""
+        self._source.offer.cut = self.cut
+        self._source.tracker.is_outdated = self._catch_up
 
     async def cut(self, links: Links, *, stays: bool = True) -> None:
         """Cuts exactly these links, and waits briefly until the members' states confirm it.

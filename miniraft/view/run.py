@@ -66,7 +66,7 @@ async def _started(source: Remote) -> AsyncIterator[None]:
 
 
 async def _show(source: Remote, page: Page | None, *, interactive: bool) -> None:
-    ViewCutter(source)
+    ViewCutter(source).attach()
     stop, loop = asyncio.Event(), asyncio.get_running_loop()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         loop.add_signal_handler(number, stop.set)
@@ -119,6 +119,7 @@ def _warning(page: Page, *, is_compose: bool) -> str:
 
 async def _cut(source: Remote, groups: Sequence[str]) -> str:
     cutter = ViewCutter(source)
+    cutter.attach()
     async with _started(source):
         await source.look(may_wait=False)
         view = source.view()

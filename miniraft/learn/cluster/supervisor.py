@@ -67,7 +67,7 @@ class Supervisor:
         self._changing = asyncio.Lock()
         self._change: asyncio.Future[str] | None = None
         self._is_stopping = False
-        ViewCutter(self.source)
+        ViewCutter(self.source).attach()
         for member in layout.members:
             self._show(member)
         self._model.names_by_peer_url = {layout.peer_url(member): member.name for member in layout.places()}

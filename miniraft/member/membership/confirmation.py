@@ -25,6 +25,9 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.member.membership.member_list import MemberInfo
 
+# No peer call asks only for the applied index. The one for defragmentation has it in its answer, changes
+# nothing, and is served by all releases since 0.2.0.
+_ASK_APPLIED_INDEX = ASK_SPACE
 _POLL_MS = 10
 _PEER_TIMEOUT_MS = 1000
 
@@ -50,8 +53,7 @@ async def confirm_change(member: Member, host: Host) -> None:
             raise TimedOut
         for voter in voters:
             if voter not in confirmed and voter not in calls:
-                # Of the answers that all releases since 0.2.0 give, this one has the applied index.
-                calls[voter] = host.call_peer(voter, ASK_SPACE, b"", _PEER_TIMEOUT_MS)
+                calls[voter] = host.call_peer(voter, _ASK_APPLIED_INDEX, b"", _PEER_TIMEOUT_MS)
         await host.sleep(_POLL_MS)
         for voter in [voter for voter, call in calls.items() if call.is_done]:
             with suppress(PeerUnreachableError):

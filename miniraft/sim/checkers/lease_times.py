@@ -122,15 +122,15 @@ class LeaseTimeChecker:
         raft = leader.member.raft
         term, index = self._last_entry
         self._last_entry = (raft.term, raft.last_index)
-        # A paused member may still forward renewals whose clients have given up.
+        network = self._world.network
+        has_good_links = self._has_good_links or network.is_healed
+        # Renewals whose clients have given up may still come from a paused member or stalled connection.
         is_any_paused = any(server.process and server.process.is_paused for server in self._world.servers)
-        has_good_links = self._has_good_links or self._world.network.is_healed
-        network = self._world.network  # so may a connection that stalls
-        is_any_paused |= any(
+        is_any_stalled = any(
             network.has_control_fault(peer, leader.member_id) for peer in raft.replication.followers
         )
         is_applying = raft.term == term and raft.applied >= index and raft.transfer is None
-        return is_applying and has_good_links and not is_any_paused
+        return is_applying and has_good_links and not is_any_paused and not is_any_stalled
 
     def _is_working_leader(self, server: SimServer) -> bool:
         if server.member is None or not self._follows(server, server):
