@@ -464,6 +464,18 @@ def test_events_flow_again_once_all_new_watches_have_passed_the_new_rules(member
     assert values(responses) == [b"v", b"v"]
 
 
+@pytest.mark.parametrize(("has_authentication", "rounds"), [(True, 30), (False, 2)])
+def test_new_watches_wait_to_share_a_read_index_only_without_authentication(
+    member, has_authentication, rounds
+):
+    if not has_authentication:
+        member.authorization.disable()
+    stream, _ = member.ask("Watch/Watch", {}, "ada" if has_authentication else None)
+    for _ in range(30):
+        add_watch(stream, key=b"a")
+    assert member.service.read_index_rounds == rounds
+
+
 def test_a_confirmation_is_retried_with_pauses_until_the_stream_ends(member):
     member.service.read_error = TimedOut()
     stream, _ = watch(member, key=b"a")
