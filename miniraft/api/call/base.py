@@ -31,6 +31,7 @@ from miniraft.member.auth.users import ANONYMOUS, AuthenticatedUser
 from miniraft.member.commands import Request, RequestKind, Result
 from miniraft.member.maintenance.alarms import NOSPACE, alarm_request
 from miniraft.pb.log_pb2 import ProposalHeader
+from miniraft.pb.rpc_pb2 import TxnRequest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -216,8 +217,15 @@ class Call(Holder):
         # A campaign may have waited for days before it writes.
         since_ms = self.arrived_ms if route.endpoint.is_short else self.service.host.now_ms()
         return route.scheduler.wait_for_window(
-            window, route.client, len(self.raw), since_ms, self.deadline_ms
+            window, route.client, len(self.raw), since_ms, self.deadline_ms, self._count_operations()
         )
+
+    def _count_operations(self) -> int:
+        """Returns the number of operations of a transaction, which may wait undecoded; else 0."""
+        if self.route.endpoint.operation.request is not TxnRequest:
+            return 0
+        request = parse(TxnRequest, self.raw)
+        return len(request.success) + len(request.failure)
 
     async def _wait_to_start(self) -> None:
         route = self.route

@@ -163,6 +163,45 @@ def test_a_few_late_writes_are_a_long_queue_only_if_they_are_large_themselves(si
     assert all(call.is_ok for call in calls) is are_all_served
 
 
+LARGE_WRITES = {
+    "put": put(size_bytes=200_000),
+    "txn": ("KV/Txn", rpc.TxnRequest(success=[{"request_put": {"key": b"%d" % n}} for n in range(100)])),
+}
+
+
+def answers_after_a_stall(writes):
+    """Queues (connection, write) pairs until they have 800 ms left; returns which ones succeed."""
+    member = Member(write_window=16, max_write_window=16)
+    member.service.hold_writes = True
+    connections = [Connection(member) for _ in range(3)]
+    connections[2].send(*LARGE_WRITES["put"], timeout_ms=20)
+    member.run(10)
+    calls = [connections[number].send(*write, timeout_ms=5000) for number, write in writes]
+    member.run(4200)
+    member.service.hold_writes, member.service.delay_ms = False, 1
+    member.service.held.pop().resolve(None)
+    member.finish(*calls)
+    assert member.scheduler.writes.queue.cost == 0
+    return [call.is_ok for call in calls]
+
+
+@pytest.mark.parametrize("kind", LARGE_WRITES)
+@pytest.mark.parametrize("position", [0, 15, 30], ids=["first", "between", "last"])
+@pytest.mark.parametrize("connection", [0, 1], ids=["one client", "two clients"])
+def test_one_large_write_among_small_ones_is_no_long_queue(kind, position, connection):
+    writes = [(0, put())] * 30
+    writes.insert(position, (connection, LARGE_WRITES[kind]))
+    assert all(answers_after_a_stall(writes))
+
+
+@pytest.mark.parametrize("kind", LARGE_WRITES)
+@pytest.mark.parametrize("connection", [0, 1], ids=["one client", "two clients"])
+def test_a_long_queue_of_large_writes_drops_some_of_them_but_no_small_one(kind, connection):
+    answers = answers_after_a_stall([(connection, LARGE_WRITES[kind]), (0, put())] * 20)
+    assert all(answers[1::2])
+    assert 0 < sum(answers[::2]) < 20
+
+
 @pytest.mark.parametrize("stage", ["start", "read index", "steps"])
 def test_a_long_queue_drops_a_read_with_little_time_left_at_each_stage(stage):
     client, answered, read_indexes = Client(), [], [Future(), Future()]
