@@ -1,6 +1,7 @@
 """Watchers that are behind share the reading of the history, and none waits for long."""
 
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -8,6 +9,7 @@ from miniraft.storage.keyspace.key_index import KeyIndex
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
 from miniraft.storage.watch import hub as hub_module
+from miniraft.storage.watch.index import WatcherIndex
 from miniraft.storage.watch.stream import WatcherState
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
 from tests.storage.watch.watching import NOPUT, Client, catch_up, new_hub
@@ -362,3 +364,69 @@ def test_a_crowds_messages_are_short_enough_to_share_their_encoding(aged, monkey
     while not clients[-1].stream.event_count:
         assert hub.replay_step()
     assert not any(client.stream.take().is_long for client in clients)
+
+
+@pytest.mark.parametrize("prefixes", [[b"a"], [b"a", b"b", b"c"]])
+def test_a_crowd_shares_its_lookups_and_keeps_none_afterwards(aged, prefixes):
+    keyspace, hub, client = aged
+    for prefix in prefixes:
+        txn(keyspace, success=[put_operation(prefix + b"%d" % number) for number in range(5)])
+    for prefix in prefixes * 50:
+        client.watch(prefix, prefix + b"~", start_revision=1)
+    keyspace.changes_at = Mock(wraps=keyspace.changes_at)
+    while hub._new:
+        hub._look_up_new()
+    client.read()
+    assert [{key[:1] for _, key, _, _ in client.seen(number)} for number in client.events] == [
+        {prefix} for prefix in prefixes * 50
+    ]
+    assert {len(events) for events in client.events.values()} == {5}
+    assert keyspace.changes_at.call_count == len(prefixes)
+    assert not hub._lookups._kept
+
+
+def test_a_lookup_is_not_shared_after_a_write(aged):
+    keyspace, hub, client = aged
+    put(keyspace, b"a")
+    watchers = [client.watch(b"a", start_revision=1) for _ in range(2)]
+    hub._look_up_new()
+    assert [watcher.state for watcher in watchers] == [WatcherState.SYNCED, WatcherState.REPLAYING]
+    put(keyspace, b"a")
+    hub._look_up_new()
+    client.read()
+    assert client.revisions(0) == client.revisions(1) == [REVISIONS + 2, REVISIONS + 3]
+
+
+def test_many_different_ranges_share_one_scan_and_are_indexed_in_steps(aged, without_lookups, monkeypatch):
+    keyspace, hub, client = aged
+    for number in range(200):
+        client.watch(b"%03d" % number, b"%03d~" % number, start_revision=1)
+    while hub._new:
+        hub._look_up_new()
+    reads, indexed = record_reads(keyspace), []
+    add = WatcherIndex.add
+    monkeypatch.setattr(WatcherIndex, "add", lambda *arguments: indexed.append(add(*arguments)))
+    while hub.replay_step():
+        assert len(indexed) <= 4
+        indexed.clear()
+    assert hub.slow_watcher_count == 0
+    assert len(reads) < 2 * REVISIONS
+
+
+def test_many_ranges_over_a_large_revision_count_against_the_memory_of_a_scan(without_lookups, monkeypatch):
+    keyspace, hub = new_hub()
+    txn(keyspace, success=[put_operation(b"k%03d" % number) for number in range(100)])
+    keyspace.max_response_bytes = 10_000  # enough for the events, but not for 100 lists of them
+    client, held = Client(hub), []
+    for number in range(100):
+        client.watch(b"k", b"l%d" % number, start_revision=2)
+    read_some = hub_module._Reading._read_some
+
+    def measured(reading, *arguments):
+        held.append(sum(map(len, reading.found.values())))
+        return read_some(reading, *arguments)
+
+    monkeypatch.setattr(hub_module._Reading, "_read_some", measured)
+    catch_up(hub, client)
+    assert [client.revisions(number) for number in range(100)] == [[2] * 100] * 100
+    assert 8 * max(held) <= keyspace.max_response_bytes
