@@ -31,7 +31,7 @@ from tests.support.terminal import IN_TERMINAL
 TIMEOUT_SECONDS = 500  # an image may have to be built
 _INSTALL = Path(__file__).parents[2] / "docs" / "install.md"
 _CLUSTER = re.compile(r"make cluster\b|miniraft cluster( -.*)?$")
-_MEMBER = re.compile(r"(.*; )?(miniraft|etcd)( -.*| gateway .*)?$", re.DOTALL)
+_MEMBER = re.compile(r"(.*; |set -a; .* && )?(miniraft|etcd)( -.*| gateway .*)?$", re.DOTALL)
 _WATCHER = re.compile(r"etcdctl(-py)? (watch|elect|lock \S+$)|docker compose logs -f")
 _NORMAL_EXITS = (
     "has been removed from cluster",
