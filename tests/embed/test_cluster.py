@@ -15,6 +15,7 @@ import pytest
 from miniraft.client import Client, EtcdError, UnavailableError
 from miniraft.embed import EmbeddedEtcd, EmbedError, check_ready, new_secret
 from tests.client.relay import Relay
+from tests.documentation.pages import recipe
 from tests.embed.helpers import addresses, log_of, member_of, wait_until_none_is_left, wait_until_not_ready
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
@@ -119,6 +120,18 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.start("a", "abd")
     assert instances.client("a").get("k").text == "v"
     instances.expect_refusal("d", "abd", "another cluster than that of a .* move the directory away")
+
+
+def test_a_backup_is_restored_as_the_manual_says(instances, tmp_path):
+    with EmbeddedEtcd(tmp_path / "lost") as lost:
+        lost.client.within(PATIENCE_SECONDS).put("k", "v")
+        parts = lost.client.within(PATIENCE_SECONDS).maintenance.snapshot()
+        (tmp_path / "backup.db").write_bytes(b"".join(parts))
+    words = recipe("recovery.md", "etcdutl-py snapshot restore backup.db").split()[1:]
+    subprocess.run([sys.executable, "-m", "miniraft.tools.migrate.etcdutl", *words], cwd=tmp_path, check=True)
+    instances.start("a", "ab")
+    instances.start("b", "ab", folder=tmp_path / "data")
+    assert instances.client("a").get("k").text == "v"
 
 
 def check_that_only_the_secret_gives_access(instances, directory):
