@@ -50,8 +50,8 @@ def add_member(name: str, peer_urls: Sequence[str]) -> str:
     """Returns the instructions, for an error message, to add a member that is not in the member list."""
     return (
         f"'{add_learner(name, peer_urls)}', then start it with an empty data directory, "
-        "--initial-cluster-state=existing and the --initial-cluster that this prints (under Compose, an empty "
-        f"data directory is enough; 'miniraft cluster' has the commands add and replace); {PROMOTE}"
+        "--initial-cluster-state=existing and the --initial-cluster that this prints (under Compose, an "
+        f"empty data directory is enough; 'miniraft cluster' has the commands add and replace); {PROMOTE}"
     )
 
 
