@@ -142,7 +142,7 @@ def test_progress_between_the_events_of_a_revision(monkeypatch):
 
 def test_silently_skipping_compacted_revisions(monkeypatch):
     def skip(self, watcher, compact_revision):
-        self._hub._advance(watcher, [], compact_revision - 1)
+        self._hub._replay._advance(watcher, [], compact_revision - 1)
 
     monkeypatch.setattr(WatchStream, "end_compacted", skip)
     expect_violation(", receives", WATCHED)
@@ -157,14 +157,14 @@ def test_reporting_a_wrong_compact_revision(monkeypatch):
 
 
 def test_cancelling_a_watch_whose_revision_is_not_compacted(monkeypatch):
-    may_continue = WatchHub._may_continue
+    may_continue = WatchHub.may_continue
 
     def strict(self, watcher):
         if may_continue(self, watcher) and watcher.next_revision == self._keyspace.compact_revision:
             watcher.stream.end_compacted(watcher, self._keyspace.compact_revision)
         return may_continue(self, watcher)
 
-    monkeypatch.setattr(WatchHub, "_may_continue", strict)
+    monkeypatch.setattr(WatchHub, "may_continue", strict)
     expect_violation("is cancelled for a compaction at", WATCHED)
 
 
@@ -198,14 +198,14 @@ def test_ranges_that_are_too_wide(monkeypatch):
 
 
 def test_sending_an_uncommitted_revision(monkeypatch):
-    event_of = hub._event
+    event_of = hub.event_of
 
     def ahead(keyspace, revision, change, watchers):
         event = event_of(keyspace, revision, change, watchers)
         event.revision += 1
         return event
 
-    monkeypatch.setattr(hub, "_event", ahead)
+    monkeypatch.setattr(hub, "event_of", ahead)
     expect_violation("the committed log ends at", WATCHED)
 
 

@@ -1,8 +1,8 @@
 """The order of turns of the watchers that replay the history.
 
-Each step first looks up some new watchers in the key index, one of each stream at a time. That syncs those
-that have missed little. The rest take turns of about equally many steps. A turn scans the history for one
-watcher, and for others near its position. At revision 100,000, these clients have turns in the order A B A C:
+A turn scans the history for one watcher, and for others near its position. Half of the turns go to the
+watcher that is furthest behind, a quarter to the nearest, and a quarter to all streams. At revision 100,000,
+these clients have turns in the order A B A C:
 
     A, from      1   is furthest behind: it catches up with the others, and from then on shares their scans
     B, from 90,000   is nearest: it needs the fewest turns, and gets the rest of a turn that ends early
@@ -31,7 +31,7 @@ class RoundRobin:
         return bool(self._queues)
 
     def first(self) -> Watcher:
-        """Returns the watcher whose turn it is. There must be one."""
+        """Returns the next watcher of the stream that has waited longest. There must be one."""
         return next(chain.from_iterable(self._queues.values()))
 
     def add(self, watcher: Watcher) -> None:
@@ -54,7 +54,7 @@ class Backlog(RoundRobin):
     def __init__(self) -> None:
         super().__init__()
         self._by_revision: SortedDict[int, dict[Watcher, None]] = SortedDict()  # ordered sets
-        self._turns = cycle(range(4))
+        self._turns = cycle((Backlog.furthest, Backlog.nearest, Backlog.furthest, Backlog.first))
 
     def add(self, watcher: Watcher) -> None:
         """Adds a watcher at its position."""
@@ -71,12 +71,18 @@ class Backlog(RoundRobin):
 
     def next_turn(self) -> Watcher:
         """Returns the watcher whose turn it is. There must be one."""
-        furthest = next(iter(self._by_revision.peekitem(0)[1]))
-        return (furthest, self.nearest(), furthest, self.first())[next(self._turns)]
+        choose = next(self._turns)
+        return choose(self)
+
+    def furthest(self) -> Watcher:
+        """Returns the watcher that is furthest behind. There must be one."""
+        _, watchers = self._by_revision.peekitem(0)
+        return next(iter(watchers))
 
     def nearest(self) -> Watcher:
         """Returns the watcher that is least behind. There must be one."""
-        return next(iter(self._by_revision.peekitem(-1)[1]))
+        _, watchers = self._by_revision.peekitem(-1)
+        return next(iter(watchers))
 
     def near(self, first: Watcher, span_revisions: int, limit: int) -> list[Watcher]:
         """Returns a watcher, then up to `limit` others within the span from its position on."""

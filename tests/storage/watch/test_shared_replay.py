@@ -8,7 +8,7 @@ import pytest
 from miniraft.storage.keyspace.key_index import KeyIndex
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import DEFAULT_THRESHOLDS
-from miniraft.storage.watch import hub as hub_module
+from miniraft.storage.watch import history, replay
 from miniraft.storage.watch.index import WatcherIndex
 from miniraft.storage.watch.stream import WatcherState
 from tests.storage.keyspace.helpers import compact, delete, put, put_operation, txn
@@ -20,8 +20,8 @@ STEP = 10
 
 @pytest.fixture(autouse=True)
 def short_steps(monkeypatch):
-    monkeypatch.setattr(hub_module, "MAX_REVISIONS", STEP)
-    monkeypatch.setattr(hub_module, "_MAX_WATCHERS", 4)
+    monkeypatch.setattr(history, "MAX_REVISIONS", STEP)
+    monkeypatch.setattr(history, "MAX_WATCHERS", 4)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", STEP)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_keys", STEP)
 
@@ -47,10 +47,10 @@ def aged():
 
 
 def record_reads(keyspace):
-    reads, history = [], keyspace.history
+    reads, read_history = [], keyspace.history
 
     def recorded(start, last):
-        for place, change in history(start, last):
+        for place, change in read_history(start, last):
             reads.append(place)
             yield place, change
 
@@ -151,7 +151,7 @@ def test_a_step_reads_and_wakes_a_bounded_amount(aged, without_lookups):
 
 
 def test_a_step_looks_up_a_bounded_number_of_watchers(aged, monkeypatch):
-    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 10 * hub_module._EVENTS_PER_LOOKUP)
+    monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 10 * replay._EVENTS_PER_LOOKUP)
     _, hub, client = aged
     for _ in range(30):
         client.watch(b"quiet", start_revision=1)
@@ -278,7 +278,7 @@ def test_a_watch_does_not_wait_for_all_events_of_a_crowd_that_began_just_before_
 def test_a_watch_does_not_wait_for_another_clients_replay(
     aged, any_width, monkeypatch, start_revision, revisions_apart
 ):
-    monkeypatch.setattr(hub_module, "_MAX_SHARING", 32)
+    monkeypatch.setattr(replay, "_MAX_SHARING", 32)
     keyspace, hub, crowd = aged
     put(keyspace, b"mine")
     for number in range(1000):
@@ -321,7 +321,7 @@ def test_wide_watches_that_arrive_beside_a_crowd_starve_neither_each_other_nor_a
 def test_a_turn_of_one_step_serves_a_few_watches_only_if_their_scans_are_short(
     aged, without_lookups, monkeypatch, least_behind, served
 ):
-    monkeypatch.setattr(hub_module, "MAX_REVISIONS", 500)
+    monkeypatch.setattr(history, "MAX_REVISIONS", 500)
     monkeypatch.setattr(DEFAULT_THRESHOLDS, "step_events", 500)
     keyspace, hub, client = aged
     furthest = client.watch(b"quiet", start_revision=1)
@@ -374,25 +374,25 @@ def test_a_crowd_shares_its_lookups_and_keeps_none_afterwards(aged, prefixes):
     for prefix in prefixes * 50:
         client.watch(prefix, prefix + b"~", start_revision=1)
     keyspace.changes_at = Mock(wraps=keyspace.changes_at)
-    while hub._new:
-        hub._look_up_new()
+    while hub._replay._new:
+        hub._replay._look_up_new()
     client.read()
     assert [{key[:1] for _, key, _, _ in client.seen(number)} for number in client.events] == [
         {prefix} for prefix in prefixes * 50
     ]
     assert {len(events) for events in client.events.values()} == {5}
     assert keyspace.changes_at.call_count == len(prefixes)
-    assert not hub._lookups._kept
+    assert not hub._replay._lookups._kept
 
 
 def test_a_lookup_is_not_shared_after_a_write(aged):
     keyspace, hub, client = aged
     put(keyspace, b"a")
     watchers = [client.watch(b"a", start_revision=1) for _ in range(2)]
-    hub._look_up_new()
+    hub._replay._look_up_new()
     assert [watcher.state for watcher in watchers] == [WatcherState.SYNCED, WatcherState.REPLAYING]
     put(keyspace, b"a")
-    hub._look_up_new()
+    hub._replay._look_up_new()
     client.read()
     assert client.revisions(0) == client.revisions(1) == [REVISIONS + 2, REVISIONS + 3]
 
@@ -401,8 +401,8 @@ def test_many_different_ranges_share_one_scan_and_are_indexed_in_steps(aged, wit
     keyspace, hub, client = aged
     for number in range(200):
         client.watch(b"%03d" % number, b"%03d~" % number, start_revision=1)
-    while hub._new:
-        hub._look_up_new()
+    while hub._replay._new:
+        hub._replay._look_up_new()
     reads, indexed = record_reads(keyspace), []
     add = WatcherIndex.add
     monkeypatch.setattr(WatcherIndex, "add", lambda *arguments: indexed.append(add(*arguments)))
@@ -420,13 +420,13 @@ def test_many_ranges_over_a_large_revision_count_against_the_memory_of_a_scan(wi
     client, held = Client(hub), []
     for number in range(100):
         client.watch(b"k", b"l%d" % number, start_revision=2)
-    read_some = hub_module._Reading._read_some
+    read_some = history.Reading._read_some
 
     def measured(reading, *arguments):
         held.append(sum(map(len, reading.found.values())))
         return read_some(reading, *arguments)
 
-    monkeypatch.setattr(hub_module._Reading, "_read_some", measured)
+    monkeypatch.setattr(history.Reading, "_read_some", measured)
     catch_up(hub, client)
     assert [client.revisions(number) for number in range(100)] == [[2] * 100] * 100
     assert 8 * max(held) <= keyspace.max_response_bytes

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from miniraft.pb.rpc_pb2 import TxnRequest
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.thresholds import Thresholds
+from miniraft.storage.watch import history, replay
 from miniraft.storage.watch import hub as hub_module
 from miniraft.storage.watch import stream as stream_module
 from miniraft.storage.watch.hub import MAX_UNREAD_MS, WatchHub
@@ -91,10 +92,10 @@ class WatchMachine(RuleBasedStateMachine):
     def begin(self, thresholds, first_writes):
         self.limits.setattr(stream_module, "MAX_MESSAGES", MAX_MESSAGES)
         self.limits.setattr(stream_module, "MAX_BYTES", 500)
-        self.limits.setattr(hub_module, "MAX_REVISIONS", 5)
-        self.limits.setattr(hub_module, "_MAX_WATCHERS", 2)
-        self.limits.setattr(hub_module, "_MAX_LOOKED_UP", 3)
-        self.limits.setattr(hub_module, "_SENDING_STEPS", 1)
+        self.limits.setattr(history, "MAX_REVISIONS", 5)
+        self.limits.setattr(history, "MAX_WATCHERS", 2)
+        self.limits.setattr(history, "_MAX_LOOKED_UP", 3)
+        self.limits.setattr(replay, "_SENDING_STEPS", 1)
         self.limits.setattr("miniraft.storage.keyspace.key_index._RUN_KEYS", 3)
         self.limits.setattr(hub_module, "MAX_GATHERED_BYTES", 200)
         self.thresholds, self.store = thresholds, DictStore()

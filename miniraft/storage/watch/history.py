@@ -1,0 +1,181 @@
+"""Reads the events that watchers have missed, in steps. `replay.py` decides for whom.
+
+- **A lookup** asks the key index for one watcher's changes, and reads only those. It works for at most 1,000
+  keys and 128 changes, and reads up to 1 MiB. For a range, each delete in it since about the watcher's
+  revision counts as a key, and so do 4,096 deletes anywhere.
+- **A scan** reads every change of up to 1,000 revisions or 1 MiB, for many watchers at once. It ends only
+  between two revisions, so a very large revision takes many steps.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from miniraft.storage.keyspace.encoding import main_of, revision_key
+from miniraft.storage.steps import PAUSE
+from miniraft.storage.watch.index import WatcherIndex
+from miniraft.storage.watch.stream import WatchEvent
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from miniraft.storage.keyspace.keyspace import Keyspace
+    from miniraft.storage.keyspace.results import Change
+    from miniraft.storage.steps import Steps
+    from miniraft.storage.watch.stream import Watcher
+
+MAX_REVISIONS: Final = 1000  # in one step, and so in one message, as in etcd
+# That one step indexes or advances. For thousands of quiet watches, which no limit on events would bound.
+MAX_WATCHERS: Final = 256
+# Changes. For many watches of one busy range, which are better off with a shared scan.
+_MAX_LOOKED_UP = 128
+# Of lookups that others may share. For a crowd that watches a few prefixes, in any order.
+_MAX_KEPT_BYTES = 16 << 20
+
+# Costs, compared with scanning one event. Each keeps the steps short under one kind of load.
+WATCHERS_PER_EVENT: Final = 16  # that an event is assigned to: many ranges overlap
+_KEYS_PER_EVENT = 4  # that a lookup examines: wide ranges have few changes
+_EVENTS_PER_READ = 4  # of a change that a lookup has found: these are scattered over the file
+
+_EVENT_OVERHEAD_BYTES = 32
+_REFERENCE_BYTES = 8
+_LOOKUP_OVERHEAD_BYTES = 1024
+
+_size_bytes = attrgetter("size_bytes")
+_with_previous = attrgetter("with_previous")
+_revision = attrgetter("revision")
+_interest = attrgetter("key", "end", "keeps_puts", "keeps_deletes", "with_previous")
+
+
+class Reading:
+    """A part of the history, read for some watchers. Those with the same range and options count as one."""
+
+    def __init__(self, keyspace: Keyspace, first: Watcher) -> None:
+        self.first = first
+        self.found: dict[Watcher, list[WatchEvent]] = {first: []}
+        self.last_revision = 0  # the last revision that was read completely
+        self.step_count = 1  # more for many ranges, and within a large revision
+        self.cost_events = 0  # of the current step
+        self.size_bytes = 0  # likewise
+        self._keyspace = keyspace
+        self._left_bytes = keyspace.max_response_bytes
+        self._watchers = WatcherIndex()
+        self._watchers.add(first)
+        self._copies = 1  # watchers with the range and options of the first
+
+    def share_with(self, others: Sequence[Watcher]) -> Steps[None]:
+        """Adds further watchers. Each step indexes a bounded number of different ranges."""
+        first_found = self.found[self.first]
+        by_interest = {_interest(self.first): first_found}
+        for watcher in others:
+            if (interest := _interest(watcher)) not in by_interest:
+                if len(by_interest) % MAX_WATCHERS == 0:
+                    self.step_count += 1
+                    yield PAUSE
+                self._watchers.add(watcher)
+            self.found[watcher] = by_interest.setdefault(interest, [])
+        # A step reads less if many get each event: long messages fill streams, and share no encoding.
+        self._copies += sum(self.found[watcher] is first_found for watcher in others[: MAX_WATCHERS - 1])
+
+    def events_of(self, watcher: Watcher) -> list[WatchEvent]:
+        """Returns a watcher's events from its position up to `last_revision`."""
+        events = self.found[watcher]
+        start = bisect_left(events, watcher.next_revision, key=_revision)
+        return events[start : bisect_left(events, self.last_revision + 1, key=_revision)]
+
+    def look_up(self, watcher: Watcher) -> bool:
+        """Reads only the watcher's changes, for one step. Returns False if they or its keys are too many."""
+        keyspace = self._keyspace
+        index = keyspace.index
+        first = watcher.next_revision
+        keys, key_count = index.known(watcher.key, watcher.end, first, 2 * keyspace.thresholds.step_keys)
+        places = None if keys is None else index.places_from(keys, first, _MAX_LOOKED_UP)
+        if places is not None:
+            self._read_some(keyspace.changes_at(places), keyspace.revision)
+        self.cost_events = _EVENTS_PER_READ * self.cost_events + key_count // _KEYS_PER_EVENT
+        return places is not None
+
+    def scan(self, first: int) -> Steps[None]:
+        """Reads from a revision on for one step, and then to the end of that step's last revision.
+
+        Ends before a revision whose events are too large for a response, even if that is the first one.
+        """
+        start, last = revision_key(first), min(first + MAX_REVISIONS - 1, self._keyspace.revision)
+        while (start := self._read_some(self._keyspace.history(start, last), last)) and self._left_bytes >= 0:
+            last = main_of(start)  # or each step could end within yet another revision
+            self.step_count += 1
+            yield PAUSE
+
+    def _read_some(self, changes: Iterable[tuple[bytes, Change]], last: int) -> bytes:
+        """Collects the watchers' events from the changes up to revision `last`, for one step.
+
+        If the step ends within a revision, returns the store key at which to continue, else an empty one.
+        """
+        thresholds, before = self._keyspace.thresholds, b""
+        self.cost_events = self.size_bytes = 0
+        for place, change in changes:
+            if self.cost_events >= thresholds.step_events or self.size_bytes >= thresholds.step_bytes:
+                self.last_revision = main_of(place) - 1
+                return place if main_of(place) == main_of(before) else b""
+            before = place
+            self.cost_events += 1
+            self.size_bytes += len(change.pair)
+            if watchers := self._watchers.wanting(change):
+                event = event_of(self._keyspace, main_of(place), change, watchers)
+                copies = self._copies if self.first in watchers else 0
+                self.cost_events += max(len(watchers), copies) // WATCHERS_PER_EVENT
+                self.size_bytes += len(event.previous or b"")
+                self._left_bytes -= event.size_bytes
+                if len(watchers) > MAX_WATCHERS:  # their lists would take more memory than the events
+                    self._left_bytes -= len(watchers) * _REFERENCE_BYTES
+                for watcher in watchers:
+                    self.found[watcher].append(event)
+        self.last_revision = last
+        return b""
+
+
+class Lookup(NamedTuple):
+    """What the key index has for a watcher, and the cost of getting it."""
+
+    events: Sequence[WatchEvent] | None  # None: it has too many keys or changes, and needs a scan
+    last_revision: int
+    cost_events: int
+    size_bytes: int
+
+
+class Lookups:
+    """The lookups at the current revision. Watchers with the same range, options and position share one."""
+
+    def __init__(self) -> None:
+        self._kept: dict[object, Lookup] = {}
+        self._kept_bytes = 0
+        self._revision = 0
+
+    def clear(self) -> None:
+        """Frees the kept events."""
+        self._kept.clear()
+        self._kept_bytes = 0
+
+    def find(self, keyspace: Keyspace, watcher: Watcher) -> Lookup:
+        """Returns the watcher's next events, as far as one step reads."""
+        if self._revision != keyspace.revision or self._kept_bytes > _MAX_KEPT_BYTES:
+            self._revision = keyspace.revision
+            self.clear()
+        request = _interest(watcher), watcher.next_revision
+        if (kept := self._kept.get(request)) is not None:
+            return kept
+        reading = Reading(keyspace, watcher)
+        events = reading.events_of(watcher) if reading.look_up(watcher) else None
+        lookup = Lookup(events, reading.last_revision, reading.cost_events, reading.size_bytes)
+        self._kept[request] = lookup._replace(cost_events=len(events or ()))  # only that of sending them
+        self._kept_bytes += _LOOKUP_OVERHEAD_BYTES + sum(map(_size_bytes, events or ()))
+        return lookup
+
+
+def event_of(keyspace: Keyspace, revision: int, change: Change, watchers: Iterable[Watcher]) -> WatchEvent:
+    """Returns the event of a change, with the previous pair if one of its watchers wants that."""
+    previous = keyspace.pair_before(change.key, revision) if any(map(_with_previous, watchers)) else None
+    size_bytes = len(change.pair) + len(previous or b"") + _EVENT_OVERHEAD_BYTES
+    return WatchEvent(change.pair, revision, change.is_delete, previous, size_bytes)
