@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "9aec3d92", "f249c39e")
+LAST_RELEASES = ("ddc585ad", "9aec3d92", "5ba8d1e0")
 
 
 def put(member, key):
