@@ -4,7 +4,9 @@ import subprocess
 import sys
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +16,9 @@ from miniraft.member.maintenance.compaction import auto_compaction
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.pb.rpc_pb2 import CompactionRequest
 from miniraft.sim.__main__ import main
-from miniraft.sim.options import CALM, Options, Overrides, generate_options
+from miniraft.sim.cluster.connection_faults import ConnectionFault
+from miniraft.sim.faults.half_broken import HalfBroken
+from miniraft.sim.options import CALM, USERS, Options, Overrides, generate_options
 from miniraft.sim.simulation import Simulation, replay_command
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.seeds import any_seed
@@ -206,12 +210,44 @@ def test_growing_and_shrinking_all_the_time():
     assert any_seed(grows_and_shrinks, range(1, 40))
 
 
+def test_a_member_applies_nothing_once_a_full_disk_has_ended_it():
+    simulation = Simulation(1, replace(CALM, nodes=3, clients=4, think_us=(500, 2_000)))
+    simulation.start()
+    server = simulation.world.servers[0]
+    drain, drained_when_full = server.member.drain, []
+
+    def fill_disk_between_write_and_apply():
+        disk = server.persistence.disk
+        drained_when_full.append(disk.is_full)
+        effects = drain()
+        is_write_next = effects.persist and effects.persist.entries and not server.persistence._is_writing
+        disk.is_full = bool(is_write_next and effects.is_unfinished)
+        return effects
+
+    server.member.drain = fill_disk_between_write_and_apply
+    while server.member is not None and simulation.scheduler.now_us < 10_000_000:
+        simulation.scheduler.run_until(simulation.scheduler.now_us + 10_000)
+    simulation.end()
+    assert any("is killed (log: " in line for line in simulation.trace.lines)
+    assert not any(drained_when_full)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [731100106, 731100200], ids=["full disk in a replay", "login without heartbeats"]
-)
-def test_rare_runs(seed):
-    assert main(["--seed", str(seed)]) == 0
+def test_logins_resume_when_the_leaders_heartbeats_are_lost():
+    simulation = Simulation(1, replace(CALM, nodes=3, users=USERS))
+    simulation.start()
+    simulation.scheduler.run_until(100_000)  # enabling authentication continues while the run settles
+    simulation.settle()
+    assert all(server.member.authorization.enabled for server in simulation.members)
+    simulation.clients._tokens.clear()
+    half_broken = HalfBroken(simulation)
+    choices = iter(["control", ConnectionFault(), "from"])
+    half_broken._random = SimpleNamespace(random=lambda: 0, choice=lambda _: next(choices))  # of the leader
+    half_broken._lease_id = 0  # granting one would log in before the fault
+    half_broken._grant = partial(simulation.clients.pause, 0, 0)
+    half_broken.run()  # raises Violation unless writes resume
+    simulation.end()
+    assert any("each control connection from" in line for line in simulation.trace.lines)
 
 
 @pytest.mark.slow
