@@ -189,6 +189,12 @@ class MemoryStore(CheckedStore):
             self._buckets[bucket][key] = value
         return f"{key.hex()} in {bucket.name}"
 
+    def damage_all(self) -> None:
+        """Simulates a lost or truncated file: no durable value can be read. The store must be unchanged."""
+        for bucket, pairs in self._durable.items():
+            for key, value in pairs.items():
+                pairs[key] = self._buckets[bucket][key] = _DamagedValue(value)
+
     @property
     def holds_damage(self) -> bool:
         """Whether any durable value is corrupt, even if no read has found it yet."""

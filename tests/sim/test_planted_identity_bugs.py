@@ -9,6 +9,7 @@ from miniraft.member.identity.rules import Action
 from miniraft.raft import election, replication
 from miniraft.raft.message import VoteResult
 from miniraft.raft.quorum import majority_index
+from miniraft.sim.cluster import server
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
 from tests.sim.planted import expect_violation
@@ -38,6 +39,11 @@ def test_stale_directories_catch_up():
 def test_a_stale_directory_that_is_not_recognised(monkeypatch):
     for module in (introduction, recognition):
         monkeypatch.setattr(module, "is_stale", lambda *_: False)
+    expect_violation("stale data directories", ROLLBACKS)
+
+
+def test_a_lost_keyspace_that_hides_a_stale_directory(monkeypatch):
+    monkeypatch.setattr(server, "commit_despite_damage", lambda recovered, _: recovered.last_index)
     expect_violation("stale data directories", ROLLBACKS)
 
 

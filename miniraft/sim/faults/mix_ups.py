@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from miniraft.sim.checkers.membership import MembershipModel
     from miniraft.sim.cluster.persistence import DirectoryCopy
 
+_LOST_KEYSPACE_SHARE = 0.25  # of the rollbacks: the copy's keyspace file is deleted, empty or truncated
+
 
 class Mistake(Enum):
     """A kind of wrong data directory: its description, and whether one true member must stop it."""
@@ -127,6 +129,9 @@ class MixUps:
         server.forgotten_index = backup.commit_index + 1
         for observer in self._world.observers:
             observer.rolled_back(server)
+        if self._random.random() < _LOST_KEYSPACE_SHARE:
+            server.trace("its keyspace is lost")
+            server.persistence.store.damage_all()
 
     def may_roll_back(self, server: SimServer) -> bool:
         """Whether the server has a backup, and rolling back to it is guaranteed to lose no committed write.
