@@ -239,6 +239,14 @@ def test_logins_resume_when_the_leaders_heartbeats_are_lost():
     simulation.scheduler.run_until(100_000)  # enabling authentication continues while the run settles
     simulation.settle()
     assert all(server.member.authorization.enabled for server in simulation.members)
+    (leader,) = (server for server in simulation.members if server.leads)
+
+    def keep_followers_from_campaigning():
+        if leader.leads:
+            leader.process.handle(partial(leader.member.raft.propose, [b""]))
+            simulation.scheduler.after(100_000, keep_followers_from_campaigning)
+
+    keep_followers_from_campaigning()
     simulation.clients._tokens.clear()
     half_broken = HalfBroken(simulation)
     choices = iter(["control", ConnectionFault(), "from"])
