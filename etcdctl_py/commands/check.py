@@ -39,7 +39,9 @@ class ScaleLoad(NamedTuple):
 
 _DURATION_SECONDS = 60.0
 _PERF_VALUE_BYTES = 1024
-_SLOWEST_SECONDS, _DEVIATION_SECONDS, _RATE_SHARE = 0.5, 0.1, 0.9
+_SLOWEST_SECONDS = 0.5
+_DEVIATION_SECONDS = 0.1
+_RATE_SHARE = 0.9
 _NAMES = {"s": "s", "small": "s", "m": "m", "medium": "m", "l": "l", "large": "l", "xl": "xl", "xLarge": "xl"}
 _PERF = {
     "s": PerfLoad(150, 50),

@@ -78,7 +78,8 @@ class GrpcUnaryCall(_GrpcCall, UnaryCall):
 
     def refuse_upload(self, error: EtcdError) -> None:
         """Answers only after the request: an early response resets the stream, and HAProxy then drops it."""
-        self._refusal, self._frames = error, []
+        self._refusal = error
+        self._frames = []
         self._partial = bytearray()  # not None, so that the rest goes to `_assemble`
         self.end_upload()
 
@@ -131,7 +132,8 @@ class GrpcStreamCall(_GrpcCall, StreamCall):
             self._unsplit += data
             self._ends_after_unsplit = ended
         elif self.requests and not self.route.endpoint.operation.is_urgent:
-            self._unsplit, self._ends_after_unsplit = bytearray(data), ended
+            self._unsplit = bytearray(data)
+            self._ends_after_unsplit = ended
         else:
             GrpcServerCall.data_received(self, data, ended)
         if self._input_bytes >= CALL_BYTES:

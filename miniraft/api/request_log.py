@@ -35,7 +35,8 @@ def request_fields(call: Call, seconds: float, code: Code, response_bytes: int) 
     if code is not Code.OK:
         fields["error"] = code.name
     if endpoint.is_unary:
-        fields["request size"], fields["response size"] = len(call.raw), response_bytes
+        fields["request size"] = len(call.raw)
+        fields["response size"] = response_bytes
         fields["request content"] = content(endpoint.operation.request, call.raw)
     return fields
 

@@ -128,7 +128,8 @@ class EtcdContext(ssl.SSLContext):
     ) -> Any:
         """Returns a TLS connection over memory buffers, whose handshake also checks the host name."""
         connection: Any = super().wrap_bio(incoming, outgoing, server_side, _sni(server_hostname), **named)
-        connection.host, connection.first_context = server_hostname or "", self
+        connection.host = server_hostname or ""
+        connection.first_context = self
         return connection
 
     def wrap_socket(  # type: ignore[override]
@@ -137,7 +138,8 @@ class EtcdContext(ssl.SSLContext):
         """Returns a connected socket with TLS, always after its handshake."""
         named["do_handshake_on_connect"] = False
         connection: Any = super().wrap_socket(sock, server_hostname=_sni(server_hostname), **named)
-        connection.host, connection.first_context = server_hostname or "", self
+        connection.host = server_hostname or ""
+        connection.first_context = self
         try:
             connection.do_handshake()
             if not isinstance(connection, _Handshake):  # eventlet ignores `sslsocket_class`
@@ -278,5 +280,7 @@ def _check_constraints(verified: Sequence[Any]) -> None:
 
 def _refusal(code: int, message: str) -> ssl.SSLCertVerificationError:
     error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, f"certificate verify failed: {message}")
-    error.verify_code, error.verify_message, error.reason = code, message, "CERTIFICATE_VERIFY_FAILED"
+    error.verify_code = code
+    error.verify_message = message
+    error.reason = "CERTIFICATE_VERIFY_FAILED"
     return error

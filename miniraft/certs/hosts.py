@@ -21,7 +21,9 @@ _LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*\.?")
 _MATCHABLE = re.compile(r"\w[\w-]*(\.\w[\w-]*)*", re.ASCII)
 MAX_DNS_NAME_LENGTH = 253
-_EXTENSIONS_TAG, _DNS_TAG, _IP_TAG = 0xA3, 0x82, 0x87
+_EXTENSIONS_TAG = 0xA3
+_DNS_TAG = 0x82
+_IP_TAG = 0x87
 _ALTERNATIVE_NAMES_OID = bytes((85, 29, 17))  # 2.5.29.17
 
 
@@ -91,7 +93,9 @@ def _elements(der: bytes) -> list[tuple[int, bytes]]:
     """Splits consecutive DER values into tags and contents."""
     elements, at = [], 0
     while at + 2 <= len(der):
-        tag, length, start = der[at], der[at + 1], at + 2
+        tag = der[at]
+        length = der[at + 1]
+        start = at + 2
         if length & 0x80:  # the number of bytes that hold the length
             start += length & 0x7F
             length = int.from_bytes(der[at + 2 : start])

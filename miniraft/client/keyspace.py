@@ -206,7 +206,9 @@ class RangeResult(tuple[KeyValue, ...]):
     def __new__(cls, response: pb.RangeResponse) -> RangeResult:
         """Converts a response."""
         self = super().__new__(cls, map(to_pair, response.kvs))
-        self.revision, self.total, self.more = response.header.revision, response.count, response.more
+        self.revision = response.header.revision
+        self.total = response.count
+        self.more = response.more
         return self
 
     def __reduce__(self) -> tuple[Any, ...]:

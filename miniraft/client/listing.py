@@ -84,7 +84,8 @@ class _Pages(Feed[Mode, Item]):
                 self._step *= 2 if page.total < _FOLDER_PAGE_KEYS else 1
             elif page.total > _WIDE_RANGE_KEYS and len(page) >= _FIRST_PAGE_KEYS:
                 self._wide_stem = _common_start(page[0].key, end[:-1] + bytes([max(end[-1] - 1, 0)]))
-                self._stem, self._step = _common_start(page[0].key, page[-1].key), 1
+                self._stem = _common_start(page[0].key, page[-1].key)
+                self._step = 1
             is_over = start is None or not has_more or (rest.end != b"\0" and start >= rest.end)
             self._rest = None if start is None or is_over else Keys(start, rest.end)
 

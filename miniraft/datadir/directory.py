@@ -166,7 +166,8 @@ class DataDirectory:
 
     def discard(self) -> None:
         """Marks a first start as failed, so that `release` will also remove the log that it created."""
-        self._is_discarded, self._is_kept = True, False
+        self._is_discarded = True
+        self._is_kept = False
 
     def release(self) -> None:
         """Releases the lock. Without a log, first removes everything that this start created."""

@@ -23,7 +23,8 @@ class FormerData:
     """The copies `member.removed-N` in a data directory and its --wal-dir. Methods block."""
 
     def __init__(self, root: Path, wal: Path | None) -> None:
-        self._root, self._wal = root, wal
+        self._root = root
+        self._wal = wal
         self._directories = [root] if wal is None else [root, wal]
 
     def copies(self) -> list[Path]:

@@ -63,7 +63,8 @@ class Staging:
         if wal is not None and wal.resolve().is_relative_to(member):
             self.wal = self.root / "member" / wal.resolve().relative_to(member)
         elif wal is not None:
-            self._final_wal, self.wal = wal, wal / _LOG_NAME
+            self._final_wal = wal
+            self.wal = wal / _LOG_NAME
 
     def require_empty(self, set_aside: str) -> None:
         """Raises NotEmptyError unless nothing would be overwritten.

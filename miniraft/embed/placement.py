@@ -103,7 +103,8 @@ class Embedded(SelfHeal):
         try:
             await super().watch_over(node)
         finally:
-            self._node, self._is_serving = None, False
+            self._node = None
+            self._is_serving = False
 
     async def wait_before_serving(self, node: Node) -> None:
         """Delays serving as `SelfHeal` does, and until a second voter has joined if others are expected.

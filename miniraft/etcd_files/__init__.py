@@ -19,5 +19,6 @@ class FilesError(Exception):
 
     def __init__(self, cause: str, remedy: str = "", *, is_damage: bool = False) -> None:
         super().__init__(f"{cause}. {remedy}" if remedy else cause)
-        self.cause, self.remedy = cause, remedy
+        self.cause = cause
+        self.remedy = remedy
         self.is_damage = is_damage  # so that `miniraft rescue` may help

@@ -50,7 +50,9 @@ def _packer(start: bytes) -> str:
 
 def inputs_in(directory: Path) -> list[Path]:
     """Returns the data directories, logs, databases and archives in a directory. Raises OSError."""
-    found, waiting, count = [], [(directory, 0)], 0
+    found = []
+    waiting = [(directory, 0)]
+    count = 0
     while waiting and count < MAX_FILES:
         place, depth = waiting.pop(0)
         if is_data_directory(place):
@@ -192,9 +194,11 @@ class _Target:
     NAMELESS = "contents"
 
     def __init__(self, archive: Path, directory: Path, scratch: Path) -> None:
-        self._archive, self._directory = archive, directory
+        self._archive = archive
+        self._directory = directory
         earlier = [file for file in scratch.glob(f"{_PREFIX}*/**/*") if file.is_file()]
-        self._count, self._size_bytes = len(earlier), sum(file.stat().st_size for file in earlier)
+        self._count = len(earlier)
+        self._size_bytes = sum(file.stat().st_size for file in earlier)
 
     def write(self, name: str, content: IO[bytes] | None) -> Iterator[None]:
         """Writes one file as a sparse file, yielding after each step. No name can escape the directory.

@@ -256,7 +256,9 @@ def load(directory: Path) -> ClusterLayout | None:
     except OSError as error:
         raise ClusterError(f"cannot read {file}: {error.strerror}; choose another --data-dir") from None
     except (ValueError, KeyError, TypeError, AttributeError):
-        members, tls, has_changed = (), False, False
+        members = ()
+        tls = False
+        has_changed = False
     ports = [port for member in members for port in (member.client_port, member.peer_port)]
     has_numbers = all(0 < member.number <= MAX_NODES for member in members)
     if not ports or not has_numbers or not all(0 < port <= MAX_PORT for port in ports):

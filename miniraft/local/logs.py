@@ -37,7 +37,8 @@ class Tail:
         try:
             with self.file.open("rb") as file:
                 if os.fstat(file.fileno()).st_size < self._position:
-                    self._position, self.unfinished = 0, b""
+                    self._position = 0
+                    self.unfinished = b""
                 file.seek(self._position)
                 content = file.read(READ_BYTES)
         except OSError:
@@ -92,7 +93,9 @@ def parse_line(line: str) -> Remark | None:
     """Parses a line of a member's log; returns None if it is not to be shown."""
     try:
         entry = json.loads(line)
-        level, message, when = entry["level"], entry["msg"], datetime.fromisoformat(entry["ts"]).timestamp()
+        level = entry["level"]
+        message = entry["msg"]
+        when = datetime.fromisoformat(entry["ts"]).timestamp()
     except (ValueError, KeyError, TypeError):
         # Not a log entry but output of Python, such as a traceback, whose indented lines are left out.
         return Remark(time.time(), line[:MAX_TEXT], "problem") if line[:1].strip() else None

@@ -332,7 +332,9 @@ class Change:
         Retrying is safe, because each such change can be applied only once. Raises ClusterError.
         """
         owner = self._owner
-        until, why, is_told = owner.now() + PATIENCE_SECONDS, "", False
+        until = owner.now() + PATIENCE_SECONDS
+        why = ""
+        is_told = False
         while not is_done():
             standing = owner.standing()
             voters = [member for member in standing.members if not member.is_learner]

@@ -192,7 +192,8 @@ class Process:
             return False
         now = time.time()
         self._send(number)
-        self._state_after_exit, self.changed_at = state, now
+        self._state_after_exit = state
+        self.changed_at = now
         return True
 
     def _check_exit(self, pid: int) -> Failure | None:
@@ -201,7 +202,9 @@ class Process:
                 self.kill()
             return None
         next_state, self._state_after_exit = self._state_after_exit, None
-        self.pid, self.exit_code, self._kill_at = None, code, math.inf
+        self.pid = None
+        self.exit_code = code
+        self._kill_at = math.inf
         if next_state is not None:
             self._change(next_state, self.changed_at)
             return None
@@ -220,7 +223,8 @@ class Process:
         return Failure(exit_code, error, self._delay_seconds)
 
     def _change(self, state: ProcessState, since: float = 0.0) -> None:
-        self.state, self.changed_at = state, since or time.time()
+        self.state = state
+        self.changed_at = since or time.time()
         self.on_change(self)
 
     def _expect_none(self) -> None:

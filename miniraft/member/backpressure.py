@@ -77,7 +77,8 @@ class Backpressure:
         self._committed = committer.committed
         unstored_bytes = self._unstored_bytes()
         if not committer.is_committing or committer.committed != before or unstored_bytes <= self._max_bytes:
-            self._behind_ticks, self._limit_bytes = 0, self._max_bytes
+            self._behind_ticks = 0
+            self._limit_bytes = self._max_bytes
             return
         self._behind_ticks += 1
         if self._behind_ticks % self._raft.settings.election_ticks == 0:

@@ -310,7 +310,8 @@ class Member:
 
     def _stop_because(self, reason: str, *, is_removed: bool = False) -> None:
         self.stop()
-        self._effects.stop_reason, self._effects.is_removed = reason, is_removed
+        self._effects.stop_reason = reason
+        self._effects.is_removed = is_removed
 
     # Effects ----------------------------------------------------------------------------------
     def drain(self) -> Effects:

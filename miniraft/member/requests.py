@@ -190,7 +190,9 @@ class Requests:
     # From the state machine -------------------------------------------------------------------
     def applied(self, applied: Applied) -> None:
         """Answers the request of an applied entry, if this member received it."""
-        request_id, result, error = applied.request_id, applied.result, applied.error
+        request_id = applied.request_id
+        result = applied.result
+        error = applied.error
         future = self.writes.take(request_id)
         if future is None:
             if self.lessor.awaits_entries:

@@ -115,7 +115,9 @@ def _check_operations(
 
     Returns what each branch writes, and how many more operations the whole transaction may have (`left`).
     """
-    compares, success, failure = request.compare, request.success, request.failure
+    compares = request.compare
+    success = request.success
+    failure = request.failure
     lengths = len(compares), len(success), len(failure)
     longest = max(lengths)
     left -= sum(lengths)

@@ -33,7 +33,8 @@ def define(module: dict[str, Any], serialized_file: bytes) -> FileDescriptor:
 
 def _message_class(message: Descriptor, module_name: str, path: str) -> type[Message]:
     created = GetMessageClass(message)
-    created.__module__, created.__qualname__ = module_name, path  # for pickle
+    created.__module__ = module_name
+    created.__qualname__ = path  # for pickle
     for name, nested in message.nested_types_by_name.items():
         setattr(created, name, _message_class(nested, module_name, f"{path}.{name}"))
     return created

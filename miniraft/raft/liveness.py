@@ -109,7 +109,8 @@ def handle_report(raft: Raft, message: ProgressReport) -> None:
     if message.reception == Reception.RECEIVING:
         contact.progressed()
     elif message.reception != Reception.STARVED:
-        contact.is_storing, contact.starved_ticks = True, 0
+        contact.is_storing = True
+        contact.starved_ticks = 0
     elif contact.stalled_ticks >= _QUERY_TICKS:
         contact.is_storing, contact.starved_ticks = False, contact.starved_ticks or 1
 

@@ -88,7 +88,8 @@ class RaftLog:
                     f"entries {first}..{last} requested, but the log holds {offset}..{self.last_index}"
                 )
             self._slice = self._entries[first - offset : last + 1 - offset]
-            self._slice_first, self._slice_last = first, last
+            self._slice_first = first
+            self._slice_last = last
         return self._slice
 
     def last_within(self, first: int, max_bytes: int) -> int:
@@ -165,7 +166,8 @@ class RaftLog:
             raise InvariantViolation(
                 f"entry {index} of term {term} appended after {self.last_index} of term {self.last_term}"
             )
-        self._slice, self._slice_first = entries, index
+        self._slice = entries
+        self._slice_first = index
         self._entries.extend(entries)
         ends = self._ends
         if len(entries) == 1:  # fast path: a single client waits for each of its writes
@@ -176,7 +178,9 @@ class RaftLog:
             kind = any(map(ENTRY_KIND, entries))
         if kind:
             self.newest_config_change = index
-        self.last_term, self.last_index, self._slice_last = term, index, index
+        self.last_term = term
+        self.last_index = index
+        self._slice_last = index
 
     def truncate(self, last: int) -> None:
         """Removes all entries after `last`, none of which may be committed."""
@@ -188,7 +192,8 @@ class RaftLog:
         keep = last - self.compacted_index
         del self._entries[keep:]
         del self._ends[keep + 1 :]
-        self.last_index, self.last_term = last, term
+        self.last_index = last
+        self.last_term = term
         self.newest_config_change = min(self.newest_config_change, last)
         self._forget_slice()
 
@@ -219,11 +224,14 @@ class RaftLog:
         drop = index - self.compacted_index
         del self._entries[:drop]
         del self._ends[:drop]
-        self.compacted_index, self.compacted_term = index, term
+        self.compacted_index = index
+        self.compacted_term = term
         self._forget_slice()  # it would keep dropped entries in memory
 
     def _forget_slice(self) -> None:
-        self._slice, self._slice_first, self._slice_last = (), 0, 0
+        self._slice = ()
+        self._slice_first = 0
+        self._slice_last = 0
 
 
 class Durability:
@@ -253,10 +261,14 @@ class Durability:
     def __init__(self, index: int, term: int, vote: int, commit: int) -> None:
         # Durable
         self.index = index  # the last durable entry
-        self.term, self.vote, self.commit = term, vote, commit
+        self.term = term
+        self.vote = vote
+        self.commit = commit
         # As of the newest write, which may not be durable yet
         self.written = index
-        self.written_term, self.written_vote, self.written_commit = term, vote, commit
+        self.written_term = term
+        self.written_vote = vote
+        self.written_commit = commit
         self.sequence = 0  # of the newest write
         self.stalled_ticks = 0  # the time since a write last completed, while any are in progress
         # Writes in progress: the sequence, and the state once it is durable (last index, term, vote, commit).
@@ -266,7 +278,9 @@ class Durability:
         """Records a new write that ends at `last_index`; returns its sequence number."""
         self.sequence += 1
         self.written = last_index
-        self.written_term, self.written_vote, self.written_commit = term, vote, commit
+        self.written_term = term
+        self.written_vote = vote
+        self.written_commit = commit
         self._writes.append((self.sequence, last_index, term, vote, commit))
         return self.sequence
 

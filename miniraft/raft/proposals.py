@@ -62,7 +62,9 @@ class Forwarding:
     def number(self, term: int) -> tuple[int, int]:
         """Assigns a number to the next message; returns the previous message's number and the new one."""
         if term != self.term:
-            self.term, self.previous, self.earlier = term, 0, self.newest
+            self.term = term
+            self.previous = 0
+            self.earlier = self.newest
         previous = self.previous
         self.previous = self.newest = self.newest + 1
         return previous, self.newest
@@ -165,7 +167,9 @@ def handle_forward_proposals(raft: Raft, message: ForwardProposals) -> None:
 
     A message without entries asks about the previous message: it is refused unless that one was accepted.
     """
-    sender, start_id, number = message.sender, message.start_id, message.number
+    sender = message.sender
+    start_id = message.start_id
+    number = message.number
     liveness.forward_arrived(raft, message)
     received = raft.proposals.received.setdefault((sender, start_id), Received())
     if number > received.seen:

@@ -92,7 +92,9 @@ def take_ready(raft: Raft) -> Ready | None:
             )
         )
         following.drop_ack()
-    log, durability, installing = raft.log, raft.durability, following.installing
+    log = raft.log
+    durability = raft.durability
+    installing = following.installing
     change = _waiting_change(raft) if log.newest_config_change > durability.commit else 0
     # A new commit index alone is not written, but included in the next write; only a membership change
     # and the end of a recovery have to wait until it is durable.

@@ -99,7 +99,8 @@ def handle_reply(raft: Raft, message: RecoveryReply) -> None:
     """Notes that the leader no longer counts this member, which may therefore acknowledge entries."""
     recovery = raft.recovery
     if recovery is not None and recovery.nonce == message.nonce:
-        recovery.term, recovery.barrier = message.term, message.barrier
+        recovery.term = message.term
+        recovery.barrier = message.barrier
 
 
 def finish_if_caught_up(raft: Raft, recovery: Recovery) -> None:

@@ -164,7 +164,9 @@ def advance_commit(raft: Raft) -> None:
         B  1 2          is higher, and overwrites that entry. Once B also has A's entry of term 4, C cannot
         C  1 3          win, and both entries are committed.
     """
-    own_id, own_match, followers = raft.member_id, raft.durability.index, raft.replication.followers
+    own_id = raft.member_id
+    own_match = raft.durability.index
+    followers = raft.replication.followers
     matches = [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]
     index = _quorum_index(raft, matches) if raft.barriers else majority_index(matches)
     if index > raft.log.committed and raft.log.term(index) == raft.term:
@@ -336,7 +338,9 @@ def compact(raft: Raft, up_to: int) -> None:
     Otherwise each snapshot could be too old by the time it is installed, and the follower would never catch
     up. The entries are kept until it has caught up, within the limits in RaftConfig.
     """
-    log, settings, replication = raft.log, raft.settings, raft.replication
+    log = raft.log
+    settings = raft.settings
+    replication = raft.replication
     index = replication.compaction_index = max(replication.compaction_index, up_to)
     for follower in replication.followers.values():
         if not follower.snapshot_index:

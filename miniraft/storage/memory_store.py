@@ -135,7 +135,8 @@ class MemoryStore(CheckedStore):
         if self._commit is not None or self.is_changing or not self._pending:
             return None
         self._commit = MemoryCommit(self, self._pending)
-        self._pending, self._pending_bytes = {}, 0
+        self._pending = {}
+        self._pending_bytes = 0
         return self._commit
 
     def write_commit(self, commit: MemoryCommit) -> None:

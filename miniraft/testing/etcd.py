@@ -123,8 +123,10 @@ class Etcd:
         except BaseException:
             thread.close()
             raise
-        self._thread, self._server = thread, server
-        self._client_url, self._peer_url = server.client_urls[0], server.peer_urls[0]
+        self._thread = thread
+        self._server = server
+        self._client_url = server.client_urls[0]
+        self._peer_url = server.peer_urls[0]
 
     def stop(self) -> None:
         """Stops the server, which closes client connections. The data is kept for the next start."""

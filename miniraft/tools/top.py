@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 _SAMPLE = Rpc(
     "/miniraft.observer.Observer/Sample", lambda: pb.SampleResponse, repeatable=True, needs_leader=False
 )
-_MIN_SECONDS, _MAX_SECONDS, _MAX_DEPTH = 0.1, 60, 100
+_MIN_SECONDS = 0.1
+_MAX_SECONDS = 60
+_MAX_DEPTH = 100
 _RATES = ("requests", "writes", "errors", "received_bytes", "sent_bytes")
 _SORTS = {"requests": "requests", "writes": "writes", "in": "received_bytes", "out": "sent_bytes"}
 _TABLES = {"clients": "CLIENT", "prefixes": "PREFIX", "watches": "PREFIX AND CLIENT"}
@@ -95,7 +97,8 @@ class _Members:
                         raise CommandError("top needs a member of miniraft", notes=_NOT_MINIRAFT) from None
                     raise
         first = next(iter(answers.values()))
-        self._cluster_id, self._known = first.cluster_id, list(first.members)
+        self._cluster_id = first.cluster_id
+        self._known = list(first.members)
         if any(answer.cluster_id != first.cluster_id for answer in answers.values()):
             raise CommandError("the endpoints belong to different clusters: give those of one")
         self._given = {answer.member_id: url for url, answer in answers.items()}
@@ -167,7 +170,8 @@ def _added_up(answers: list[pb.SampleResponse], table: str) -> list[Row]:
             if table == "clients":
                 counts["connections"] = found.connections
                 if found.counts.requests > busiest.get(name, -1):
-                    busiest[name], row["busiest_port"] = found.counts.requests, found.busiest_port
+                    busiest[name] = found.counts.requests
+                    row["busiest_port"] = found.busiest_port
             row.update({field: row.get(field, 0) + count for field, count in counts.items()})
     return list(rows.values())
 
@@ -191,7 +195,9 @@ def _limited(report: dict[str, Any], limit: int) -> dict[str, Any]:
 # Text -----------------------------------------------------------------------------------------
 def _refresh(call: Invocation, members: _Members) -> None:
     """Samples the members and redraws the full-screen tables, until it is interrupted."""
-    console, cluster, lines = call.console, call.cluster, ["Counting..."]
+    console = call.console
+    cluster = call.cluster
+    lines = ["Counting..."]
     console.write(_ENTER_SCREEN.encode())
     try:
         while True:

@@ -35,4 +35,5 @@ class Client:
             return
         if not any(flow.is_listed or flow.served_ms > paused_since_ms for flow in flows):
             for flow in flows:
-                flow.early_turns, flow.has_paused = EARLY_TURNS, True
+                flow.early_turns = EARLY_TURNS
+                flow.has_paused = True

@@ -43,7 +43,8 @@ class Monitor:
             return
         address, connections = heaviest(clients)
         if address and self._service.member.raft.leader:  # without one, the clients are not the cause
-            self._quiet_until_ms, self._logged_refusals = now_ms + _LOG_QUIET_MS, self.refused_count
+            self._quiet_until_ms = now_ms + _LOG_QUIET_MS
+            self._logged_refusals = self.refused_count
             self._service.host.log(
                 "warn",
                 "overloaded: requests arrive faster than this member can serve them, and wait in turn",

@@ -36,7 +36,8 @@ class StalledWrites:
             return
         status = self._member.status()
         if status.applied_index != self._applied_index or not status.pending_proposals:
-            self._applied_index, self._progress_ms = status.applied_index, now_ms
+            self._applied_index = status.applied_index
+            self._progress_ms = now_ms
         elif now_ms - self._progress_ms >= _STALL_MS:
             for window in self._windows:
                 self._fail(window, next_check_ms - self._member.requests.timeout_ms)

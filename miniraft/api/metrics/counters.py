@@ -77,7 +77,8 @@ class Metrics:
         self.apis.append(context)
         if self.is_extensive:
             for endpoint in context.endpoints.values():
-                endpoint.handling_seconds, endpoint.is_observed = Histogram(_GRPC_SECONDS), True
+                endpoint.handling_seconds = Histogram(_GRPC_SECONDS)
+                endpoint.is_observed = True
 
     def count_health_check(self, kind: str, name: str, *, succeeded: bool) -> None:
         """Counts the result of the health check `name`. `kind` is "livez" or "readyz"."""

@@ -133,7 +133,8 @@ class Tally:
         for who, counts in self._clients.items():
             row = response.clients.add(**_fields(who, None, counts))
             if who is not None and (ports := self._ports.get(who)):
-                row.connections, row.busiest_port = len(ports), ports.most_common(1)[0][0]
+                row.connections = len(ports)
+                row.busiest_port = ports.most_common(1)[0][0]
         for prefix, counts in self._prefixes.items():
             response.prefixes.add(**_fields(None, prefix, counts))
         for pair, counts in self._watches.items():

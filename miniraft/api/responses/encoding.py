@@ -294,7 +294,9 @@ class WatchResponses:
         """
         start = self._headers.field(message.revision) + _watch_id(message.watch_id)
         limit_bytes = self._fragment_bytes - len(start) - len(_FRAGMENT) if message.may_fragment else math.inf
-        responses, size_bytes, pace = [[start]], 0, Pace()
+        responses = [[start]]
+        size_bytes = 0
+        pace = Pace()
         fields: list[bytes] = []  # of this step, for the last response
         for event in message.events:
             field = _event(event, with_previous=message.with_previous)

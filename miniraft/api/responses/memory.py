@@ -152,7 +152,8 @@ class Claim:
 
     def written(self, now_ms: int) -> None:
         """Restarts the timer for a client that does not read, and sets how much it must read to reset it."""
-        self.read_ms, self.unsent_bytes = now_ms, self.call.unsent_bytes
+        self.read_ms = now_ms
+        self.unsent_bytes = self.call.unsent_bytes
         self.step_bytes = max(1, self.unsent_bytes // _PARTS)
 
     def poll(self, now_ms: int) -> None:
@@ -162,7 +163,8 @@ class Claim:
         if not call.waits_for_client or call.unsent_bytes > self.unsent_bytes:
             self.written(now_ms)
         elif self.unsent_bytes - call.unsent_bytes >= self.step_bytes > 0:
-            self.read_ms, self.unsent_bytes = now_ms, call.unsent_bytes
+            self.read_ms = now_ms
+            self.unsent_bytes = call.unsent_bytes
 
 
 class ResponseMemory:
@@ -321,7 +323,8 @@ class ResponseMemory:
     def _poll(self, due_ms: int) -> None:
         if due_ms != self._poll_ms:
             return  # an earlier poll has replaced this one
-        self._poll_ms, now_ms = None, self._host.now_ms()
+        self._poll_ms = None
+        now_ms = self._host.now_ms()
         was_blocked = now_ms - due_ms > _POLL_MS  # the member itself: its clients could not read meanwhile
         for claim in list(self._claims):
             claim.poll(now_ms)

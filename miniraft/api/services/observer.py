@@ -95,7 +95,9 @@ async def sample(call: Call, request: pb.SampleRequest) -> pb.SampleResponse:
     if request.duration_ms > _MAX_SAMPLE_MS or request.depth > _MAX_DEPTH:
         text = f"duration_ms must be at most {_MAX_SAMPLE_MS}, and depth at most {_MAX_DEPTH}"
         raise EtcdError(Code.INVALID_ARGUMENT, text)
-    service, apis, tally = call.service, call.context.all_apis, Tally(request.depth)
+    service = call.service
+    apis = call.context.all_apis
+    tally = Tally(request.depth)
     response = pb.SampleResponse(cluster_id=service.member.cluster_id, member_id=service.member.member_id)
     if request.duration_ms:
         if len(call.context.tallies) >= MAX_SAMPLES:

@@ -59,7 +59,8 @@ class _Batch:
 
     def responses(self, answers: LeaseAnswers) -> list[bytes]:
         if answers is not self._answers:
-            self._answers, self._responses = answers, renewals(self._header, self.lease_ids, answers)
+            self._responses = renewals(self._header, self.lease_ids, answers)
+            self._answers = answers
         return self._responses
 
 

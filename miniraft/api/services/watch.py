@@ -136,7 +136,9 @@ class _Sender:
 
     def send(self) -> None:
         """Sends pending messages for as long as the client keeps reading them."""
-        call, watches, unsent = self._call, self.watches, self._unsent
+        call = self._call
+        watches = self.watches
+        unsent = self._unsent
         try:
             while call.has_capacity and self._long is None and not self.new_watches.are_in_doubt:
                 if unsent:
@@ -207,7 +209,8 @@ class _Sender:
         return False
 
     def _granted(self, size_bytes: int) -> None:
-        self._is_waiting, self._granted_bytes = False, size_bytes
+        self._is_waiting = False
+        self._granted_bytes = size_bytes
         self.watches.resume()
         self._call.context.memory.settle(self._call)
 

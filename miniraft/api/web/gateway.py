@@ -192,7 +192,8 @@ class _JsonCall(Call, Receiver):
         """Converts a large response in steps, and then calls `send` with the parts of its text."""
 
         def done(texts: list[bytes], error: BaseException | None) -> None:
-            self._conversion, self._converting_bytes = None, 0
+            self._conversion = None
+            self._converting_bytes = 0
             if error is None:
                 send(texts)
             elif not isinstance(error, Cancelled):
@@ -325,7 +326,9 @@ class JsonStreamCall(_JsonCall, StreamCall):
 
     def _take_some(self) -> bool:
         """Decodes buffered requests for one step; returns whether more may be left for another step."""
-        splitter, codecs, pace = self._splitter, self.known.codecs, Pace()
+        splitter = self._splitter
+        codecs = self.known.codecs
+        pace = Pace()
         while (text := splitter.next()) is not None:
             request = codecs.request.decode(text).SerializeToString()
             if len(request) > codecs.max_request_bytes:

@@ -188,7 +188,9 @@ class Lease(Handle[Mode]):
                     break
             if term.ttl > 0:
                 break
-        self.id, self.ttl, self._cluster_id = granted.ID, granted.TTL, granted.header.cluster_id
+        self.id = granted.ID
+        self.ttl = granted.TTL
+        self._cluster_id = granted.header.cluster_id
         self._renewal = term
         if self._state is State.RELEASED or self._states.report(Occurrence.GRANT) is State.RELEASED:
             self._connection.finish_later(self._revoke)  # it was closed before it had an id

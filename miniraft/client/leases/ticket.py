@@ -141,7 +141,8 @@ class Ticket(Lease[Any]):
         watch: Watch[Any] = Watch(
             self._connection.for_background(), key(name), start=revision + 1, puts=False
         )
-        self._watch, watch._on_resumed = watch, watch._stop
+        self._watch = watch
+        watch._on_resumed = watch._stop
         try:
             with suppress(TimeoutError, CompactedError, UnavailableError):
                 if self._state in RENEWED:

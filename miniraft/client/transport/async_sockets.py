@@ -242,7 +242,8 @@ class _Link(asyncio.Protocol):
         self, endpoint: str, context: ssl.SSLContext | None, links: set[_Link], *, is_viewer: bool = False
     ) -> None:
         self.context = context
-        self.is_greeted, self.is_lost = asyncio.Event(), asyncio.Event()
+        self.is_greeted = asyncio.Event()
+        self.is_lost = asyncio.Event()
         self.received_at = math.inf  # of the last data; a connection that is being opened is not idle
         self._links = links
         self._loop = asyncio.get_running_loop()

@@ -91,7 +91,8 @@ class TlsFiles(Generic[Credentials]):
         try:
             state = self._stat_files()
             if state != self._state:
-                self._credentials, self._state = self._load(*self.files), state
+                self._credentials = self._load(*self.files)
+                self._state = state
         except (OSError, ValueError):
             return  # the files are being replaced: keep the old credentials until the new ones match
 

@@ -229,7 +229,8 @@ class _Stream:
     def __init__(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
         self._unsent: asyncio.Queue[bytes | None] = asyncio.Queue()  # None: the end
         self._received: deque[bytes] = deque()
-        self._changed, self._reader_waits = asyncio.Event(), asyncio.Event()
+        self._changed = asyncio.Event()
+        self._reader_waits = asyncio.Event()
         self._task = transport.start(self._run, transport, endpoint, path, metadata)
         self._task.add_done_callback(lambda _: self._changed.set())
 

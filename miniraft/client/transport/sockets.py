@@ -271,7 +271,9 @@ class _Stream(LimitedStream):
     ) -> None:
         self.unsent: deque[bytes | None] = deque()  # None: the end
         self._transport = transport
-        self._endpoint, self._path, self._deadline = endpoint, path, deadline
+        self._endpoint = endpoint
+        self._path = path
+        self._deadline = deadline
         self._headers = tuple((name.encode(), _to_bytes(value)) for name, value in metadata)
         self._process_id = os.getpid()
         self._attempt: _Attempt | None = None

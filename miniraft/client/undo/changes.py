@@ -67,7 +67,9 @@ class Changes(Feed[Mode, Event]):
         super().__init__(connection)
         self.revision: int = 0  # the cluster's, when it began
         self.compact_revision: int = 0  # 0 if no compaction has removed a change from `start` on
-        self._keys, self._start, self._previous = keys, max(start, 1), previous
+        self._keys = keys
+        self._start = max(start, 1)
+        self._previous = previous
         self._where = where or (lambda _: True)
         self._progress = progress or no_progress
         self._ready: deque[Event] = deque()
@@ -78,7 +80,8 @@ class Changes(Feed[Mode, Event]):
         self._taken = 0  # events of that revision, which a new stream repeats
         self._replay: _Replay | None = None
         self._retry: Retry | None = None
-        self._max_response_bytes, self._wants_fragments = _MAX_RESPONSE_BYTES, False
+        self._max_response_bytes = _MAX_RESPONSE_BYTES
+        self._wants_fragments = False
         self._is_over = False
 
     def __del__(self) -> None:
@@ -140,7 +143,8 @@ class Changes(Feed[Mode, Event]):
             pair = await listing._next(None if connection.deadline == math.inf else connection.left)
             if pair is None:
                 self._survivors = Reader(self._listed, self.compact_revision)
-                self._listing, self._listed = None, []
+                self._listing = None
+                self._listed = []
                 return
             if self._start <= pair.mod_revision < self.compact_revision and self._where(pair.key):
                 self._listed.append(pair.key)
@@ -198,7 +202,9 @@ class Changes(Feed[Mode, Event]):
             raise compacted(response.compact_revision, self._position)
         if response.canceled:
             raise cancellation(response.cancel_reason)
-        position, taken, events = self._position, self._taken, []
+        position = self._position
+        taken = self._taken
+        events = []
         for message in response.events:
             revision = message.kv.mod_revision
             if revision == position and replay.repeats:
@@ -235,7 +241,9 @@ class _Replay:
     """
 
     def __init__(self, stream: Stream, endpoint: str, token: str, key: bytes, repeats: int) -> None:
-        self.stream, self.endpoint, self.token = stream, endpoint, token
+        self.stream = stream
+        self.endpoint = endpoint
+        self.token = token
         self.repeats = repeats  # events at its beginning that an earlier stream has delivered
         self._key = key  # one that the user may watch
         self._revision = 0  # the member's when it confirmed the watch
@@ -275,7 +283,8 @@ class _Replay:
             return None
         if response.watch_id > 0 and response.compact_revision:
             return await self._mark(response.watch_id)
-        self._quiet_since, self._pause_seconds = None, _FIRST_PAUSE_SECONDS
+        self._quiet_since = None
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
         if self._probe_at != math.inf:
             self._probe_at = None
         return response
@@ -293,7 +302,8 @@ class _Replay:
         if self._probe_at is None:
             self._probe_at = now + _SUSPECT_SECONDS
         elif now >= self._probe_at:
-            self._probe_at, self._is_probing = math.inf, True
+            self._probe_at = math.inf
+            self._is_probing = True
             await self.stream.send(probe(self._key))
 
     async def _mark(self, mark: int) -> pb.WatchResponse | None:

@@ -81,7 +81,9 @@ class RevertPlan(Part[Mode]):
         self.expired: tuple[bytes, ...] = ()  # keys that it leaves out, because their lease has ended
         self.is_source_confirmed: bool = False  # whether a key shows that the source has this cluster's past
         self.is_source_partial: bool = False  # it is a piece of a log, so keys absent there are not deleted
-        self._source, self._keys, self._drop_leases = source, keys, drop_leases
+        self._source = source
+        self._keys = keys
+        self._drop_leases = drop_leases
         self._undo_revision = 0  # of the first attempt, which may have written a part
 
     @property
@@ -150,7 +152,9 @@ class Planner:
     ) -> None:
         if source is not None and source.runtime.blocking != connection.runtime.blocking:
             raise TypeError("the source of a Client must be a Client, that of an AsyncClient an AsyncClient")
-        self._connection, self._source, self._keys = connection, source or connection, keys
+        self._connection = connection
+        self._source = source or connection
+        self._keys = keys
         self._has_source = source is not None
         self._allow_other_history = allow_other_history
         self._progress = progress or no_progress
@@ -199,8 +203,10 @@ class Planner:
             plan.steps, plan.expired = await self._steps(now, then, drop_leases=drop_leases)
         except CompactedError as error:
             raise await _compacted(error, self._source, self._keys, self._to_revision) from None
-        plan.revision, plan.to_revision = self._revision, self._to_revision
-        plan.is_source_confirmed, plan.is_source_partial = self._is_confirmed, self._is_partial
+        plan.revision = self._revision
+        plan.to_revision = self._to_revision
+        plan.is_source_confirmed = self._is_confirmed
+        plan.is_source_partial = self._is_partial
         return plan
 
     async def _list(self, connection: Connection, revision: int) -> dict[bytes, KeyValue]:
@@ -336,7 +342,8 @@ class _Writer:
         self.conflicts: list[bytes] = []
         self.expired: list[bytes] = []
         self.too_large: list[bytes] = []
-        self._connection, self._drop_leases = connection, drop_leases
+        self._connection = connection
+        self._drop_leases = drop_leases
 
     async def write(self, steps: list[Step], values: dict[bytes, bytes]) -> None:
         while steps:

@@ -42,7 +42,8 @@ class Continuity:
 
     def begin(self, header: pb.ResponseHeader) -> None:
         """Starts tracking at the cluster id and revision in the header of a read."""
-        self.cluster_id, self.revision = header.cluster_id, header.revision
+        self.cluster_id = header.cluster_id
+        self.revision = header.revision
         self.quiet_from = header.revision + 1
 
     def is_doubted_by(self, header: pb.ResponseHeader) -> bool:

@@ -112,11 +112,10 @@ class Copy:
         is_back = continuity.revision < earlier or (
             continuity.revision == earlier and continuity.pairs != self.pairs
         )
-        self._continuity, self.revision = (
-            continuity,
-            _revision(continuity.revision, _Era() if is_back else earlier.era),
-        )
-        earlier.era.is_over, self._gap = is_back, ""
+        self._continuity = continuity
+        self.revision = _revision(continuity.revision, _Era() if is_back else earlier.era)
+        earlier.era.is_over = is_back
+        self._gap = ""
         if self.is_closed:
             self.watch._stop()
         self._changed()
@@ -242,7 +241,8 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
     async def _open(self) -> None:
         copy = Copy(self._connection, self._keys, self._wake)
         # To tell what has changed
-        copy.revision, copy._continuity = self._copy.revision, self._copy._continuity
+        copy.revision = self._copy.revision
+        copy._continuity = self._copy._continuity
         await copy.load(self._connection)
         earlier, self._copy, self._failure, self._process_id = self._copy, copy, None, os.getpid()
         try:

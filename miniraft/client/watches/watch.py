@@ -171,7 +171,8 @@ class ResumingFeed(Feed[Mode, Item]):
         self._opened = True
         self._connection = self._connection.for_background()
         if self._retry is not None:  # it has yet to be checked, and from now on it never gives up
-            self._problem, self._retry = self.trouble, None
+            self._problem = self.trouble
+            self._retry = None
 
     async def _close(self) -> None:
         self._stop()
@@ -197,7 +198,8 @@ class ResumingFeed(Feed[Mode, Item]):
             except TimeoutError:
                 has_advanced = False
             except UnavailableError as error:  # of a login
-                self._problem, has_advanced = str(error), False
+                self._problem = str(error)
+                has_advanced = False
                 await connection.sleep(min(_LOGIN_DELAY_SECONDS, deadline - now()))
             if not has_advanced and now() >= deadline:
                 break
@@ -238,7 +240,8 @@ class ResumingFeed(Feed[Mode, Item]):
 
     def _resumed(self) -> None:
         was_interrupted = bool(self.trouble)
-        self._retry, self._problem = None, ""
+        self._retry = None
+        self._problem = ""
         if was_interrupted and self._opened:
             text = "the watch of %r resumed at %s, from revision %d"
             log("info", text, self._create.key, self._endpoint, self._create.start_revision)
@@ -251,7 +254,8 @@ class ResumingFeed(Feed[Mode, Item]):
         if stream is None:
             opened = await connection.open(WATCH, pb.WatchRequest(create_request=self._create))
             self._stream, self._endpoint, self._token = opened
-            stream, self._patience = opened[0], _CREATION_TIMEOUT_SECONDS
+            stream = opened[0]
+            self._patience = _CREATION_TIMEOUT_SECONDS
             if self._closed:  # by another thread or task, which found no stream to cancel
                 raise RpcFailure(Code.CANCELLED, "the watch was closed")
         if self._created:
@@ -356,7 +360,9 @@ class Watch(ResumingFeed[Mode, Event]):
         `continuity` has what the read saw. The watch skips its start-up, and so retries without a time limit.
         `on_resumed` is called whenever an interruption is over.
         """
-        self._continuity, self._on_resumed, self._opened = continuity, on_resumed, True
+        self._continuity = continuity
+        self._on_resumed = on_resumed
+        self._opened = True
 
     async def _start(self, connection: Connection) -> None:
         if not self._create.start_revision:
@@ -399,7 +405,9 @@ class Watch(ResumingFeed[Mode, Event]):
         Otherwise the start revision would fall behind, and the next stream would find it compacted. Members
         report it unasked only every ten minutes.
         """
-        now, stream, known = self._connection.runtime.now(), self._stream, self._reports_progress
+        now = self._connection.runtime.now()
+        stream = self._stream
+        known = self._reports_progress
         if now >= self._ask_at and stream is not None:
             self._ask_at = now + _PROGRESS_INTERVAL_SECONDS
             if known is None or known.error is not None:
@@ -440,7 +448,8 @@ class Watch(ResumingFeed[Mode, Event]):
             # No call comes between these statements, so no KeyboardInterrupt does.
             self._ready += events
             self._create.start_revision = continuity.quiet_from = position
-            continuity.revision, continuity.last = position - 1, (last.pair, last.deleted)
+            continuity.revision = position - 1
+            continuity.last = (last.pair, last.deleted)
         elif not self._fragments and response.header.revision >= position:  # no events up to this revision
             self._create.start_revision = response.header.revision + 1
             continuity.revision = response.header.revision

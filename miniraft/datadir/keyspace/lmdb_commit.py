@@ -205,6 +205,9 @@ def _in_parts(
             part_bytes += len(value)
         if len(keys) + len(deletes) >= _PART_OPERATIONS or part_bytes >= _PART_BYTES:
             yield keys, values, deletes
-            keys, values, deletes, part_bytes = [], [], [], 0
+            keys = []
+            values = []
+            deletes = []
+            part_bytes = 0
     if keys or deletes:
         yield keys, values, deletes

@@ -262,7 +262,10 @@ def checked_runs(
     order of the keys is checked too and, when the table is read from end to end, their number.
     Raises lmdb.Error, and StoreDamaged, whose message calls the store `name`.
     """
-    table, stat, count, before = BUCKET_NAMES[bucket].decode(), transaction.stat(database), 0, b""
+    table = BUCKET_NAMES[bucket].decode()
+    stat = transaction.stat(database)
+    count = 0
+    before = b""
     most_pairs = _RUN_PAIRS_OF_LARGE if stat["overflow_pages"] else _RUN_PAIRS
     with transaction.cursor(database) as cursor:
         if cursor.set_range(start[:MAX_KEY_BYTES]):

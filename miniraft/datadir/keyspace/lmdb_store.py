@@ -327,7 +327,8 @@ class LmdbStore(CheckedStore):
         """Drops the changes of a written commit from memory, and reads them from the file from now on."""
         if commit is not self._commit or not commit.written:
             raise ValueError("only the running commit can be finished, once its write has returned")
-        self._commit, self._was_out_of_space = None, False
+        self._commit = None
+        self._was_out_of_space = False
         self._reclaimer.committed()
         del self._layers[self._pending_layers :]
         self._list_values()
@@ -336,7 +337,8 @@ class LmdbStore(CheckedStore):
 
     def retract_commit(self) -> None:
         """Makes the changes of the running commit pending again, after its `write` raised OutOfSpaceError."""
-        self._commit, self._was_out_of_space = None, True
+        self._commit = None
+        self._was_out_of_space = True
         self._reclaimer.failed()
         self._pending_operations += self._committing[0]
         self._pending_bytes += self._committing[1]

@@ -42,7 +42,9 @@ if TYPE_CHECKING:
 MARKER: Final = 0xFF
 _MARKED = bytes([MARKER])  # every value that begins otherwise is less
 HEADER = struct.Struct("<BBI")  # the marker, flags, and the unpacked size
-IS_COMPRESSED, HAS_PAGES, HAS_HALF = 1, 2, 4
+IS_COMPRESSED = 1
+HAS_PAGES = 2
+HAS_HALF = 4
 _LAST_BYTES = slice(HEADER.size, -CHECKSUM_BYTES)
 _TOTALS = struct.Struct("<Qq")  # `count` and `added_bytes`
 _TOTALS_KEY = b"totals"
@@ -132,7 +134,9 @@ class Packer(PackedValues):
         if not _has_long_key(value):
             compressed = compress(stored, store_size=False)
             if len(compressed) <= len(stored) - len(stored) // _COMPRESSION_GAIN:
-                data, flags, may_be_plain = compressed, IS_COMPRESSED, False
+                data = compressed
+                flags = IS_COMPRESSED
+                may_be_plain = False
         half_bytes = largest_value_bytes(self._page_bytes, key)
         pages_end, half_end = self._cuts(len(data), half_bytes)
         if may_be_plain and (len(data) <= half_bytes or pages_end == len(data)):

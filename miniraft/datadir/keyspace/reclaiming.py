@@ -200,7 +200,8 @@ class Reclaimer:
     # The stages, which yield after every small part and raise lmdb.Error ----------------------------
     def _drop(self, transaction: Any, places: list[bytes], allowance_bytes: int) -> Iterator[None]:
         for table in self._tables:
-            table.count, table.is_refilled = self._new_count(), False
+            table.count = self._new_count()
+            table.is_refilled = False
         packer, read_bytes = Packer(transaction, self._file_tables), 0
         # A jump ends in a leaf that is not copied yet, and a deletion may take records from its neighbour.
         jump_bytes = self._page_bytes * (4 if packer.count else 2)
@@ -252,7 +253,8 @@ class Reclaimer:
         stat = transaction.stat(table.handle)
         with transaction.cursor(table.handle) as cursor:
             if count.last_key is None:
-                count.leaves, count.last_key = stat["leaf_pages"], cursor.key() if cursor.last() else b""
+                count.leaves = stat["leaf_pages"]
+                count.last_key = cursor.key() if cursor.last() else b""
             last_key = count.last_key
             following = cursor.iternext() if cursor.set_range(count.next_key) else iter(())
             records = takewhile(lambda record: record[0] <= last_key, following)
@@ -260,14 +262,18 @@ class Reclaimer:
                 count.needed.add(part)
                 count.next_key = part[-1][0] + b"\0"
                 yield
-        table.leaves, table.needed_leaves, table.count = count.leaves, count.needed.leaves, None
+        table.leaves = count.leaves
+        table.needed_leaves = count.needed.leaves
+        table.count = None
         if table.refill_end is not None:
             return
         gaps = table.leaves - table.needed_leaves
         table.lasting_gaps = gaps if table.is_refilled else min(gaps, table.lasting_gaps)
         worthwhile_leaves = max(_FEW_LEAVES, _GAPS_WORTH_REFILLING * used_bytes / self._page_bytes)
         if gaps - table.lasting_gaps >= worthwhile_leaves:
-            table.refilled_to, table.refill_end, table.is_refilled = b"", count.next_key, True
+            table.refilled_to = b""
+            table.refill_end = count.next_key
+            table.is_refilled = True
 
     def _refill(self, transaction: Any, table: _Table, allowance_bytes: int) -> Iterator[None]:
         with transaction.cursor(table.handle) as cursor:
@@ -278,7 +284,8 @@ class Reclaimer:
                     yield from refill(cursor, records, self._page_bytes)
                 allowance_bytes -= max(size_bytes, self._page_bytes)
                 if not cursor.set_range(table.refilled_to) or table.refilled_to >= table.refill_end:
-                    table.refill_end, table.count = None, self._new_count()
+                    table.refill_end = None
+                    table.count = self._new_count()
                 yield
 
     def _next_piece(

@@ -305,7 +305,9 @@ class StoreCommitter:
 
         It takes as much time as all other work together, and more if needed to keep up with the writes.
         """
-        budget_seconds, paid_parts, store = _RECLAIMING_PAUSE_SECONDS, 0, self.store
+        budget_seconds = _RECLAIMING_PAUSE_SECONDS
+        paid_parts = 0
+        store = self.store
         while True:
             owed_parts = parts_owed(store.pending_operations(), store.pending_bytes())
             if not commit.reclaim(budget_seconds, max(owed_parts - paid_parts, 1)):

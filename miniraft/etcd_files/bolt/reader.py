@@ -95,7 +95,9 @@ class Database:
             run_bytes += sum(map(len, leaf.values)) + LEAF_ELEMENT.size * len(leaf.keys)
             if run_bytes >= _RUN_BYTES:
                 yield keys, values
-                keys, values, run_bytes = [], [], 0
+                keys = []
+                values = []
+                run_bytes = 0
         yield keys, values
 
     def walk(self) -> Iterator[tuple[bytes, Iterator[Run]]]:

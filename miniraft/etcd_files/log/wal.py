@@ -134,7 +134,8 @@ class RecordReader:
                 end, self._crc = _next_intact(data, offset, written_end)
                 yield offset, Gap(offset, end, is_at_end=self._crc is None)
             else:
-                self._crc, self.end_offset = record.crc, end
+                self._crc = record.crc
+                self.end_offset = end
                 try:
                     decoded = self._decode(record)
                 except (DecodeError, ValueError) as error:

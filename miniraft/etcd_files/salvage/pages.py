@@ -101,7 +101,9 @@ class BoltPages(Pages):
     has_exact_keys = True
 
     def __init__(self, file: File, page_bytes: int, start: bytes) -> None:
-        self.file, self.page_bytes, self.heads = file, page_bytes, []
+        self.file = file
+        self.page_bytes = page_bytes
+        self.heads = []
         for offset in (0, page_bytes):
             with suppress(ValueError):
                 meta = decode_meta(start, offset)
@@ -169,8 +171,12 @@ _HEADER = struct.Struct("<QHHHH")  # number, unused, flags, and the bounds of th
 _NODE = struct.Struct("<IHH")  # value bytes (a branch: the child), flags (its high bits), key bytes
 _META = struct.Struct("<16xII16xI44x40xQQQ")  # magic, version, page bytes, root, last page, transaction
 _TABLE = struct.Struct("<40xQ")  # the root
-_LMDB_MAGIC, _LMDB_VERSION, _NO_ROOT = 0xBEEFC0DE, 1, (1 << 64) - 1
-_BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
+_LMDB_MAGIC = 0xBEEFC0DE
+_LMDB_VERSION = 1
+_NO_ROOT = (1 << 64) - 1
+_BRANCH = 1
+_LEAF = 2
+_OVERFLOW = 4
 _IS_LARGE, _IS_TABLE = 1, 2
 
 
@@ -181,7 +187,9 @@ class LmdbPages(Pages):
     has_exact_keys = False
 
     def __init__(self, file: File, page_bytes: int, start: bytes) -> None:
-        self.file, self.page_bytes, self.heads = file, page_bytes, []
+        self.file = file
+        self.page_bytes = page_bytes
+        self.heads = []
         for offset in (0, page_bytes):
             with suppress(struct.error):
                 *kind, root, last_page, transaction = _META.unpack_from(start, offset)

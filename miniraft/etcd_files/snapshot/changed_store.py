@@ -53,7 +53,9 @@ class ChangedStoreContents(StoreContents):
             run_bytes += LEAF_ELEMENT.size + len(key) + len(value)
             if run_bytes >= _RUN_BYTES:
                 yield keys, values
-                keys, values, run_bytes = [], [], 0
+                keys = []
+                values = []
+                run_bytes = 0
         if keys:
             yield keys, values
 

@@ -78,7 +78,8 @@ class Http2Client(Http2Connection):
                 return
             length = declared_length(fields)
             if length is not None:
-                stream.inbound, stream.missing_bytes = OPEN_WITH_LENGTH, length
+                stream.inbound = OPEN_WITH_LENGTH
+                stream.missing_bytes = length
             stream.headers_received(fields, False)
 
     def _is_final(self, fields: list[Field], *, ended: bool) -> bool:

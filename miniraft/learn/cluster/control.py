@@ -35,7 +35,9 @@ async def _reply(
 ) -> dict[str, Any]:
     from miniraft.view.web.session import carry_out  # the other terminal does not need it
 
-    source, command, member = supervisor.source, str(request["command"]), str(request.get("member", ""))
+    source = supervisor.source
+    command = str(request["command"])
+    member = str(request.get("member", ""))
     if command == "status":
         table = status_text(source.view(), float(request.get("width") or inf))
         text = "\n".join((table, *source.offer.lines()))

@@ -271,7 +271,9 @@ class Supervisor:
 
         A member without data must also find a leader, since its peers may still reject it as wiped.
         """
-        name, pid, log = process.name, process.pid, self._logs[process.name]
+        name = process.name
+        pid = process.pid
+        log = self._logs[process.name]
         self._read_logs()
         before, until = log.raft_lines, time.monotonic() + (START_SECONDS if had_data else ELECTION_SECONDS)
         while process.pid == pid and not (had_data and log.raft_lines > before) and time.monotonic() < until:

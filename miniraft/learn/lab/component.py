@@ -39,7 +39,9 @@ class Component(Process):
     ) -> None:
 
         def start_anew() -> list[str]:
-            self._tail, self._last_line, self._last_error = Tail(log_file), "", ""
+            self._tail = Tail(log_file)
+            self._last_line = ""
+            self._last_error = ""
             return command()
 
         super().__init__(name, start_anew, log_file, forks, environment=environment, policy=RESTART)

@@ -53,7 +53,8 @@ class ControlPlane(Running):
         self.posts = {"/kubernetes/kubectl": self._requests.kubectl, "/kubernetes/key": self._requests.key}
 
     async def start(self, host: Supervisor) -> None:
-        self._host, commands = host, host.source.offer.commands
+        self._host = host
+        commands = host.source.offer.commands
         commands["topology"] = commands["kill"].replace(" kill ", " topology ", 1)
         if self._installation.programs.haproxy is None:
             host.source.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
@@ -104,7 +105,9 @@ class ControlPlane(Running):
 
     def _report(self) -> None:
         """Sends the changes in the control plane's state to the terminal and the web UI."""
-        host, before, state = self._host, self._reported, self._monitor.state()
+        host = self._host
+        before = self._reported
+        state = self._monitor.state()
         self._reported = state
         # Leases change every second, and so have a small record of their own.
         if before is None or before.leases != state.leases:

@@ -92,7 +92,9 @@ def write_kubeconfig(file: Path, pki: Path, server: str, user: str, group: str =
 
 def write_client(path: Path, pki: Path, user: str) -> None:
     """Writes USER.crt and USER.key for one more administrator into a directory. Raises CertificateError."""
-    directory, issuer, key = CertificateDirectory(path), _issuer(CertificateDirectory(pki), "ca"), new_key()
+    directory = CertificateDirectory(path)
+    issuer = _issuer(CertificateDirectory(pki), "ca")
+    key = new_key()
     certificate = make_leaf(user, (), CLIENT_USAGES, key, issuer, _DAYS, organization="system:masters")
     directory.write_key(f"{user}.key", key, replace=True)
     directory.write_certificate(f"{user}.crt", certificate, replace=True)

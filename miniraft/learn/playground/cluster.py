@@ -191,12 +191,14 @@ class TabCluster(Observer):
         shown.server.start()
         if shown.server.process is None:
             raise ClusterError(f"{name} cannot start: it reaches no member that lists it; heal, or remove it")
-        shown.report, shown.started_ms = Report(shown.server.process.api.service), self.now_ms()
+        shown.report = Report(shown.server.process.api.service)
+        shown.started_ms = self.now_ms()
         self._change(name, ProcessState.RUNNING)
 
     def _change(self, name: str, state: ProcessState) -> None:
         shown = self._shown[name]
-        shown.state, shown.is_told = state, False
+        shown.state = state
+        shown.is_told = False
         pid = shown.server.incarnation if state.is_alive else None
         self.model.process(name, state.text(0), pid, shown.started_ms, self.now_ms())
 

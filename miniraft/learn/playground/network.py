@@ -148,7 +148,8 @@ class TabNetwork(Network):
     def _lose(self, flight: Flight, why: str) -> None:
         del self.flights[flight.number]
         flight.arrives_us = flight.arrives_us or self._scheduler.now_us
-        flight.fate, flight.why = "dropped", why
+        flight.fate = "dropped"
+        flight.why = why
         self._notice(flight.lost)
         self.changed(flight)
 

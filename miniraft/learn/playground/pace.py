@@ -34,7 +34,8 @@ class Pace:
 
     def step(self) -> None:
         """Advances the limit by one step, and stops time there."""
-        self.is_stopped, self._quiet_steps = True, _MAX_QUIET_STEPS
+        self.is_stopped = True
+        self._quiet_steps = _MAX_QUIET_STEPS
         self._go_on(STEP_US)
 
     def extend_step(self, *, is_quiet: bool) -> bool:

@@ -110,7 +110,8 @@ class Page:
                 pass
             self._end_frame()
         except Exception as error:  # noqa: BLE001 (the user can still go back, and report it with a link)
-            self._has_failed, self._pace.goal_us = True, None
+            self._has_failed = True
+            self._pace.goal_us = None
             self._pace.limit_us = self.run.scheduler.now_us
             self._end_frame()
             self._notice(f"The run has failed, which is a bug: {error!r}. Go back, or start a new run.")
@@ -182,7 +183,9 @@ class Page:
                 if is_same
                 else "The link ends here. It was made with other code, so this replay differs from its run."
             )
-            self._replayed, pace.stop_us, pace.is_stopped = None, None, True
+            self._replayed = None
+            pace.stop_us = None
+            pace.is_stopped = True
         if run.actions != self._told_actions:
             self._told_actions = list(run.actions)
             actions = [{"timeUs": action.time_us, "words": action.words()} for action in run.actions]
@@ -191,7 +194,9 @@ class Page:
 
     # Messages to the web UI --------------------------------------------------------------------
     def _send_records(self) -> None:
-        cluster, session, prompt = self.run.cluster, self.run.session, self.run.prompt
+        cluster = self.run.cluster
+        session = self.run.session
+        prompt = self.run.prompt
         history, passing, cluster.passing = cluster.model.history, cluster.passing, []
         records = None if self._next_record is None else history.after(self._next_record)
         self._next_record = history.end
@@ -208,7 +213,9 @@ class Page:
             prompt.printed = ""
 
     def _time_message(self) -> dict[str, Any]:
-        pace, run, script = self._pace, self.run, self.run.script()
+        pace = self._pace
+        run = self.run
+        script = self.run.script()
         is_still = pace.is_stopped and pace.goal_us is None
         return {
             "type": "time",
@@ -262,7 +269,9 @@ class Page:
         else:
             held = read_number(body, "before", 0, len(self.run.actions) - 1)
             goal_us = self.run.actions[held].time_us
-        self._pace.is_stopped, self._pace.goal_us, self._pace.held = True, goal_us, held
+        self._pace.is_stopped = True
+        self._pace.goal_us = goal_us
+        self._pace.held = held
         is_past = goal_us < self.run.scheduler.now_us or (held is not None and held < self.run.done)
         if is_past or self._has_failed:
             self._next_script = self.run.script(with_future=True)
@@ -282,13 +291,19 @@ class Page:
         script = from_link(link)
         first_us = script.actions[0].time_us if script.actions else script.end_us
         self._start(script, max(first_us - _LEAD_IN_US, 0))
-        self._replayed, self._pace.stop_us = script, script.end_us
+        self._replayed = script
+        self._pace.stop_us = script.end_us
         return script
 
     def _start(self, script: Script, goal_us: int) -> None:
         pace = self._pace
-        self._next_script, self._reached_us, self._replayed = script, script.end_us, None
-        pace.is_stopped, pace.goal_us, pace.stop_us, pace.held = False, goal_us, None, None
+        self._next_script = script
+        self._reached_us = script.end_us
+        self._replayed = None
+        pace.is_stopped = False
+        pace.goal_us = goal_us
+        pace.stop_us = None
+        pace.held = None
 
     def _replace_run(self, script: Script) -> None:
         for number in sorted(self._unanswered):
@@ -296,4 +311,7 @@ class Page:
             self._answer(number, {"ok": False, "message": text, "text": text, "member": "", "took_ms": 0})
         self.run = Run(script, self._start_ms)
         self.run.cluster.quiet_until_us = (self._pace.goal_us or 0) - _DETAILED_US
-        self._next_script, self._next_record, self._has_failed, self._pace.limit_us = None, None, False, 0
+        self._next_script = None
+        self._next_record = None
+        self._has_failed = False
+        self._pace.limit_us = 0

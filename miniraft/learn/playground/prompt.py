@@ -81,7 +81,8 @@ class Prompt:
         Further lines are its standard input, up to one that begins with a program, as in a pasted block.
         Variables may be set before a command, as in a shell.
         """
-        code, self._is_interrupted = 0, False
+        code = 0
+        self._is_interrupted = False
         for command in _NEXT_COMMAND.split(_SHELL_PROMPT.sub("", text) if text.startswith("$ ") else text):
             if not self._is_interrupted:
                 code = await self._run_one(command)

@@ -53,11 +53,14 @@ class Program:
         exhausted: Callable[[], None],
     ) -> None:
         self.ended: Future[int] = Future()
-        self.scheduler, self.network, self.seed = scheduler, network, seed
+        self.scheduler = scheduler
+        self.network = network
+        self.seed = seed
         self.started_us = scheduler.now_us
         self.journal: list[_Answer] = []
         self.effects: list[Any] = []  # the result of each, in their order
-        self._main, self._exhausted = main, exhausted
+        self._main = main
+        self._exhausted = exhausted
         self._is_running = False
 
     def interrupt(self) -> None:
@@ -182,7 +185,8 @@ class _Thread(VirtualThread):
 
 class _Transport:
     def __init__(self, attempt: Attempt, network: Transport) -> None:
-        self._attempt, self._network = attempt, network
+        self._attempt = attempt
+        self._network = network
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
@@ -202,7 +206,8 @@ class _Transport:
 
 class _Stream:
     def __init__(self, attempt: Attempt, stream: Stream) -> None:
-        self._attempt, self._stream = attempt, stream
+        self._attempt = attempt
+        self._stream = stream
 
     async def send(self, message: bytes) -> None:
         await self._attempt.ask(partial(self._stream.send, message))

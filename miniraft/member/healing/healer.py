@@ -35,7 +35,10 @@ if TYPE_CHECKING:
 
 MAX_LEAVE_MS = 45_000  # a pod has 60 s to stop
 LISTEN_MS = 3_000  # before a bootstrap; members call a missing peer every second, with a timeout of two
-_MAX_CALLERS, _MAX_CALLER_URLS, _MAX_NAME_LENGTH = 32, 8, 253  # a caller can claim anything
+# A caller can claim anything.
+_MAX_CALLERS = 32
+_MAX_CALLER_URLS = 8
+_MAX_NAME_LENGTH = 253
 _BUSY_MS, _IDLE_MS = 200, 1_000  # between two rounds of probes
 _BUSY_FOR_MS = 10_000  # after a start or a change
 ABSENT_MS = 30_000  # until a learner that does not answer loses its turn
@@ -135,7 +138,8 @@ class Healer:
                 await self._around.sleep(_BUSY_MS if waited_ms < _BUSY_FOR_MS else _IDLE_MS)
         finally:
             self.is_empty = False
-        self._may_be_listed, self._was_rejected = True, False
+        self._may_be_listed = True
+        self._was_rejected = False
         self._report("")
         return place
 
@@ -398,7 +402,8 @@ class Healer:
         The first seconds are logged only at level debug, because every healthy start waits a little. An empty
         `reason` means that it no longer waits.
         """
-        now_ms, (earlier, warn_at_ms) = self._around.now_ms(), self._waiting
+        now_ms = self._around.now_ms()
+        (earlier, warn_at_ms) = self._waiting
         if not earlier:
             self._waiting_since_ms = now_ms
         if reason != earlier:

@@ -194,7 +194,8 @@ class Recognition:
             reason = _STOP_MESSAGES[action](own, peer, self._own_urls())
         if not reason:
             return compare(own._replace(directory=self.directory), peer)
-        self.is_rejected, self.is_removed = True, action is Action.STOP_REMOVED
+        self.is_rejected = True
+        self.is_removed = action is Action.STOP_REMOVED
         if verdict is None or action is Action.STOP_REMOVED:
             return Verdict(Difference.REMOVED, reason, must_stop=True)
         return Verdict(verdict.difference, reason, must_stop=True)

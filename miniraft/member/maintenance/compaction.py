@@ -74,10 +74,12 @@ class PeriodicCompaction(AutoCompaction):
         self._next_sample_ms = now_ms + self._sample_ms
         target = self._sample(now_ms, revision)
         if self._pending and compacted >= self._pending:
-            self._pending, self._compact_at_ms = 0, self._pending_since_ms + self._interval_ms
+            self._pending = 0
+            self._compact_at_ms = self._pending_since_ms + self._interval_ms
         if not leads or now_ms < self._compact_at_ms or target <= max(compacted, 0):
             return 0
-        self._pending, self._pending_since_ms = target, now_ms
+        self._pending = target
+        self._pending_since_ms = now_ms
         return target
 
     def _sample(self, now_ms: int, revision: int) -> int:

@@ -107,7 +107,8 @@ class Defragmenter:
 
     async def run(self) -> None:
         """Checks every second whether to defragment or to disarm NOSPACE, until it is cancelled."""
-        self._is_on, host = True, self._service.host
+        self._is_on = True
+        host = self._service.host
         last_reason, checks = "", 0
         while True:
             await host.sleep(CHECK_MS)

@@ -86,7 +86,9 @@ class OwnProposals:
             due.append((RequestKind.SET_CLUSTER_VERSION, message.SerializeToString()))
         own = cluster.member(raft.member_id)
         if own != self._own:
-            self._own, self._own_since, self._publish_at_ms = own, (now_ms, revision), 0
+            self._own = own
+            self._own_since = (now_ms, revision)
+            self._publish_at_ms = 0
         if now_ms >= self._publish_at_ms and self._needs_publishing(raft, revision, now_ms):
             self._publish_at_ms = retry_at_ms
             due.append((RequestKind.PUBLISH_MEMBER, self._publish_request()))

@@ -52,7 +52,9 @@ _OPERATIONS: dict[int, str] = {
 } | {RequestKind.DELETE_RANGE: "delete"}
 # Field numbers in rpc.proto
 _KEY, _RANGE_END = 1, 2
-_COMPARE, _SUCCESS, _FAILURE = 1, 2, 3
+_COMPARE = 1
+_SUCCESS = 2
+_FAILURE = 3
 _COMPARED_KEY = 3
 _PUT, _DELETE = 2, 3
 
@@ -74,7 +76,8 @@ class Report:
         """Returns the next response. The first one has all events that the member still keeps."""
         history, seen = self._service.history, self._events_seen
         events = history.since(seen or 0)
-        self._events_seen, self._summary = history.count, self._summarise()
+        self._events_seen = history.count
+        self._summary = self._summarise()
         return pb.ObserveResponse(
             state=_state(self._service),
             events=[_event(self._service, event) for event in events],
@@ -91,7 +94,9 @@ class Report:
 # The state ------------------------------------------------------------------------------------
 def _state(service: Service) -> pb.State:
     member, now_ms = service.member, service.host.now_ms()
-    raft, status, lineage = member.raft, member.status(), member.recognition.directory.lineage
+    raft = member.raft
+    status = member.status()
+    lineage = member.recognition.directory.lineage
     members = _members(service, now_ms)
     entries = raft.log.slice(max(raft.first_index, raft.last_index - MAX_ENTRIES + 1), raft.last_index)
     return pb.State(
@@ -152,7 +157,10 @@ def _uint32(duration_ms: int) -> int:
 
 # The log --------------------------------------------------------------------------------------
 def _entry(entry: Entry, members: list[pb.Member]) -> pb.Entry:
-    request_id, operation, key, is_range = 0, "new leader", b"", False
+    request_id = 0
+    operation = "new leader"
+    key = b""
+    is_range = False
     try:
         if entry.kind == EntryKind.CONFIG_CHANGE:
             change = ConfigChange.FromString(entry.data)

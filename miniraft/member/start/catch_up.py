@@ -55,7 +55,8 @@ class CatchUp:
         """
         for _, index in states:
             if self._read_index is None and index != FAILED:
-                self._read_index, self._ask_at_ms = index, now_ms + self._timeout_ms
+                self._read_index = index
+                self._ask_at_ms = now_ms + self._timeout_ms
 
     def applied_up_to(self, index: int) -> None:
         """Marks the member as caught up if the keyspace, now at `index`, has reached the read index."""

@@ -321,7 +321,8 @@ class Listener:
         """Logs a failed handshake, rate-limited so that clients cannot flood the log."""
         now = asyncio.get_running_loop().time()
         if now >= self._warnings_until:
-            self._warnings_until, self._warnings_left = now + 1.0, _WARNINGS_A_SECOND
+            self._warnings_until = now + 1.0
+            self._warnings_left = _WARNINGS_A_SECOND
         level = logging.DEBUG
         if isinstance(error, ssl.SSLError) and self._warnings_left:
             self._warnings_left -= 1

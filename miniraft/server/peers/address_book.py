@@ -140,7 +140,9 @@ class AddressBook:
         }
         if (len(private_key), len(public_key)) not in ((0, 0), (_KEY_BYTES, _KEY_BYTES)):
             raise ValueError("a key has the wrong length")
-        self._private_key, self._public_key, self.contacts = private_key, public_key, contacts
+        self._private_key = private_key
+        self._public_key = public_key
+        self.contacts = contacts
 
     def _save_soon(self) -> None:
         self._is_changed = True

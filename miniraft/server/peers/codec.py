@@ -80,7 +80,8 @@ class MessageEncoder:
             message.entries,
         )
         if content != self._last_append:
-            self._last_append, self._last_encoded = content, _write_append(message)
+            self._last_encoded = _write_append(message)
+            self._last_append = content
         return self._last_encoded
 
 
@@ -206,7 +207,9 @@ def _read_vote_reply(sender: int, receiver: int, body: raft_pb2.RequestVoteReply
 
 
 def _read_append(sender: int, receiver: int, body: raft_pb2.AppendEntries) -> Message:
-    term, previous_index, previous_term = body.term, body.prev_log_index, body.prev_log_term
+    term = body.term
+    previous_index = body.prev_log_index
+    previous_term = body.prev_log_term
     entries: list[Entry] = []
     term_before = previous_term
     for run in body.entries[:]:

@@ -244,7 +244,8 @@ class PeerLink:
                 await self._pause()
                 continue
             url = urls[turn % len(urls)]
-            self._is_connecting, self._is_loss_reported = True, False
+            self._is_connecting = True
+            self._is_loss_reported = False
             try:
                 failure = await self._attempt(url)
             finally:
@@ -306,7 +307,8 @@ class PeerLink:
             return failure
         except CallError as error:
             if self._stream is None:
-                self._refused_route, self._refused_until = self._route, time.monotonic() + _REFUSED_SECONDS
+                self._refused_route = self._route
+                self._refused_until = time.monotonic() + _REFUSED_SECONDS
             return Refused.read(error)
         except (OSError, ValueError, DecodeError) as error:
             return error
@@ -396,7 +398,8 @@ class PeerLink:
                 await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
                 self._reporter.bulk_failed(route.url, error)
             else:
-                self._bulk.stream, is_reopened = None, True
+                self._bulk.stream = None
+                is_reopened = True
                 self._report_unreachable()
                 await asyncio.sleep(_MIN_PAUSE_SECONDS)
 

@@ -77,7 +77,9 @@ class LinkReporter:
     # Failures -------------------------------------------------------------------------------
     async def ended(self, outcome: Outcome) -> None:
         """Logs why there is no connection. To find out, it may connect to the peer itself."""
-        url, failure, now = outcome.url, outcome.failure, time.monotonic()
+        url = outcome.url
+        failure = outcome.failure
+        now = time.monotonic()
         self._unconfirmed_since = min(self._unconfirmed_since, now) if outcome.lacks_call_back else math.inf
         if now - self._unconfirmed_since >= _UNCONFIRMED_WARNING_SECONDS:
             self._log_one_way(url)
@@ -134,7 +136,8 @@ class LinkReporter:
         """Writes a log line, unless one with the same reason was written recently."""
         reason, now = fields.get("error", ""), time.monotonic()
         if reason != self.reason or now - self._logged_at >= _LOG_AGAIN_SECONDS:
-            self.reason, self._logged_at = reason, now
+            self.reason = reason
+            self._logged_at = now
             if not self._peer().peer_urls:
                 level = "debug"  # not in the member list: anyone can cause many of these
             self._event(level, message, url=url, **fields)

@@ -66,6 +66,7 @@ class Outbox:
     def clear(self) -> int:
         """Discards the messages; returns their size."""
         size_bytes = self.size_bytes
-        self._batches, self._early = [], []
+        self._batches = []
+        self._early = []
         self.size_bytes = self._last_batch_end = 0
         return size_bytes

@@ -222,7 +222,8 @@ class PeerServer(Application):
         if refusal.kind not in TRANSIENT and refusal.kind is not RefusalKind.STALE_DIRECTORY:
             if now - self._logged_at < _LOG_INTERVAL_SECONDS:
                 return
-            level, self._logged_at = "warn", now
+            level = "warn"
+            self._logged_at = now
         log.event(
             level,
             "refused a peer's call",
@@ -237,7 +238,8 @@ class PeerServer(Application):
     def _replacing_earlier(self, method: str, member_id: int, call: ServedCall) -> Iterator[None]:
         """Registers a call while it is served; ends an earlier call of the same member and method."""
         key = (method, member_id)
-        earlier, self._calls[key] = self._calls.get(key), call
+        earlier = self._calls.get(key)
+        self._calls[key] = call
         if earlier is not None:
             earlier.end(Code.ABORTED, "replaced by a newer call of the same member")
         try:

@@ -65,7 +65,8 @@ class ByFlags(Placement):
     _tls: TlsOptions
 
     def begin_run(self, config: ServerConfig, tls: TlsOptions) -> ServerConfig:
-        self._config, self._tls = config, tls
+        self._config = config
+        self._tls = tls
         return config
 
     async def place_empty(self, _store: Store) -> Bootstrap | Join:

@@ -122,7 +122,8 @@ class ClientListeners:
                 service, metrics, options, memory=memory, scheduler=scheduler
             )
             api.context.log_calls(is_on=log.is_enabled("debug"))
-            api.context.is_ready, listener.is_holding = False, True
+            api.context.is_ready = False
+            listener.is_holding = True
             listener.asks_for_login = lambda: service.authorization.enabled
             listener.on_blocking_request = on_blocking_request
             await listener.start()

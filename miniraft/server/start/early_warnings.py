@@ -68,12 +68,14 @@ class EarlyWarnings:
             return
         before = self._baseline
         if before is None or before.compact_revision != keyspace.compact_revision:
-            self._baseline, self._history_due = keyspace, now_seconds + _UNCOMPACTED_SECONDS
+            self._baseline = keyspace
+            self._history_due = now_seconds + _UNCOMPACTED_SECONDS
         elif now_seconds >= self._history_due and (
             keyspace.revision - before.revision >= _MANY_REVISIONS
             or keyspace.used_bytes - before.used_bytes >= quota_bytes * _QUOTA_SHARE
         ):
-            self._baseline, self._history_due = keyspace, now_seconds + _HISTORY_QUIET_SECONDS
+            self._baseline = keyspace
+            self._history_due = now_seconds + _HISTORY_QUIET_SECONDS
             log.event(
                 "warn",
                 "history grows and nothing compacts it: writes will fail once it fills the quota",

@@ -158,7 +158,10 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
     if missing and (fix := await _remedy_for_move(node.member, config)):
-        cause, message, advice, is_fix_shown = "peer-url-changed", MOVED, {"fix": fix}, True
+        cause = "peer-url-changed"
+        message = MOVED
+        advice = {"fix": fix}
+        is_fix_shown = True
     leader = f"{node.member.raft.leader:x}"
     brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")
     if advice and is_fix_shown:

@@ -46,7 +46,8 @@ class RolloutGuard:
 
         `revision` is this pod's StatefulSet revision; `look_at` probes a member by name and URLs.
         """
-        self._name, self._statefulset = config.name, config.statefulset
+        self._name = config.name
+        self._statefulset = config.statefulset
         self._revision = revision
         self._api = api
         self._look_at = look_at
@@ -76,7 +77,9 @@ class RolloutGuard:
             return
         if rollout.revision == self._revision and not await self._is_deleted():
             return
-        began, warned_of, warn_at = time.monotonic(), list[str](), 0.0
+        began = time.monotonic()
+        warned_of = list[str]()
+        warn_at = 0.0
         # A rollback does not end the wait: nothing calls off the deletion of a pod.
         while (service := self.service) is not None and not _has_lost_majority(service):
             pods: dict[str, Pod] = {}

@@ -32,7 +32,8 @@ class RootPassword:
     """
 
     def __init__(self, file: Path, node: Node) -> None:
-        self._file, self._node = file, node
+        self._file = file
+        self._node = node
         self._password = ""  # the last one that it has set or found
         self._problem = ""  # the last one that it has logged
 
@@ -64,7 +65,8 @@ class RootPassword:
     async def _apply(self, password: str) -> None:
         if password != self._password and await run(set_root_password(self._node.service, password)):
             log.event("info", "authentication is on, and root has the file's password", file=str(self._file))
-        self._password, self._problem = password, ""
+        self._password = password
+        self._problem = ""
 
     def _read(self) -> str:
         """Returns the password in the file. Raises ValueError if it is unreadable, empty or too long."""

@@ -111,7 +111,8 @@ class SelfHeal(Placement, Surroundings):
         For a StatefulSet, fills in --initial-cluster. If FORCE_FILE exists, deletes it and sets
         --force-new-cluster for this run.
         """
-        self._config, self._tls = config, tls
+        self._config = config
+        self._tls = tls
         if self._guard is not None and self._guarding is None:
             self._guarding = asyncio.ensure_future(self._guard.watch())
         is_forced = _remove(Path(config.data_directory, FORCE_FILE))  # first, so that a refusal does not last

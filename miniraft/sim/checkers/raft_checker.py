@@ -67,7 +67,9 @@ class _Log:
             self.last = persist.entries[-1].index
 
     def replace(self, snapshot: SnapshotMetadata) -> None:
-        self.start, self.start_term, self.last = snapshot.index, snapshot.term, snapshot.index
+        self.start = snapshot.index
+        self.start_term = snapshot.term
+        self.last = snapshot.index
         self.entries = {}
 
     def holds(self, entry: Entry) -> bool:
@@ -405,7 +407,9 @@ class RaftChecker(Observer):
             self._votes[hard_state.term, server.member_id] = hard_state.vote
 
     def _check_leader(self, server: SimServer, member: Member, record: _ServerRecord) -> None:
-        name, term, committed = server.name, member.raft.term, member.raft.committed
+        name = server.name
+        term = member.raft.term
+        committed = member.raft.committed
         leader = self.leaders.setdefault(term, name)
         if leader != name:
             raise Violation(f"election safety: {leader} and {name} both lead term {term}")

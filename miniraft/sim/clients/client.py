@@ -96,7 +96,9 @@ class Clients(Observer):
         future: Future[Answer] = Future()
         self._waiting[future] = server
         calls: list[SimUnaryCall] = []
-        metadata, process, operation = self.metadata(user), server.process, _UNARY[type(request)]
+        metadata = self.metadata(user)
+        process = server.process
+        operation = _UNARY[type(request)]
         invocation = self.checker.invoked(request, server, self.known_as(user), expected_error)
         certified = self._certified(user)
 

@@ -28,7 +28,9 @@ class SimDefragmenter(Defragmenter):
     def __init__(self, service: Service, server: SimServer, world: World) -> None:
         super().__init__(service, StorageMetrics())
         self.is_working = False
-        self._host, self._server, self._world = service.host, server, world
+        self._host = service.host
+        self._server = server
+        self._world = world
         self._random = Random(f"{server.name} {world.scheduler.now_us}")
         self._due_ms = self._next_due_ms()
 

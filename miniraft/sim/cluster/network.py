@@ -482,7 +482,9 @@ class Connections:
 
     def _send_snapshot(self, message: InstallSnapshot) -> None:
         """Sends a follower a snapshot of the store's last commit, which may be newer than `message` says."""
-        name, receiver, announced = self._server.name, message.receiver, message.snapshot
+        name = self._server.name
+        receiver = message.receiver
+        announced = message.snapshot
         ended = partial(self._handle, self._member.report_snapshot_sent, receiver)
         store = self._server.persistence.store
         try:

@@ -97,7 +97,10 @@ class Persistence:
 
         `first`: the initial state of a new cluster. Raises OSError, WalError.
         """
-        self._process, self._jobs, self._is_writing, self._commit = process, deque(), False, None
+        self._process = process
+        self._jobs = deque()
+        self._is_writing = False
+        self._commit = None
         segment_bytes = self._options.segment_bytes
         if not log_exists(self.disk):
             if first is not None:
@@ -152,7 +155,8 @@ class Persistence:
 
     def use(self, directory: DirectoryCopy) -> None:
         """Replaces the server's data directory with a copy. The process must be down."""
-        self.identity, self.disk = directory.identity, directory.disk.copy()
+        self.identity = directory.identity
+        self.disk = directory.disk.copy()
         self.store = directory.store.copy(self.disk.check_space)
         self._received = dict(directory.received)
 
@@ -274,7 +278,8 @@ class Persistence:
     def _install(self, snapshot: SnapshotMetadata) -> None:
         self._server.trace(f"installs a snapshot at entry {snapshot.index}")
         self._use_received(snapshot)
-        self._commit, self.committed = None, snapshot
+        self._commit = None
+        self.committed = snapshot
         self._process.installed(snapshot, self.store)
         self._write_next()
 
@@ -315,7 +320,8 @@ class Persistence:
                 self._fail("store", error)
                 return
             commit.finish()
-            self._commit, self.committed = None, position
+            self._commit = None
+            self.committed = position
             self._process.store_committed(position.index)
 
     def _commit_now(self) -> None:

@@ -69,7 +69,8 @@ class Pod(Surroundings):
     """
 
     def __init__(self, owner: StatefulSet, name: str, random: Random) -> None:
-        self.name, self.url = name, peer_url(name)
+        self.name = name
+        self.url = peer_url(name)
         self.server: PodServer | None = None
         self.healer: Healer | None = None  # None while the process is down
         self.exists = self.is_terminating = self.has_lost_volume = self.has_former_data = False
@@ -77,7 +78,9 @@ class Pod(Surroundings):
         self.looks_since_us = self.runs_since_us = 0  # when `find_place` began; when its member started
         self.callers: list[Pod] = []  # the pods that have connected since `find_place` began
         self.company: Sequence[Pod] = ()  # the pods that existed when it last read the size
-        self._owner, self._world, self._random = owner, owner.world, random
+        self._owner = owner
+        self._world = owner.world
+        self._random = random
         self._tasks: list[Task] = []
         self._watch: Task | None = None  # `Healer.run`
 
@@ -109,7 +112,8 @@ class Pod(Surroundings):
         """Deletes the pod: SIGTERM, and SIGKILL after the grace period."""
         if self.is_terminating or not self.exists:
             return
-        self.is_terminating, healer = True, self.healer
+        self.is_terminating = True
+        healer = self.healer
         self._trace("receives SIGTERM")
         if healer is None:
             self.end_process()
@@ -120,7 +124,8 @@ class Pod(Surroundings):
     def lose_volume(self) -> None:
         """Ends the process, and empties the volume."""
         self._trace("loses its volume")
-        self.has_lost_volume, self.has_former_data = True, False
+        self.has_lost_volume = True
+        self.has_former_data = False
         self.end_process()
         self._empty()
 
@@ -155,7 +160,8 @@ class Pod(Surroundings):
 
     async def _find_place(self, healer: Healer) -> None:
         await self.sleep(0)  # not within the fault or the batch that has ended the last run
-        self.callers, self.looks_since_us = [], self._world.scheduler.now_us
+        self.callers = []
+        self.looks_since_us = self._world.scheduler.now_us
         try:
             holding = self._holding()
         except (BootstrapError, OSError):  # its damaged keyspace cannot be replaced yet

@@ -154,7 +154,8 @@ class SimServer:
             self._world.network.stop_listening(self.member_id)
             self.destroy(f"it refuses its damaged data: {error}")
             return
-        self.process, self.member = process, member
+        self.process = process
+        self.member = member
         if self not in self._world.servers:
             self._world.servers.append(self)
         self._trace_start(recovered)

@@ -89,11 +89,13 @@ class AimedFaults(Observer):
 
     def _ambush(self, server: SimServer, effects: Effects) -> None:
         if self._awaits_append and server.leads and effects.persist is not None and effects.persist.entries:
-            self._awaits_append, fault = False, self._depose
+            self._awaits_append = False
+            fault = self._depose
         elif self._awaits_forwarding and any(
             isinstance(message, ForwardProposals) for message in effects.messages
         ):
-            self._awaits_forwarding, fault = False, self._deafen
+            self._awaits_forwarding = False
+            fault = self._deafen
         else:
             return
         self._quiet_until_us = self._world.scheduler.now_us + _ISOLATION_MS[1] * 1000

@@ -102,7 +102,8 @@ class MixUps:
     def _stand_in(self, server: SimServer, mistake: Mistake) -> SimServer:
         world = self._world
         apart = World(world.scheduler, world.network, world.trace, world.options)
-        apart.names, apart.servers = dict(world.names), [*world.servers]
+        apart.names = dict(world.names)
+        apart.servers = [*world.servers]
         setup = server.setup._replace(url=server.url)
         if mistake in (Mistake.WIPED_ALONE, Mistake.STRANGER):
             alone = (MemberInfo(server.member_id, server.name, (server.url,), (), is_learner=False),)
@@ -113,7 +114,8 @@ class MixUps:
         elif mistake is Mistake.OTHER_SNAPSHOT:
             setup = setup._replace(lineage=setup.lineage + 1)
         stand_in = SimServer(apart, setup, self._random)
-        stand_in.is_stand_in, stand_in.must_give_way = True, mistake.value[1]
+        stand_in.is_stand_in = True
+        stand_in.must_give_way = mistake.value[1]
         if mistake is Mistake.NOT_RESTORED:
             directory = server.persistence.copy()
             earlier = directory.identity._replace(lineage=setup.lineage + 2, is_established=True)

@@ -220,7 +220,9 @@ class Faults:
 
         The fault affects the inbound direction, the outbound one, both, or a random subset.
         """
-        random, network, names = self._random, self._world.network, self._world.names
+        random = self._random
+        network = self._world.network
+        names = self._world.names
         victim = random.choice([server for server in self._servers if server.leads] + self._servers).member_id
         into, out_of, share = random.choice(
             ((True, False, 1), (False, True, 1), (True, True, 1), (True, True, 0.5))

@@ -64,7 +64,8 @@ class StatefulSet(Servers):
         self.size = world.options.nodes
         self.lost_volumes = self.resizes = 0
         self.is_stuck = False  # a majority has lost its volumes
-        self._seed, self._random = seed, Random(f"{seed} statefulset")
+        self._seed = seed
+        self._random = Random(f"{seed} statefulset")
         self._waiting = []
         names = [f"{_NAME}-{ordinal}" for ordinal in range(max(self.size, *_SIZES))]
         self.pods = {name: Pod(self, name, Random(f"{seed} {name}")) for name in names}
@@ -82,7 +83,9 @@ class StatefulSet(Servers):
 
     def start(self, membership: MembershipModel, faults: Faults) -> None:
         """Creates the pods, and starts their faults."""
-        self._membership, self._faults, options = membership, faults, self.world.options
+        self._membership = membership
+        self._faults = faults
+        options = self.world.options
         faults.repeat(options.lost_volume_rate, self._lose_volume)
         faults.repeat(options.pod_restart_rate, self._restart_pod)
         if options.statefulset:

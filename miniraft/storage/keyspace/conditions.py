@@ -17,7 +17,9 @@ if TYPE_CHECKING:
     from miniraft.storage.keyspace.key_index import Column, Entry
 
 # Constants, because accessing an attribute of a message class takes longer than the comparison.
-_MOD, _CREATE, _VERSION = Compare.MOD, Compare.CREATE, Compare.VERSION
+_MOD = Compare.MOD
+_CREATE = Compare.CREATE
+_VERSION = Compare.VERSION
 _COMPARISONS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     Compare.EQUAL: operator.eq,
     Compare.NOT_EQUAL: operator.ne,

@@ -79,8 +79,12 @@ class HashWork:
         if self._horizon is None:
             self._find_horizon()
             return True
-        pairs, compacted, horizon = self._pairs, revision_key(self.compact_revision + 1), self._horizon
-        checksum, place, read_bytes = self.checksum, None, 0
+        pairs = self._pairs
+        compacted = revision_key(self.compact_revision + 1)
+        horizon = self._horizon
+        checksum = self.checksum
+        place = None
+        read_bytes = 0
         revisions = pairs.store.scan(Bucket.KEY, self._next, revision_key(self.revision + 1))
         for place, pair in islice(revisions, limit):
             if place < compacted:

@@ -455,7 +455,8 @@ class KeyCursor:
         if self._reverse:
             self._end = key
         else:
-            self._start, self._includes_start = key, False
+            self._start = key
+            self._includes_start = False
 
     def _difference(self) -> Steps[EarlierKeys | None]:
         if self._index.revision <= self._revision:

@@ -121,7 +121,9 @@ class Pairs:
 
         The result has the revision `current`. The read is not counted in the metrics.
         """
-        index, key, range_end = self.index, request.key, request.range_end
+        index = self.index
+        key = request.key
+        range_end = request.range_end
         if not range_end:
             entry = index.find(key, revision)
             if entry is None:
@@ -129,7 +131,9 @@ class Pairs:
             if not (request.count_only or request.keys_only or has_bounds(request)):
                 return RangeResult(current, (self.read(entry),), False, 1)
             return RangeResult(current, self._select_one(request, entry), False, 1)
-        end, limit, is_current = upper_bound(key, range_end), request.limit, index.revision <= revision
+        end = upper_bound(key, range_end)
+        limit = request.limit
+        is_current = index.revision <= revision
         if is_current and request.count_only:
             return RangeResult(current, (), False, index.count(key, end))
         needed = keys_needed(request) if limit else 0
@@ -273,7 +277,9 @@ class Pairs:
 
     def put_each(self, puts: Sequence[PlainPut], main: int) -> list[bytes]:
         """Writes pairs in consecutive revisions from `main` on; returns them serialized."""
-        put, places, pairs = self.index.put, [], []
+        put = self.index.put
+        places = []
+        pairs = []
         for revision, (key, head, value) in enumerate(puts, main):
             place, create_revision, version = put(key, revision, 0, len(head) + len(value))
             places.append(place)

@@ -54,7 +54,9 @@ class Sizes:
 
         Returns None if it exceeds `max_bytes`, or if the index's current keys are not those of the read.
         """
-        pairs, size_bytes, count = self._pairs, 0, 0
+        pairs = self._pairs
+        size_bytes = 0
+        count = 0
         for request in ranges:
             limit = request.limit if request.range_end else 1
             if limit <= 0:
@@ -73,7 +75,9 @@ class Sizes:
 
         A requested revision that is not between `oldest` and `current` counts as the current one.
         """
-        size_bytes, count, pace = 0, 0, Pace()
+        size_bytes = 0
+        count = 0
+        pace = Pace()
         for request in ranges:
             revision = request.revision if oldest <= request.revision < current else current
             if request.range_end:
@@ -94,7 +98,9 @@ class Sizes:
         return _NUMBERS_BYTES + column([entry], SIZE)[0]
 
     def _of_range(self, request: RangeRequest, revision: int, current: int, pace: Pace) -> Steps[Size]:
-        pairs, name, limit = self._pairs, request.SerializeToString(), request.limit
+        pairs = self._pairs
+        name = request.SerializeToString()
+        limit = request.limit
         if (search := self._searches.pop(name, None)) and (size := self._with_changes(search, request)):
             self._searches[name] = search
             return size
@@ -118,7 +124,9 @@ class Sizes:
 
         Returns None if so much has changed that the range should be searched again.
         """
-        pairs, (size_bytes, count), limit = self._pairs, search.size, request.limit
+        pairs = self._pairs
+        (size_bytes, count) = search.size
+        limit = request.limit
         puts, deleted = pairs.counters.puts - search.puts, pairs.index.deleted_keys - search.deleted_keys
         added_bytes = pairs.counters.put_bytes - search.put_bytes + puts * _NUMBERS_BYTES
         if limit > 0:  # any other pair can take the place of one that has left the result

@@ -256,7 +256,9 @@ class Transaction:
     def put(self, request: PutRequest) -> bytes | None:
         """Writes one key. Returns its previous pair if that exists and an option needed it, else None."""
         pairs = self._pairs
-        key, value, lease = request.key, request.value, request.lease
+        key = request.key
+        value = request.value
+        lease = request.lease
         previous: bytes | None = None
         if request.ignore_value or request.ignore_lease:
             # The key existed before the transaction. It is missing only if an open-ended delete in the same

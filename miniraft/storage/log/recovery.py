@@ -189,7 +189,9 @@ def read_log(
             )
         _replay_segment(reader, replay)
 
-    snapshot, start_index, last_index = replay.snapshot, replay.start_index, replay.next_index - 1
+    snapshot = replay.snapshot
+    start_index = replay.start_index
+    last_index = replay.next_index - 1
     if start_index != snapshot.index + 1:
         gap = f"the log starts with entry {start_index}, but the newest snapshot ends with {snapshot.index}"
         raise LogRefused(Case.MISSING_ENTRIES, segments[0].name, 0, gap, head.metadata)
@@ -271,7 +273,8 @@ class _Replay:
             raise ValueError(f"a snapshot at {metadata.index}, older than that at {self.snapshot.index}")
         self.snapshot = metadata
         if voids_entries:
-            self.entries, self.next_index = [], metadata.index + 1
+            self.entries = []
+            self.next_index = metadata.index + 1
         else:
             del self.entries[: max(0, metadata.index + 1 - self.start_index)]
 
@@ -313,7 +316,9 @@ class SegmentReader:
 
         `chain` is that of the previous segment's last record; None for the first segment. Raises LogRefused.
         """
-        self._segment, self.data, self.offset = segment, self._read(segment.name), 0
+        self._segment = segment
+        self.data = self._read(segment.name)
+        self.offset = 0
         header = decode_header(self.data, 0)
         payload = decode_payload(self.data, 0, header) if header else None
         if header is None or payload is None or header.kind != RecordKind.SEGMENT:
@@ -342,7 +347,8 @@ class SegmentReader:
 
     def _advance(self, header: Header) -> None:
         self.offset += header.record_bytes
-        self.chain, self.synced_offset = header.chain, header.synced_offset
+        self.chain = header.chain
+        self.synced_offset = header.synced_offset
 
     def records(self) -> Iterator[tuple[int, bytes]]:
         """Yields the kind and payload of each record after the head, up to a torn or zero tail.

@@ -223,7 +223,8 @@ class WriteAheadLog:
             self._failure = error
             raise
         self.bytes_written += offset - self._offset
-        self._offset, self._chain = offset, chain
+        self._offset = offset
+        self._chain = chain
 
     def _create_next_segment(self) -> None:
         if self._synced_offset != self._offset:
@@ -232,7 +233,10 @@ class WriteAheadLog:
         head = SegmentHead(FORMAT_VERSION, *segment, self._metadata, self._hard_state, self._snapshot)
         file, offset, chain = create_segment(self._disk, head, self._chain, self._segment_bytes)
         self._file.close()
-        self._file, self._offset, self._synced_offset, self._chain = file, offset, offset, chain
+        self._file = file
+        self._offset = offset
+        self._synced_offset = offset
+        self._chain = chain
         self.bytes_written += offset
         self._segments.append(segment)
 

@@ -168,7 +168,9 @@ class Bucket(Target):
             self._s3.upload_file(str(file), self._bucket, key, Callback=count)
 
     def _compare(self, file: Path, key: str) -> None:
-        digest, done_bytes, size_bytes = hashlib.sha256(), 0, file.stat().st_size
+        digest = hashlib.sha256()
+        done_bytes = 0
+        size_bytes = file.stat().st_size
         body = self._s3.get_object(Bucket=self._bucket, Key=key)["Body"]
         with self._console.progress("Reading back") as progress:
             for chunk in body.iter_chunks(_CHUNK_BYTES):

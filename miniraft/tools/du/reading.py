@@ -119,7 +119,8 @@ def _sample_short_lived(client: Client, usage: Usage) -> None:
     sample, is_cheap = Usage(usage.base, usage.depth, usage.roots), True
     while is_cheap and usage.sampled_revisions < longest:
         span = min(_SAMPLE_GROWTH * usage.sampled_revisions or _FIRST_SAMPLE_REVISIONS, longest)
-        sample, usage.sampled_revisions = Usage(usage.base, usage.depth, usage.roots), span
+        sample = Usage(usage.base, usage.depth, usage.roots)
+        usage.sampled_revisions = span
         count = size_bytes = 0
         with client.history(prefix(usage.base), start=usage.revision - span + 1, previous=True) as changes:
             for change in changes:

@@ -184,7 +184,8 @@ class Usage:
         """
         if self.file is None:
             return {}
-        total, (size_bytes, in_use_bytes, _) = self.total(), self.file
+        total = self.total()
+        (size_bytes, in_use_bytes, _) = self.file
         # The file may hold less than was counted: miniraft compresses, and both lag behind the last writes.
         counted = max(total.total_bytes, in_use_bytes, 1)
         live, history = (part * in_use_bytes // counted for part in (total.live_bytes, total.history_bytes))

@@ -41,7 +41,8 @@ class Continuity:
         self.seen = 0  # the index of the last committed entry that was read
         self.has_backup = backup is not None
         self.directory = directory
-        self._backup, self._is_etcds = backup, is_etcds
+        self._backup = backup
+        self._is_etcds = is_etcds
         self._is_restored = False
 
     def see(self, entry: Entry) -> bool:

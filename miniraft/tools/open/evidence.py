@@ -63,9 +63,11 @@ class LastPut:
                 self._see(put)
 
     def _see(self, put: PutRequest) -> None:
-        self._is_expected, pair = True, self._pair
+        self._is_expected = True
+        pair = self._pair
         if pair is not None and put.key == pair.key and (put.ignore_value or put.value == pair.value):
-            self._is_found, self._is_overtaken = True, False
+            self._is_found = True
+            self._is_overtaken = False
 
 
 def _last_put(keyspace: Keyspace) -> KeyValue | None:

@@ -146,7 +146,9 @@ def _roll(store: LmdbStore, request: OpenRequest, inputs: _Inputs, wrote: Callab
 
     `wrote` is called after writes, so that the caller can commit the store.
     """
-    backup, log, to_revision = inputs.backup, inputs.log, request.to_revision
+    backup = inputs.backup
+    log = inputs.log
+    to_revision = request.to_revision
     members, applied = (backup.members(), backup.applied_index) if backup else ({}, 0)
     lines: list[Line] = [("Source", "no backup: the log goes back to the beginning")]
     if backup:
@@ -203,14 +205,22 @@ class _Replayer:
         backup = inputs.backup
         start = backup and Backup(str(request.path), backup.applied_index, backup.term)
         self.position = Continuity(start, str(log.directory), is_etcds=log.is_etcds)
-        self._replay, self._log, self._inputs, self._replayed = replay, log, inputs, inputs.replayed
-        self._members, self._last_put, self._to_revision = members, last_put, request.to_revision
+        self._replay = replay
+        self._log = log
+        self._inputs = inputs
+        self._replayed = inputs.replayed
+        self._members = members
+        self._last_put = last_put
+        self._to_revision = request.to_revision
         self._revision_of_witness = 0  # the replay's, at the witness's index
         is_old = backup is not None and not backup.term
         self._rules = EtcdRules(replay, request.release, is_backup_of_3_4=is_old) if log.is_etcds else None
 
     def run(self) -> Iterator[Line]:
-        replay, log, replayed, position = self._replay, self._log, self._replayed, self.position
+        replay = self._replay
+        log = self._log
+        replayed = self._replayed
+        position = self.position
         commits = Commits()
         try:
             for entry in self._committed(commits):
@@ -258,7 +268,9 @@ class _Replayer:
                 yield from commits.up_to(index)
 
     def _take(self, entry: Entry) -> None:
-        position, member_id, witness = self.position, self._log.owner.member_id, self._inputs.witness
+        position = self.position
+        member_id = self._log.owner.member_id
+        witness = self._inputs.witness
         is_in_backup = entry.index <= position.first
         if position.see(entry):
             self._last_put.skipped()

@@ -37,7 +37,8 @@ class PartialHistory:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._revision, self._change_count = 1, 0  # of the last write
+        self._revision = 1  # of the last write
+        self._change_count = 0  # in that write
         self._keys: SortedDict[bytes, _Known] = SortedDict()
         self._leased: defaultdict[int, set[bytes]] = defaultdict(set)
 
@@ -76,7 +77,9 @@ class PartialHistory:
                 self._delete(key)
 
     def _put(self, put: PutRequest) -> None:
-        before, value, revision = self._keys.get(put.key), put.value, self._revision
+        before = self._keys.get(put.key)
+        value = put.value
+        revision = self._revision
         if put.ignore_value:
             if before is None:
                 return

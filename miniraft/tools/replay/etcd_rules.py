@@ -120,7 +120,9 @@ class EtcdRules:
         return kind
 
     def _reconsider(self, entry: Entry, refused: Applied) -> None:
-        machine, release, error = self._replay.machine, self._release or _OLDEST, refused.error
+        machine = self._replay.machine
+        release = self._release or _OLDEST
+        error = refused.error
         is_txn = refused.command == "Txn"
         is_unchecked = isinstance(error, _DENIALS) and machine.alarms.any and not self._has_restarted
         if self._release is None and (
@@ -198,6 +200,7 @@ def _without_nested(request: TxnRequest) -> TxnRequest:
 def _make_puts_plain(request: TxnRequest) -> None:
     for operation in (*request.success, *request.failure):
         if operation.HasField("request_put"):
-            operation.request_put.lease, operation.request_put.prev_kv = 0, False
+            operation.request_put.lease = 0
+            operation.request_put.prev_kv = False
         elif operation.HasField("request_txn"):
             _make_puts_plain(operation.request_txn)

@@ -23,11 +23,15 @@ class Bar:
     """Writes to standard error: in place on a terminal, otherwise a line every ten seconds."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        self._clock, self._started = clock, clock()
+        self._clock = clock
+        self._started = clock()
         self._is_terminal = sys.stderr is not None and sys.stderr.isatty()
         seconds = _TERMINAL_INTERVAL_SECONDS if self._is_terminal else _PLAIN_INTERVAL_SECONDS
         self._show_if_due = AtIntervals(seconds, self._advance, seconds)
-        self._label, self._start, self._end, self._done = "", 0.0, 0.0, 0.0
+        self._label = ""
+        self._start = 0.0
+        self._end = 0.0
+        self._done = 0.0
         self._is_open = False
 
     def stage(self, label: str, share: float) -> OnProgress:
@@ -35,7 +39,8 @@ class Bar:
 
         The stage takes `share` of the work that remains, so that the bar has space for repeated stages.
         """
-        self._label, self._start = label, self._end
+        self._label = label
+        self._start = self._end
         self._end += share * (1 - self._end)
         return self._show_if_due
 
@@ -50,7 +55,8 @@ class Bar:
         return f"[{'#' * int(share * _CELLS):<{_CELLS}}] {int(100 * share)}%{left}: {self._label}"
 
     def _advance(self, done: int, total: int) -> None:
-        line, self._is_open = self.line(done, total), self._is_terminal
+        line = self.line(done, total)
+        self._is_open = self._is_terminal
         _write(f"\r{line:<{_LINE_LETTERS}}" if self._is_terminal else f"{line}\n")
 
     def close(self) -> None:

@@ -48,7 +48,10 @@ if TYPE_CHECKING:
 _RUN_BYTES = 256 << 10
 _COMMIT_BYTES = 16 << 20
 _COMPACTION_STEP = 10_000
-_JOINING_SHARE, _REPLAY_SHARE, _COMPARING_SHARE = 0.3, 0.3, 0.3  # of the work that remains
+# Shares of the work that remains
+_JOINING_SHARE = 0.3
+_REPLAY_SHARE = 0.3
+_COMPARING_SHARE = 0.3
 # How bad a result is; a complete one has 0.
 _LISTED_KEYS, _NEEDS_RELEASE = 1, 2
 _SEVERITY = {

@@ -42,7 +42,9 @@ def revision_at(place: int) -> int:
 
 def without(spans: Iterable[Span], removed: Iterable[Span]) -> list[Span]:
     """Returns the parts of `spans` that are not in `removed`. Both are ascending and do not overlap."""
-    left, cuts, position = [], [*removed], 0
+    left = []
+    cuts = [*removed]
+    position = 0
     for first, end in spans:
         start = first
         while position < len(cuts) and cuts[position][0] < end:

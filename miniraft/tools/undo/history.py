@@ -334,7 +334,9 @@ class _Findings:
             yield f"  {command_line(call.console, call.options, self._selection.words(*words))}"
 
     def _way_back(self, call: Invocation) -> Iterator[str]:
-        selection, first, last = self._selection, self._accident.first, self._accident.last
+        selection = self._selection
+        first = self._accident.first
+        last = self._accident.last
         flags = ["--to-rev", str(first - 1), *source_words(call)]
         if selection.namespace:
             yield f"Its deletion began at revision {first}. To see the plan that brings it back:"

@@ -64,7 +64,9 @@ def revert(call: Invocation) -> None:
     'history' finds the revision. The global flags and ETCDCTL_* variables do not apply to --from.
     With --namespace, <key> is optional: the API server's --etcd-prefix, if the keys do not show it.
     """
-    selection, is_json, flags = select(call), wants_json(call), call.flags
+    selection = select(call)
+    is_json = wants_json(call)
+    flags = call.flags
     _check_flags(call, selection, is_json=is_json)
     with call.cluster.requesting() as client, open_source(call, selection.keys) as source, _explaining(call):
         selection = with_roots(call, selection, source or client)

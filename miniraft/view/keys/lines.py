@@ -43,7 +43,8 @@ class Lines:
 
     def __init__(self, options: Options, container: str, *, is_backup: bool) -> None:
         self.is_backup = is_backup
-        self._options, self._container = options, container
+        self._options = options
+        self._container = container
         # Its streams tell whether the program must be found on this machine's PATH.
         is_local = not container and sys.stdout is not None
         self._console = Console(BytesIO(), sys.stdout.buffer if is_local else BytesIO(), BytesIO(), {})

@@ -54,7 +54,9 @@ class Reader:
     """
 
     def __init__(self, client: Client, lines: Lines, *, lists_values: bool = False) -> None:
-        self._client, self._lines, self._lists_values = client, lines, lists_values
+        self._client = client
+        self._lines = lines
+        self._lists_values = lists_values
 
     def folder(self, folder: bytes, start: bytes, progress: OnProgress) -> Fields:
         """Returns a page of the keys and subfolders directly in a folder, from the key `start` on."""
@@ -71,7 +73,9 @@ class Reader:
         With `is_anywhere`, it returns instead the keys that contain `text` after their first byte.
         """
         whole = prefix(b"" if is_anywhere else text)
-        entries, read, last = [], 0, None
+        entries = []
+        read = 0
+        last = None
         pairs = self._client.scan(Keys(max(whole.start, start), whole.end), keys_only=True)
         for pair, is_late in _timed(pairs, progress):
             read += 1

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "follower", "pre-candidate", "candidate", "leader"
+FOLLOWER = "follower"
+PRE_CANDIDATE = "pre-candidate"
+CANDIDATE = "candidate"
+LEADER = "leader"
 
 
 class Step(NamedTuple):

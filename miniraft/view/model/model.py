@@ -79,7 +79,8 @@ class Model:
         """
         track = self._track(name)
         track.number = number or track.number or 1 + max(other.number for other in self._tracks.values())
-        track.url, track.process = url, "stopped"
+        track.url = url
+        track.process = "stopped"
         self.names_by_peer_url[peer_url] = name
 
     def forget(self, name: str) -> None:
@@ -94,8 +95,12 @@ class Model:
         if started_ms != track.started_ms:
             track.raft = RaftState()
         if state != "running" or started_ms != track.started_ms:
-            track.answers, track.is_silent, track.refusal = False, False, ""
-        track.process, track.pid, track.started_ms = state, pid, started_ms
+            track.answers = False
+            track.is_silent = False
+            track.refusal = ""
+        track.process = state
+        track.pid = pid
+        track.started_ms = started_ms
         track.changed_ms = max(track.changed_ms, changed_ms)
 
     def observed(
@@ -307,7 +312,9 @@ class Model:
         self._record(record, now_ms)
 
     def _record_state(self, track: Track, member: MemberView, now_ms: float) -> None:
-        name, state, time_ms = track.name, track.state, track.state_ms
+        name = track.name
+        state = track.state
+        time_ms = track.state_ms
         if member.state == "running" and (track.answers or track.is_silent):
             record = records.answer_record(member, time_ms)
             _, last = self._recorded.get(("answer", name), (0.0, {}))

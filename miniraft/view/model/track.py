@@ -79,20 +79,26 @@ class Track:
         zero_ms = now_ms - state.uptime_us / 1000
         is_new = earlier is None or earlier.start_id != state.start_id
         if is_new:
-            self._sentences, self.raft = Sentences(state.member_id, self._name_of), RaftState()
-            self._zero_ms, self._last_event_us = zero_ms, -1
+            self._sentences = Sentences(state.member_id, self._name_of)
+            self.raft = RaftState()
+            self._zero_ms = zero_ms
+            self._last_event_us = -1
             if not self.number:
                 self.started_ms = max(zero_ms, self.changed_ms) if state.start_id else 0.0
         elif not 0 <= zero_ms - self._zero_ms <= _MAX_DELAY_MS or not state.start_id:
             self._zero_ms = zero_ms  # the fastest response is the best estimate
-        self.state, self.state_ms = state, self._place(state.uptime_us)
+        self.state = state
+        self.state_ms = self._place(state.uptime_us)
         told = list(
             self._told(response, is_first=is_first) if state.start_id else self._guessed(earlier, state)
         )
         if not self.number and (self.process != "running" or is_new):
             # A late viewer's history begins with the first event that it is told.
-            self.process, self.changed_ms = "running", told[0].time_ms if is_new and told else self.state_ms
-        self.answers, self.is_silent, self.refusal = self.process == "running", False, ""
+            self.process = "running"
+            self.changed_ms = told[0].time_ms if is_new and told else self.state_ms
+        self.answers = self.process == "running"
+        self.is_silent = False
+        self.refusal = ""
         return told
 
     def _place(self, uptime_us: int) -> float:
@@ -126,16 +132,24 @@ class Track:
 
     def fall_silent(self, now_ms: float) -> None:
         """Marks the member as not answering."""
-        self.answers, self.is_silent, self.state_ms, self.refusal = False, True, now_ms, ""
+        self.answers = False
+        self.is_silent = True
+        self.state_ms = now_ms
+        self.refusal = ""
         if not self.number and self.process == "running":
-            self.process, self.changed_ms = "unreachable", now_ms
+            self.process = "unreachable"
+            self.changed_ms = now_ms
 
     def refuse(self, refusal: str, now_ms: float) -> None:
         """Marks the member as refusing the viewer's requests, which shows that its process runs."""
         if not self.number and self.process != "running":
-            self.process, self.changed_ms = "running", now_ms
+            self.process = "running"
+            self.changed_ms = now_ms
         if self.process == "running":
-            self.answers, self.is_silent, self.state_ms, self.refusal = False, True, now_ms, refusal
+            self.answers = False
+            self.is_silent = True
+            self.state_ms = now_ms
+            self.refusal = refusal
 
 
 def from_status(status: StatusResponse, members: MemberListResponse | None) -> pb.ObserveResponse:

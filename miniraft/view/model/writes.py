@@ -18,7 +18,8 @@ class Writes:
     """Counts the writes that are applied after the initial `state`, and describes them at a limited rate."""
 
     def __init__(self, state: State) -> None:
-        self._index, self._revision = state.applied_index, state.revision
+        self._index = state.applied_index
+        self._revision = state.revision
         self._count = 0
         self._last: Entry | None = None
         self._time_ms = 0.0
@@ -33,8 +34,10 @@ class Writes:
         count = max(len(written), state.revision - self._revision)
         if count:
             self._count += count
-            self._last, self._time_ms = written[-1] if written else None, time_ms
-        self._index, self._revision = state.applied_index, state.revision
+            self._last = written[-1] if written else None
+            self._time_ms = time_ms
+        self._index = state.applied_index
+        self._revision = state.revision
 
     def sentence(self, now_ms: float) -> tuple[float, int, str] | None:
         """Describes the writes counted since the last description; None if there are none, or it is too soon.

@@ -114,7 +114,8 @@ class Members:
         On success it is that member. On failure it is the next one, unless a request succeeded since `begun`.
         """
         if ok:
-            self._preferred, self._answered_at = index, self._now()
+            self._preferred = index
+            self._answered_at = self._now()
         elif self._answered_at < begun:
             self._preferred = index + 1
 

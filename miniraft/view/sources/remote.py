@@ -36,7 +36,8 @@ class Remote(LiveSource):
         view = "miniraft view"
         if compose:
             self.container = f"{self._compose} exec view"
-            self.offer.kind, view = "compose", f"{self.container} miniraft view"
+            self.offer.kind = "compose"
+            view = f"{self.container} miniraft view"
             self.offer.commands = {
                 name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
             }

@@ -141,7 +141,8 @@ class Tracker:
                 self._lose(target, _as_failure(error))
                 is_hopeless = target.is_refused or bool(target.member_id and not target.name)
             except _Elsewhere:
-                is_hopeless, target.is_live = True, False
+                is_hopeless = True
+                target.is_live = False
             longest_seconds = POLL_SECONDS if self._model.expected_at(target.url) else SLOW_RETRY_SECONDS
             pause_seconds = min(2 * pause_seconds, longest_seconds) if is_hopeless else RETRY_SECONDS
             await asyncio.sleep(pause_seconds)
@@ -214,14 +215,18 @@ class Tracker:
             raise _Elsewhere
         self._model.found_at(target.url, state)
         if is_taken:
-            target.name, target.failure = name, None
+            target.name = name
+            target.failure = None
             raise _Elsewhere
         return name
 
     def _take(self, target: Target, response: observer_pb2.ObserveResponse, *, is_first: bool) -> None:
         is_back = target.name and target.failure
         target.name = self._model.observed(response, self._source.now_ms(), target.url, is_first=is_first)
-        target.is_live, target.failure, target.failures, target.refuser = True, None, 0, ""
+        target.is_live = True
+        target.failure = None
+        target.failures = 0
+        target.refuser = ""
         if is_back and not self._model.expected_at(target.url):
             self._source.say(target.name, "answers again")
 

@@ -119,7 +119,9 @@ class KeyRoutes:
 
         Raises BadRequest, ClusterError.
         """
-        jobs, name, request = self._jobs, path.removeprefix("/keys/"), read_object(body)
+        jobs = self._jobs
+        name = path.removeprefix("/keys/")
+        request = read_object(body)
         ticket = _number(request, "ticket")
         if name == "state":
             return {"ok": True} | self._state()

@@ -156,11 +156,17 @@ def event(pod: Object, status: ContainerStatus) -> Object | None:
     name, digest = pod["metadata"]["name"], pod["metadata"]["annotations"][MIRROR]
     container = pod["spec"]["containers"][0]["name"]
     if status.pid:
-        kind, reason, message = "Normal", "Started", f"Started container {container}"
+        kind = "Normal"
+        reason = "Started"
+        message = f"Started container {container}"
     elif status.reason:
-        kind, reason, message = "Warning", _EVENT_REASONS[status.reason], status.error
+        kind = "Warning"
+        reason = _EVENT_REASONS[status.reason]
+        message = status.error
     elif status.error:
-        kind, reason, message = "Warning", "BackOff", f"Back-off restarting failed container {container}"
+        kind = "Warning"
+        reason = "BackOff"
+        message = f"Back-off restarting failed container {container}"
     else:
         return None
     return {

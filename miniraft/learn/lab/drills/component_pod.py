@@ -50,7 +50,11 @@ def read_static_pod(content: bytes, site: Site, node: EtcdNode, program: str) ->
     if program == ETCD:
         return read_pod(content, site, node)
     manifest = read_manifest(content, node)
-    arguments, flags, host_paths, unmounted, links = [], {}, {}, [], {}
+    arguments = []
+    flags = {}
+    host_paths = {}
+    unmounted = []
+    links = {}
     if program in _OWN_DIRECTORIES:
         flag, directory = _OWN_DIRECTORIES[program]
         arguments.append(f"--{flag}={scratch / directory}")

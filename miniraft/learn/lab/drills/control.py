@@ -32,7 +32,10 @@ PATIENCE_SECONDS = 120.0  # for what takes a second on a machine with nothing el
 POLL_SECONDS = 0.05
 LOCK_FILE = "lock"
 NOTE = "kubelet: "  # begins the kubelet's own lines in a container's log
-RUNNING, CHANGING, FAILING, ABSENT = "Running", "Changing", "CrashLoopBackOff", "NoPod"
+RUNNING = "Running"
+CHANGING = "Changing"
+FAILING = "CrashLoopBackOff"
+ABSENT = "NoPod"
 _EARLIER_REQUEST_FILE = "request.json"  # a kubelet of an earlier release runs as long as this exists
 _PROGRAMS_FILE = "programs.json"
 

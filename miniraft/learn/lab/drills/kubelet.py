@@ -73,8 +73,11 @@ class Container:
         """
         self._command = command
         if spec != self._spec:
-            self._spec, self._exits, self._error = spec, 0, ""
-            self._reason, self.last_run = "", None
+            self._spec = spec
+            self._exits = 0
+            self._error = ""
+            self._reason = ""
+            self.last_run = None
             self.restart()
 
     def restart(self) -> None:
@@ -210,7 +213,9 @@ class StaticPod(Container):
         self._logs.add_to_journal(text, is_error=is_error)
 
     def _apply(self, files: Files) -> None:
-        self._applied, self.pod, self._warnings = files, None, []
+        self._applied = files
+        self.pod = None
+        self._warnings = []
         self._file = self._hidden = ""
         for name, content in files.items():
             try:

@@ -171,7 +171,8 @@ class DrillKubernetes:
         context = api_context(self._site)
         if program != API_SERVER:  # their certificates are self-signed
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
         status, _ = _request(
             self._site.port(node, program), context, READINESS_PATHS[program], seconds=seconds
         )

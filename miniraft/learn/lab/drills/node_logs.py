@@ -59,7 +59,9 @@ class PodLogs:
     def set_pod(self, pod_id: str) -> None:
         """Switches to the pod with this id (empty: none), and deletes the previous pod's logs."""
         if pod_id != self.pod_id:
-            self.pod_id, self.created_at, self.runs = pod_id, time.time(), []
+            self.pod_id = pod_id
+            self.created_at = time.time()
+            self.runs = []
             self._remove_link()
             for directory in self._node.root.glob(f"var/log/pods/kube-system_{self._name}_*"):
                 shutil.rmtree(directory, ignore_errors=True)

@@ -111,7 +111,9 @@ def renew(path: Path, ca: Path) -> None:
 
 
 def _sign_again(path: Path, ca: Path, start: datetime) -> None:
-    directory, file, signers = CertificateDirectory(path.parent), path.name, CertificateDirectory(ca.parent)
+    directory = CertificateDirectory(path.parent)
+    file = path.name
+    signers = CertificateDirectory(ca.parent)
     old, issuer = directory.certificate(file), signers.certificate(ca.name)
     # The old signer's key id would be wrong if that was another CA.
     extensions = [

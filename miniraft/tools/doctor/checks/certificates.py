@@ -70,7 +70,9 @@ def expiry(facts: Facts) -> Results:
     latest = {
         seen.certificate.subject: seen for seen in ca_certificates if seen.certificate.subject in issuers
     }
-    found, evidence, is_invalid = [], [], False
+    found = []
+    evidence = []
+    is_invalid = False
     for seen in (*(seen for seen in facts.certificates if seen.role != "authority"), *latest.values()):
         begins, ends = seen.certificate[:2]
         if now > ends:

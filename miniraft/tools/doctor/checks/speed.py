@@ -46,7 +46,10 @@ _REFUSED = "miniraft_admission_refused_total"
 _ROUND_TRIP_SECONDS = 0.2048
 _RARE, _FREQUENT = 0.01, 0.1  # shares of the timings
 # How many slow timings are no accident. A majority needs few, because etcd times two round trips in 30 s.
-_MIN_IF_MOST, _MIN_JUST_NOW, _MIN_SINCE_START, _MIN_FOR_A_NOTE = 3, 5, 10, 100
+_MIN_IF_MOST = 3
+_MIN_JUST_NOW = 5
+_MIN_SINCE_START = 10
+_MIN_FOR_A_NOTE = 100
 _SETTLED_SECONDS = 60  # before that, the totals are mostly of the start
 _LEADER_CHANGES = "etcd_server_leader_changes_seen_total"
 _MIN_ELECTIONS = 5  # more than a rolling restart shows to most members
@@ -162,7 +165,9 @@ def frequent_elections(facts: Facts) -> Results:
 
     Most members must have seen them, because a single member's count includes its own disconnections.
     """
-    rates, evidence, just_now = [], [], []
+    rates = []
+    evidence = []
+    just_now = []
     for member in facts.answering:
         before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (member.first, member.last))
         if before and seen - before >= max(2, _ELECTIONS_PER_HOUR * facts.sample_seconds / HOUR_SECONDS):

@@ -16,7 +16,9 @@ _STAMP = re.compile(
 )
 _SEARCHED_LETTERS = 200  # a later time belongs to the message
 # The formats, from the least to the most precise, and the period after which each repeats.
-_TIME_ONLY, _NO_YEAR, _DATED = 1, 2, 3
+_TIME_ONLY = 1
+_NO_YEAR = 2
+_DATED = 3
 _PERIOD_SECONDS = {_TIME_ONLY: _DAY_SECONDS, _NO_YEAR: 366 * _DAY_SECONDS}
 _DISORDER_SECONDS = 2 * 3600  # a smaller step back is no new day or year, but a change of the clock
 
@@ -50,7 +52,8 @@ class Clock:
             if step < -_DISORDER_SECONDS:
                 step += _PERIOD_SECONDS.get(stamp_format, 0)
             self.seconds += max(step, 0)
-        self._format, self._latest = stamp_format, stamp
+        self._format = stamp_format
+        self._latest = stamp
 
 
 def _read(line: str) -> tuple[int, int]:

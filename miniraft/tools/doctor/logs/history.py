@@ -34,7 +34,9 @@ _PEER = re.compile(
 )
 # "took":"1m2.5s", "sync duration of 2.5s", or took-seconds=2.5
 _TOOK = re.compile(r"(?:took(?:-seconds)?|duration of)\W{1,6}(?:(\d{1,4})m)?(\d{1,6}(?:\.\d+)?)s?(?![\w.])")
-_KILLED, _STOPPED, _INCOMPLETE = MESSAGES["killed"], MESSAGES["stopped"], MESSAGES["start-incomplete"]
+_KILLED = MESSAGES["killed"]
+_STOPPED = MESSAGES["stopped"]
+_INCOMPLETE = MESSAGES["start-incomplete"]
 
 
 class Line(NamedTuple):
@@ -108,7 +110,8 @@ class Member:
         if kind.is_fatal:
             if kind.message or not is_in_panic:
                 self._note(kind.message or kind.frame_of or UNKNOWN_FATAL, line, is_fatal=True)
-            self._fatal, self.fatal_run = line, self.run
+            self._fatal = line
+            self.fatal_run = self.run
         elif kind.frame_of and is_in_panic and self._is_unexplained():
             self._note(kind.frame_of, self.sightings.pop((UNKNOWN_FATAL, "")).line, is_fatal=True)
         elif kind.message is _STOPPED:
@@ -148,7 +151,8 @@ class Member:
             self._note(_KILLED, line._replace(text="a start, with no shutdown or error before it"))
         self.run += 1
         self.started_seconds = self.clock.seconds
-        self._start, self._fatal = line, None
+        self._start = line
+        self._fatal = None
         self.is_stopping = self.is_miniraft = self._has_crashed = False
         self.version = ""
 
@@ -197,12 +201,14 @@ class Member:
         if not sighting.latest_seconds or now_seconds - sighting.latest_seconds[-1] > RECENT_SECONDS:
             sighting.since_seconds = now_seconds
         if not (sighting.is_fatal and sighting.run == self.run):
-            sighting.line, sighting.is_fatal = line, is_fatal
+            sighting.line = line
+            sighting.is_fatal = is_fatal
         has_served = self.ready_run == self.run or not self.run
         if (is_fatal or message.is_crash) and has_served and not self._has_crashed:
             self._has_crashed = True
             sighting.crashes_seconds.append(now_seconds)
-        sighting.run, sighting.version = self.run, self.version
+        sighting.run = self.run
+        sighting.version = self.version
         if message.severe_seconds and _took_seconds(line.text) >= message.severe_seconds:
             sighting.severe_at_seconds = now_seconds
         sighting.count += 1

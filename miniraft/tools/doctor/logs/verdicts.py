@@ -99,7 +99,9 @@ def _judge_stops(sighting: Sighting, member: Member) -> Verdict:
 
 
 def _judge_rate(sighting: Sighting, member: Member) -> Verdict:
-    message, clock, times_seconds = sighting.message, member.clock, sighting.latest_seconds
+    message = sighting.message
+    clock = member.clock
+    times_seconds = sighting.latest_seconds
     first_seconds, last_seconds = times_seconds[0], times_seconds[-1]
     has_enough = len(times_seconds) >= message.min_count
     if clock.seconds - last_seconds > RECENT_SECONDS:

@@ -45,7 +45,9 @@ def lost_puts(plan: Plan, log: Log) -> list[PutRequest]:
 
 def _entries_of_gaps(plan: Plan, log: Log) -> list[Span]:
     """Returns the span of log indexes for each gap, between the nearest records that the log has too."""
-    base, gaps, windows = plan.base, deque(plan.gaps), []
+    base = plan.base
+    gaps = deque(plan.gaps)
+    windows = []
     before = 0
     for record in base.records(revision_before_log(base, log)) if gaps and log.puts else ():
         index = index_of(record, log)

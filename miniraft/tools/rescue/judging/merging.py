@@ -48,7 +48,8 @@ class Merge:
         self.leaseless: dict[bytes, int] = {}  # keys whose lease does not exist
         self.damaged_values: Counter[str] = Counter()  # by file
         self.unchecked_count = self.loose_count = 0
-        self._plan, self._log = plan, log
+        self._plan = plan
+        self._log = log
         self._spans = {base: base.covered} | plan.fillers
         self._end = END if base.has_lost_end else first_place(base.revision + 1)
         witnesses = [] if base.has_checksums else [state for state in plan.others if state.file != base.file]
@@ -154,7 +155,8 @@ class Merge:
                     continue
                 self.listed.setdefault(put.key, _NOT_AS_LOGGED)
                 if looks_like_noise(pair.value, put.value):
-                    pair.value, self.listed[put.key] = put.value, _FROM_LOG
+                    pair.value = put.value
+                    self.listed[put.key] = _FROM_LOG
                     repaired[record.stored_key] = pair.SerializeToString()
         self.damaged_values += Counter({self._plan.base.file: len(repaired)})
         yield from repaired.items()

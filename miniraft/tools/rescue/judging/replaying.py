@@ -72,7 +72,8 @@ class Replaying:
         self.listed = merge.listed
         self.damaged_values = merge.damaged_values
         self.lagging: list[State] = []  # they lack writes that they claim to have
-        self._store, self._plan = store, plan
+        self._store = store
+        self._plan = plan
         is_old = not plan.base.term and bool(plan.base.file) and not plan.base.rewound_from
         self._rules = EtcdRules(self.replay, release, is_backup_of_3_4=is_old)
         self._is_guessing = any(doubt.kind is CaveatKind.ANYTHING for doubt in plan.doubts)

@@ -55,7 +55,9 @@ def record_of(stored_key: bytes, pair: bytes, offset: int) -> Record | None:
     decoded = KeyValue()
     if not _decodes(decoded, pair):
         return None
-    key, value, revision = decoded.key, decoded.value, revision_at(place)
+    key = decoded.key
+    value = decoded.value
+    revision = revision_at(place)
     if len(stored_key) > _PUT_BYTES or not pair:  # a restore that bumps the revision writes an empty pair
         is_valid = (key or len(stored_key) == _PUT_BYTES) and not value and not decoded.version
         return Record(place, stored_key, key, pair, 0, has_zeros=False) if is_valid else None

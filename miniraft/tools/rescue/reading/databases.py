@@ -63,7 +63,8 @@ class _Sequence:
         self.last_puts: deque[Record] = deque(maxlen=_LAST_PUTS)
         self._uncompacted = first_place(max(1, compacted) + 1)
         self._gaps: list[Span] = []
-        self._last, self._lost_from = -1, END
+        self._last = -1
+        self._lost_from = END
         self._keys: set[int] = set()  # their hashes
 
     def add(self, record: Record | None, low: int) -> bool:
@@ -80,7 +81,9 @@ class _Sequence:
             self._lost_from = self._last + 1
         if self._lost_from < record.place:
             self._gaps.append((self._lost_from, record.place))
-        self._last, self._lost_from, self.revision = record.place, END, revision_at(record.place)
+        self._last = record.place
+        self._lost_from = END
+        self.revision = revision_at(record.place)
         if record.mark:
             self._keys.add(hash(record.key))
             self.last_puts.append(record)
@@ -105,7 +108,8 @@ class _Reader:
     """Reads the states and the damage of one database file."""
 
     def __init__(self, file: File, progress: OnProgress) -> None:
-        self._file, self._progress = file, progress
+        self._file = file
+        self._progress = progress
         self._pages = pages_of(file)
         self._page_count = -(-file.size_bytes // self._pages.page_bytes)
         self._done_pages = 0
@@ -305,7 +309,9 @@ class _Reader:
                         last = record.place
                         yield record
 
-        state.gaps, state.last_puts, state.records = sequence.gaps(), [*sequence.last_puts], records
+        state.gaps = sequence.gaps()
+        state.last_puts = [*sequence.last_puts]
+        state.records = records
         state.revision = max(1, state.compacted, sequence.revision)
         self._ends_early |= sequence.revision < state.compacted
         if state.has_lost_end and sequence.revision < state.compacted:  # it may be a tree from before
@@ -318,7 +324,9 @@ class _Reader:
         Each commit's list of buckets stays in the file until its page is reused. The scan also notes the
         leaves for `_loose`.
         """
-        heads, indexes, budget = self._pages.heads, {}, _SCANS * self._page_count
+        heads = self._pages.heads
+        indexes = {}
+        budget = _SCANS * self._page_count
         self._passes += 1 + _UNREACHED_STATES
         for number in range(2, self._page_count):
             self._count(1)
@@ -339,7 +347,8 @@ class _Reader:
         newest = heapq.nlargest(_UNREACHED_STATES, indexes, key=indexes.__getitem__)
         states = [*filter(None, (self._state(number, "earlier commit") for number in newest))]
         for state in states:
-            state.is_reached, state.is_last_commit = False, state is states[0] and len(heads) < 2
+            state.is_reached = False
+            state.is_last_commit = state is states[0] and len(heads) < 2
         return states
 
     def _last_loose_revision(self) -> int:

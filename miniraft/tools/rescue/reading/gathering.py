@@ -91,7 +91,9 @@ class _Gatherer:
         self.input_count = 1
         self.files: list[File] = []
         self.logs: list[LogFiles] = []
-        self._scratch, self._opened, self._bar = scratch, opened, bar
+        self._scratch = scratch
+        self._opened = opened
+        self._bar = bar
         self._names: dict[str, str] = {}  # for the directories into which archives were unpacked
         self._seen: set[Path] = set()
 

@@ -67,7 +67,8 @@ class LogFiles:
 
         `is_repaired` says that etcd itself has truncated the last file.
         """
-        self._files, self._is_repaired = files, is_repaired
+        self._files = files
+        self._is_repaired = is_repaired
         self._is_etcds = not any(map(_is_own_segment, files.values()))
         self.size_bytes = sum(file.size_bytes for file in files.values())
         self.done_bytes = 0
@@ -78,7 +79,9 @@ class LogFiles:
 
         Records what it finds in `facts`.
         """
-        commits, before_gap, gaps = Commits(), list[LogCandidate](), 0
+        commits = Commits()
+        before_gap = list[LogCandidate]()
+        gaps = 0
 
         def in_order(entry: Entry, *, is_committed: bool) -> Iterator[LogCandidate]:
             yield from (held for held in before_gap if held.entry.index < entry.index)
@@ -106,7 +109,8 @@ class LogFiles:
     def _records(self, index: int, facts: MemberLog) -> Iterator[Record | Gap]:
         segments, reader = [*self._files], RecordReader()
         start = max(0, sum(segment.first_index <= index for segment in segments) - 2)
-        expected, self.done_bytes = segments[start].sequence, 0
+        expected = segments[start].sequence
+        self.done_bytes = 0
         for segment in segments[start:]:
             file, is_last = self._files[segment], segment == segments[-1]
             if segment.sequence != expected:

@@ -69,4 +69,6 @@ class _Spliced(LogFiles):
             later for later in self._later.entries(last_index, after) if later.entry.index > last_index
         )
         if after.last_index > last_index:
-            facts.last_term, facts.last_index, facts.commit = after.last_term, after.last_index, after.commit
+            facts.last_term = after.last_term
+            facts.last_index = after.last_index
+            facts.commit = after.commit
