@@ -309,12 +309,13 @@ def get_range(
     """
     key_range = to_keys(keys)
     ordered = descending or sort_by != "key"
+    direction = "DESCEND" if descending else "ASCEND"
     request = pb.RangeRequest(
         key=key_range.start,
         range_end=key_range.end,
         limit=limit,
         revision=revision,
-        sort_order=("DESCEND" if descending else "ASCEND") if ordered else "NONE",
+        sort_order=direction if ordered else "NONE",
         sort_target=sort_by.upper(),
         keys_only=keys_only,
         count_only=count_only,

@@ -155,7 +155,8 @@ class Retry:
             has_password=self._has_password,
             in_background=self._in_background,
         )
-        self._logins += verdict is Verdict.LOG_IN
+        if verdict is Verdict.LOG_IN:
+            self._logins += 1
         if verdict is Verdict.LOG_IN and self._logins <= _LOGIN_LIMIT:
             return verdict, 0.0
         is_exhausted = verdict is Verdict.LOG_IN or self._are_all_full(failure, endpoint)

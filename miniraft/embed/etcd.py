@@ -68,7 +68,8 @@ class EmbeddedEtcd(Generic[AnyClient]):
                 raise ValueError("a member that is alone opens no port: leave listen= out, or give members=")
             self._settings = EmbedSettings(_ALONE, {}, "", RELEASE)
         elif name is None or members is None or secret is None:
-            missing = "name" if name is None else "members" if members is None else "secret"
+            given = {"name": name, "members": members, "secret": secret}
+            missing = next(argument for argument, value in given.items() if value is None)
             raise ValueError(
                 f"{missing} is None: give name=, members= and secret= for a cluster, or none of them to run "
                 "alone"

@@ -166,7 +166,9 @@ class Change:
                     f"{promote if is_foreign else add}"
                 )
             if not self._runs(other):
-                how = "resume" if state is ProcessState.PAUSED else "restart" if state else "start"
+                how = "restart" if state else "start"
+                if state is ProcessState.PAUSED:
+                    how = "resume"
                 raise ClusterError(
                     f"{other.name} does not answer, and members are added only while all do; "
                     f"{how} or remove {other.name} first"

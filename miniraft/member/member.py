@@ -343,7 +343,8 @@ class Member:
             self._handle(ready)
             if raft.leader != self._leader:
                 self._leader = raft.leader
-                self.metrics.leader_changes += raft.leader != 0
+                if raft.leader != 0:
+                    self.metrics.leader_changes += 1
                 requests.leader_changed(raft.leader)
             requests.offer()
         if self._may_be_compacting and requests.replies:

@@ -194,7 +194,10 @@ def campaign(raft: Raft, transfer: bool = False, *, first: bool = False) -> None
         raft.timer.skip_to(raft.timer.timeout)  # retry on every tick
         return
     raft.candidacy.is_transfer = transfer
-    raft.candidacy.start_reason = "transfer" if transfer else "first" if first else raft.timer.expiry_reason
+    if transfer:
+        raft.candidacy.start_reason = "transfer"
+    else:
+        raft.candidacy.start_reason = "first" if first else raft.timer.expiry_reason
     wants_pre_vote = raft.settings.pre_vote or succession.doubts_leader(raft)
     # A member that recovers learns from the pre-votes which terms it may have led already.
     if raft.recovery is not None or (wants_pre_vote and not transfer):

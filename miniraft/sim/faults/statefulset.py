@@ -111,7 +111,8 @@ class StatefulSet(Servers):
     def scale(self, size: int) -> None:
         """Sets the number of replicas. The controller creates or deletes pods a moment later."""
         self.world.trace.add("faults", f"the StatefulSet is scaled from {self.size} to {size}")
-        self.resizes += size != self.size
+        if size != self.size:
+            self.resizes += 1
         self.size = size
         if size:
             self._surplus.update([*self.pods.values()][size:])

@@ -74,9 +74,14 @@ def run_if_short(
     counters = pairs.counters
     counters.ranges += compared
     if is_read:
-        counters.transactions += compared + count > 1
+        if compared + count > 1:
+            counters.transactions += 1
     else:  # see `OperationCounters`; a write with prev_kv is two operations
-        counters.transactions += (compared > 1) + (operations[0][2] if count == 1 else count > 1)
+        if compared > 1:
+            counters.transactions += 1
+        has_several_operations = operations[0][2] if count == 1 else count > 1
+        if has_several_operations:
+            counters.transactions += 1
     return _run(pairs, operations, succeeded, current, max_response_bytes > 0, changes)
 
 

@@ -88,10 +88,12 @@ class Transaction:
             succeeded, operations = yield from self._choose(request)
             self._check(operations)
         finally:
-            counters.transactions += counters.ranges - begun > 1
+            if counters.ranges - begun > 1:
+                counters.transactions += 1
         begun = counters.operations
         responses = yield from self._run_all(operations)
-        counters.transactions += counters.operations - begun > 1
+        if counters.operations - begun > 1:
+            counters.transactions += 1
         size_bytes = self._returned_bytes
         return TxnResult(self.seen_revision, succeeded, responses, size_bytes > self._max_bytes, size_bytes)
 
@@ -110,7 +112,8 @@ class Transaction:
             self._check(operations)
             responses = yield from self._run_all(operations)
         finally:
-            counters.transactions += counters.operations - begun > 1
+            if counters.operations - begun > 1:
+                counters.transactions += 1
         size_bytes = self._returned_bytes
         return TxnResult(self.seen_revision, succeeded, responses, size_bytes > self._max_bytes, size_bytes)
 
@@ -291,15 +294,13 @@ class Transaction:
         key, range_end = request.key, request.range_end
         end = upper_bound(key, range_end)
         previous: list[bytes] = []
-        pairs.counters.ranges += request.prev_kv
+        if request.prev_kv:
+            pairs.counters.ranges += 1
         before = self.change_count
-        keys = (
-            pairs.index.keys(key, end, self._thresholds.step_keys)
-            if range_end
-            else [key]
-            if find(key, self.revision)
-            else []
-        )
+        if range_end:
+            keys = pairs.index.keys(key, end, self._thresholds.step_keys)
+        else:
+            keys = [key] if find(key, self.revision) else []
         while keys:
             if request.prev_kv and self._is_awaited:
                 entries = [entry for name in keys if (entry := find(name, self.revision))]
@@ -336,7 +337,8 @@ class Transaction:
             if self._pace.ends_step(len(batch)):
                 yield PAUSE
         self._pairs.counters.deletes += self.change_count
-        self._pairs.counters.transactions += self.change_count > 1
+        if self.change_count > 1:
+            self._pairs.counters.transactions += 1
         return DeleteRangeResult(self.seen_revision, self.change_count, ())
 
     def _delete(self, keys: Iterable[bytes]) -> None:

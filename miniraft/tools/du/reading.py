@@ -56,7 +56,8 @@ def survey(
     created = 0
     for done, (old, new) in enumerate(_then_and_now(client, usage)):
         usage.add_key(old, new)
-        created += old is None
+        if old is None:
+            created += 1
         if not done % _KEYS_BETWEEN_REPORTS:
             progress(min(done, count), (1 + may_replay) * (count + 1))
     # A revision may have many changes.

@@ -117,7 +117,8 @@ def _open_inputs(request: OpenRequest, scratch: Path, opened: ExitStack) -> _Inp
     backup, source = None, ""
     if path is not None:
         backup = opened.enter_context(open_database(path, scratch, checks_hash=request.checks_hash))
-        kind = "data directory" if path.is_dir() else "snapshot" if backup.contents.has_hash else "db file"
+        file_kind = "snapshot" if backup.contents.has_hash else "db file"
+        kind = "data directory" if path.is_dir() else file_kind
         source = f"{kind} {request.path}"
 
     # The member's database is copied before its log is read, so that it is not ahead of it.

@@ -25,7 +25,9 @@ _SHOWN = 20  # doubts, and keys for each reason
 
 def verdict(outcome: Outcome) -> str:
     """Returns "complete", "incomplete" or "nothing"."""
-    return "nothing" if outcome.saved is None else "complete" if outcome.saved.is_complete else "incomplete"
+    if outcome.saved is None:
+        return "nothing"
+    return "complete" if outcome.saved.is_complete else "incomplete"
 
 
 def lines(outcome: Outcome, output: Path | None, steps: Sequence[Step]) -> Iterator[str]:

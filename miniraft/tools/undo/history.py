@@ -131,7 +131,9 @@ class _Waiting(ExitStack):
 
 # Output -------------------------------------------------------------------------------------
 def _kind(event: Event) -> str:
-    return "deleted" if event.deleted else "created" if event.pair.version == 1 else "changed"
+    if event.deleted:
+        return "deleted"
+    return "created" if event.pair.version == 1 else "changed"
 
 
 def _subject(event: Event) -> KeyValue | None:

@@ -65,13 +65,11 @@ def render(
     paint = _paint if colour else _plain
     titles, *rows = _table(view, width)
     revision = "" if view.refusing and not view.revision else f"; revision {view.revision}"
+    quorum_colour = _GREEN if view.can_lose >= 0 and view.leader else _RED
     head = [
         *(paint(part, _BOLD + _RED) for part in _wrapped(view.mismatch, width) if part),
         paint(_fit(_title(view), width), _BOLD),
-        paint(
-            _fit(_headline(view) + revision, width),
-            _YELLOW if view.refusing else _GREEN if view.can_lose >= 0 and view.leader else _RED,
-        ),
+        paint(_fit(_headline(view) + revision, width), _YELLOW if view.refusing else quorum_colour),
         *(paint(part, _YELLOW) for part in _wrapped(refusal_words(view), width) if part),
         *(paint(part, _YELLOW) for part in _wrapped(partition_words(view), width) if part),
         "",

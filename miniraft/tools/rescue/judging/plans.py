@@ -104,9 +104,12 @@ def plans_for(evidence: Evidence, found: Sorted) -> list[Plan]:
         key=lambda plan: (*trust(plan), bool(plan.fillers), -plan.base.index),
     )
     damaged = [plan for plan in reaching if plan.doubts]
-    last_resort = (
-        [min(damaged, key=loss)] if damaged else [] if whole else _after_a_gap(plans, evidence, found)
-    )
+    if damaged:
+        last_resort = [min(damaged, key=loss)]
+    elif whole:
+        last_resort = []
+    else:
+        last_resort = _after_a_gap(plans, evidence, found)
     return _worth_trying(whole) + last_resort
 
 

@@ -149,8 +149,9 @@ def run_etcdctl(site: Site, node: EtcdNode, words: list[str]) -> int:
         variables[name] = _locate(site, node, variables[name])
     given = [number for number, word in enumerate(words) if word.partition("=")[0] == "--endpoints"]
     for number in given:
-        number += "=" not in words[number]  # noqa: PLW2901 (the value is the next word)
-        words[number : number + 1] = [_USUAL_ADDRESS.sub(usual, word) for word in words[number : number + 1]]
+        value_at = number if "=" in words[number] else number + 1
+        if value_at < len(words):
+            words[value_at] = _USUAL_ADDRESS.sub(usual, words[value_at])
     if not given:
         variables["ETCDCTL_ENDPOINTS"] = _USUAL_ADDRESS.sub(usual, variables.get("ETCDCTL_ENDPOINTS") or own)
     return _run([str(site.tools / "etcdctl"), *words], variables, None, None)
