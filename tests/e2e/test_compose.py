@@ -14,7 +14,7 @@ import time
 import pytest
 
 from tests.documentation.clones import ENVIRONMENT, make_clone, type_in
-from tests.documentation.pages import blocks, is_transcript
+from tests.documentation.pages import blocks, is_transcript, recipe
 from tests.documentation.test_commands import prepare_environment
 from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
@@ -414,6 +414,63 @@ def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(hea
     healthy.docker("start", healthy.container(leader))
     healthy.put_soon(alive[1:], "after", "4")
     until(lambda: _has(healthy, leader, "after", "4"), f"{leader} to catch up")
+
+
+def _paste(cluster, script, **variables):
+    """Runs commands of the manual on this cluster, and returns the finished shell."""
+    project = {"COMPOSE_PROJECT_NAME": cluster.project, "COMPOSE_FILE": ":".join(map(str, cluster.files))}
+    return subprocess.run(
+        ["bash", "-c", script],
+        env=cluster.environment | project | variables,
+        cwd=cluster.directory,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=500,
+    )
+
+
+def _member_ids(cluster):
+    return [
+        cluster.call(name, "/v3/maintenance/status", {})["header"]["member_id"] for name in cluster.members
+    ]
+
+
+def test_a_restore_from_a_missing_or_damaged_file_changes_no_data(healthy):
+    healthy.put_soon(healthy.members, "not-in-a-backup", "1")
+    member_ids = _member_ids(healthy)  # a member that lost its data would get a new one
+    restore = recipe("docker.md", "snapshot restore")
+    assert "No such file" in _paste(healthy, restore, BACKUP="mistyped.db").stderr
+    assert healthy.get("n1", "not-in-a-backup") == "1"
+
+    damaged = healthy.directory / "damaged.db"
+    damaged.write_bytes(b"no snapshot")
+    failed = _paste(healthy, restore, BACKUP=damaged.name)
+    assert failed.returncode == 1
+    assert "Error: " in failed.stderr
+    assert damaged.read_bytes() == b"no snapshot"
+    healthy.compose("start")
+    healthy.resume()
+    assert _member_ids(healthy) == member_ids
+    assert {healthy.get(name, "not-in-a-backup") for name in healthy.members} == {"1"}
+
+
+def test_without_quorum_no_volume_is_deleted_and_one_member_forces_a_new_cluster(healthy):
+    def delete_volumes(*names):
+        healthy.docker("rm", "--force", *map(healthy.container, names))
+        healthy.docker("volume", "rm", *(f"{healthy.project}_{name}" for name in names))
+
+    healthy.put_soon(["n2"], "survives", "1")
+    delete_volumes("n1", "n4", "n5")
+    refused = _paste(healthy, recipe("docker.md", "docker volume rm").replace("=30s", "=2s"))
+    assert refused.returncode == 1
+    assert "Error: " in refused.stderr
+    delete_volumes("n3")  # which fails if the recipe has done so
+
+    forced = _paste(healthy, recipe("recovery.md", "docker compose restart"))
+    assert forced.returncode == 0, forced.stderr
+    healthy.up()
+    assert {healthy.get(name, "survives") for name in healthy.members} == {"1"}
 
 
 def test_backup_and_restore_with_the_real_tools(healthy):
