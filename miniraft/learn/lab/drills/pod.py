@@ -267,10 +267,10 @@ def _check_flags(settings: FlagValues, ports: Collection[int]) -> None:
             check_loopback(name, value)
         elif name == "initial-cluster" and value:
             try:
-                peers = [url for urls in parse_initial_cluster(value).values() for url in urls]
+                members = parse_initial_cluster(value, allows_unnamed=True)
             except ValueError as error:
                 raise ManifestError(str(error)) from None
-            check_own(name, peers, ports)
+            check_own(name, [url for urls in members.values() for url in urls], ports)
         elif FLAGS[name].kind in (TEXT, STRINGS, OUTPUTS) and value != FLAGS[name].default:
             refused += [] if name in _HARMLESS or _is_path(name) else [name]
     if refused:
