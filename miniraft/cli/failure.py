@@ -122,6 +122,10 @@ _ADVICE: dict[str, tuple[str, ...]] = {
     errors.TooManyOperations.message: (
         "The member's limit is its --max-txn-ops (default: 128). Split the transaction.",
     ),
+    errors.TooManyLearners.message: (
+        "Promote or remove a learner first; 'etcdctl-py member list' shows them.",
+        "The limit is the members' --max-learners (default: 1).",
+    ),
     errors.NotLeader.message: (
         "Send it to the leader, which is shown by: etcdctl-py endpoint status --cluster -w table",
     ),

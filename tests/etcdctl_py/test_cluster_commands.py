@@ -9,6 +9,7 @@ import pytest
 from miniraft.errors import NoOlderVersion
 from tests.support.etcdctl import Outcome, as_in_3_5, post, run_ours, run_real, without_new_member_fields
 from tests.support.free_ports import free_port
+from tests.support.processes import MINIRAFT
 from tests.support.server_under_test import running_server
 from tests.support.values import incompressible
 from tests.support.waiting import until
@@ -200,6 +201,16 @@ def test_a_learner_from_addition_to_removal(program, tmp_path):
                     steps.append(_without_ids(step, member, number + 5, output))
             seen[name] = steps
         assert seen["ours"] == seen["real"]
+
+
+def test_a_refused_learner_comes_with_advice_that_works(tmp_path):
+    with running_server(tmp_path, program=MINIRAFT) as address:
+        at = ("--endpoints", address, "member")
+        first = run_ours(*at, "add", "a", "--learner", "--peer-urls", "http://127.0.0.1:1")
+        second = (*at, "add", "b", "--learner", "--peer-urls", "http://127.0.0.1:2")
+        assert "Promote or remove a learner first" in run_ours(*second).err
+        assert run_ours(*at, "remove", first.out.split()[1].decode()).code == 0
+        assert run_ours(*second).code == 0
 
 
 def _without_ids(outcome, member, number, output):
