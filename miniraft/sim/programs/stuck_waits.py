@@ -48,8 +48,8 @@ class StuckWaits:
         if self._scheduler.now_us - began_at_us > to_us(patience_seconds) and not _has_timeout(call):
             raise TimeoutError(
                 f"this call would wait forever: it has waited for {patience_seconds} virtual seconds, longer "
-                "than any lease, and no other code runs meanwhile. Cause the event before you wait for it, "
-                "or pass a timeout"
+                "than any lease of up to a day, and no other code runs meanwhile. Cause the event before you "
+                "wait for it, or pass a timeout"
             )
 
 
