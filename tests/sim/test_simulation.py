@@ -20,6 +20,7 @@ from miniraft.sim.cluster.connection_faults import ConnectionFault
 from miniraft.sim.faults.half_broken import HalfBroken
 from miniraft.sim.options import CALM, USERS, Options, Overrides, generate_options
 from miniraft.sim.simulation import Simulation, replay_command
+from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket, StoreDamaged
 from tests.support.seeds import any_seed
 from tests.support.short_steps import shorten_steps
@@ -286,6 +287,19 @@ def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     assert not damaged.persistence.store.holds_damage
     simulation.settle()
     simulation.end()
+
+
+def test_a_member_without_values_has_none_damaged():
+    simulation = Simulation(1, replace(CALM, nodes=3))
+    simulation.start()
+    simulation.scheduler.run_until(3_000_000)
+    empty = simulation.world.servers[0]
+    assert empty.persistence.identity.is_established
+    empty.persistence.store = MemoryStore()  # as before its first snapshot
+    simulation.faults._random.choice = lambda servers: servers[0]
+    simulation.faults._damage_value()
+    simulation.end()
+    assert not any(server.persistence.store.holds_damage for server in simulation.world.servers)
 
 
 def test_same_seed_gives_the_same_run_in_another_process():

@@ -348,9 +348,10 @@ class Faults:
         server = self._random.choice(self._servers)
         intact = {other.member_id for other in self._servers if other is not server and not other.lacks_data}
         choices = voters_in_force(self._world, self._operators.model)
-        if server.persistence.identity.is_established and all(
-            is_majority(intact, voters) for voters in choices
-        ):
+        # A member that has just joined has no values before its first snapshot.
+        has_values = server.persistence.store.size_in_use_bytes() > 0
+        may_damage = has_values and server.persistence.identity.is_established
+        if may_damage and all(is_majority(intact, voters) for voters in choices):
             where = server.persistence.store.damage_value(self._random)
             self._trace(f"the disk of {server.name} damages {where}")
 
