@@ -52,7 +52,8 @@ export const splitVote = {
     },
     {
       say: () => "Write a key, which needs a leader.",
-      run: () => [{ operation: "put", key: "tie", value: "broken", member: "any" }],
+      // "any" may choose the paused member.
+      run: (c) => [{ operation: "put", key: "tie", value: "broken", member: c.others[0] }],
       expect: "OK. One of the two has stood again before the other, and won a later term.",
       why: "Each candidate draws a new random timer, so they are unlikely to meet again.",
       again: true,
