@@ -116,7 +116,7 @@ export class Guide {
     this.repair.hidden = !lacking && !this.preparing;
     this.list.hidden = !this.repair.hidden;
     const typed = this.preparing && this.#typed?.action;
-    if (typed) setText(this.lacks, `Type this in a terminal: ${actionLine(typed, present, this.cluster)}`);
+    if (typed) setText(this.lacks, "In a terminal, type the command that is shown below the diagram.");
     else if (lacking) setText(this.lacks, lacking.words);
     setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
     this.prepare.hidden = !this.preparing && !lacking?.actions.length;

@@ -298,7 +298,7 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         page.get_by_role("button", name="restart scenario").click()
         page.get_by_role("button", name="start all members").click()
         wait_for_text(page, ".repair button", "waiting for you")
-        wait_for_text(page, ".repair", f"Type this in a terminal: start it {name}")
+        assert page.locator("#result code").inner_text() == f"start it {name}"
         miniraft(cluster.directory, "start", name)
         page.locator(".steps > li.next").wait_for()
 
