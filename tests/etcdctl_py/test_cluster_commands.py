@@ -208,7 +208,7 @@ def test_a_refused_learner_comes_with_advice_that_works(tmp_path):
         at = ("--endpoints", address, "member")
         first = run_ours(*at, "add", "a", "--learner", "--peer-urls", "http://127.0.0.1:1")
         second = (*at, "add", "b", "--learner", "--peer-urls", "http://127.0.0.1:2")
-        assert "Promote or remove a learner first" in run_ours(*second).err
+        assert b"Promote or remove a learner first" in run_ours(*second).err
         assert run_ours(*at, "remove", first.out.split()[1].decode()).code == 0
         assert run_ours(*second).code == 0
 
