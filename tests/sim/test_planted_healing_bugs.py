@@ -5,8 +5,11 @@ from dataclasses import replace
 import pytest
 
 from miniraft.member.healing import decisions, healer
+from miniraft.pb.log_pb2 import ConfigChange
+from miniraft.raft.entry import Entry, EntryKind
 from miniraft.sim.options import CALM, Overrides
 from miniraft.sim.simulation import Simulation, replay_command, run_one
+from miniraft.sim.world import Violation
 from tests.sim.planted import expect_violation
 
 pytestmark = pytest.mark.slow
@@ -32,6 +35,23 @@ def test_a_learner_that_is_slow_to_catch_up_keeps_its_turn():
     simulation = Simulation(1, replace(PODS, nodes=5, statefulset=False, commit_us=(1_500_000, 2_000_000)))
     simulation.run()
     assert not simulation.membership.removed
+
+
+def test_a_learner_without_data_that_sets_its_second_directory_aside_may_be_replaced():
+    simulation = Simulation(1, replace(PODS, nodes=2, statefulset=False, commit_us=(1_500_000, 2_000_000)))
+    simulation.start()
+    _, pod, *_ = simulation.pods.pods.values()
+    while pod.server is None:
+        simulation.scheduler.run_next()
+    pod.has_lost_volume = True
+    assert pod.server.may_be_rejected
+    removal = ConfigChange(kind=ConfigChange.REMOVE, member_id=pod.server.member_id)
+    entry = Entry(2, 99, EntryKind.CONFIG_CHANGE, removal.SerializeToString())
+    with pytest.raises(Violation, match="though it has its volume"):
+        simulation.pods.follow(entry)
+    simulation.pods.check_set_aside(pod)  # as when a member that lags does not list it
+    simulation.pods.follow(entry)
+    simulation.end()
 
 
 def test_a_run_with_pods_repeats_exactly():

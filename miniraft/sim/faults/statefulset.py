@@ -213,11 +213,13 @@ class StatefulSet(Servers):
     def check_set_aside(self, pod: Pod) -> None:
         """Raises Violation if the pod sets aside a data directory that the cluster still needs."""
         server = pod.server
-        if server is None or server.member_id in self._membership.removed or server.may_be_rejected:
+        if server is None or server.member_id in self._membership.removed:
             return
-        if applied_index(server) or server.member_id in self._membership.newest.voters:
+        is_voter = server.member_id in self._membership.newest.voters
+        if not is_voter and not applied_index(server):
+            self._may_go.add(server.member_id)  # it comes back with an empty directory, and is replaced
+        elif not server.may_be_rejected:
             raise Violation(f"{server.name} sets its directory aside, though it was not removed")
-        self._may_go.add(server.member_id)
 
     def follow(self, entry: Entry) -> None:
         """Raises Violation if the next committed entry removes a member that should stay.
