@@ -107,7 +107,7 @@ def _flags(directory: MemberDirectory, settings: EmbedSettings) -> list[str]:
 
 def _cluster_flags(directory: MemberDirectory, settings: EmbedSettings) -> dict[str, object]:
     url = settings.members[settings.name]
-    (host, port) = listening_address(url, settings.listen)
+    host, port = listening_address(url, settings.listen)
     without_port = url.rpartition(":")[0]
     listening = f"https://[{host}]" if ":" in host else f"https://{host}"
     tools_port = _free_port()

@@ -151,7 +151,7 @@ class Holding(NamedTuple):
     @classmethod
     def on_disk(cls, log: RecoveredLog, store: Store, directory: DirectoryIdentity) -> Holding:
         """Returns the summary of a data directory from its log and store, before a member runs on it."""
-        (cluster_id, member_id) = log.metadata
+        cluster_id, member_id = log.metadata
         cluster = Cluster(store)
         is_alone = [listed.id for listed in cluster.members()] == [member_id]
         indexes = (load_position(store).index, log.last_index)

@@ -403,7 +403,7 @@ class Healer:
         `reason` means that it no longer waits.
         """
         now_ms = self._around.now_ms()
-        (earlier, warn_at_ms) = self._waiting
+        earlier, warn_at_ms = self._waiting
         if not earlier:
             self._waiting_since_ms = now_ms
         if reason != earlier:

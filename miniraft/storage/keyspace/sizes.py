@@ -125,7 +125,7 @@ class Sizes:
         Returns None if so much has changed that the range should be searched again.
         """
         pairs = self._pairs
-        (size_bytes, count) = search.size
+        size_bytes, count = search.size
         limit = request.limit
         puts, deleted = pairs.counters.puts - search.puts, pairs.index.deleted_keys - search.deleted_keys
         added_bytes = pairs.counters.put_bytes - search.put_bytes + puts * _NUMBERS_BYTES
