@@ -27,6 +27,14 @@ def values_in(page, words):
 
 def follow(release, command):
     """Runs a command from a log, a refusal or the manual, and returns its output."""
+    return "".join(_follow_one(release, part) for part in command.split(" && "))
+
+
+def _follow_one(release, command):
+    if command.startswith("mv "):
+        source, target = (release.namespace.home / name for name in command.split()[1:])
+        source.replace(target)
+        return ""
     command, _, file = command.replace("./chart", shlex.quote(str(CHART))).partition(" > ")
     program, *arguments = shlex.split(command)
     output = {"kubectl": release.namespace.kubectl, "helm": release.namespace.helm}[program](*arguments)

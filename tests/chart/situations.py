@@ -21,6 +21,7 @@ from tests.chart.namespace import CHART
 from tests.chart.node import Node
 from tests.chart.release import Release
 from tests.chart.s3 import S3
+from tests.documentation.pages import recipe
 from tests.promises.releases import export
 from tests.support.requirements import require
 
@@ -337,7 +338,9 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.ask("store-2", "get", "written/")
     delete_volumes("store-0", "store-1")
     store.wait_for_line("store-0", "create the file force-new-cluster")
-    follow_manual(store, "data/force-new-cluster", RECOVERY)
+    with pytest.raises(AssertionError, match="any-key"):  # without quorum, it deletes nothing
+        follow(store, recipe("recovery.md", "kubectl delete pvc/").replace("store-1", "store-2"))
+    follow_manual(store, "miniraft/data/force-new-cluster", RECOVERY)
     store.start_writer(inherited=store.acknowledged())
     assert store.settle(3)["store-2"] == ids["store-2"]
 
@@ -353,7 +356,10 @@ def test_a_damaged_volume(store, node):
     spoil = 'cd "$0"/data/member/wal; echo spoilt | dd of="$(ls *.wal | head -1)" bs=1 seek=200 conv=notrunc'
     node.run("sh", "-ec", spoil, node.volume("data-store-1"))
     store.signal("store-1", "KILL")
-    follow(store, re.search("`(kubectl .*?)`", store.wait_for_line("store-1", "log refused"))[1])
+    logged = re.search("`(kubectl .*?)`", store.wait_for_line("store-1", "log refused"))[1]
+    replacement = recipe("recovery.md", logged)
+    store.wait_for_write()
+    follow(store, replacement)
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 
