@@ -183,7 +183,8 @@ def test_maintenance(tmp_path):
 def test_replace_member(tmp_path):
     with started("replace-member", tmp_path) as learner:
         cp4 = learner.nodes["cp4"]
-        tell_the_cluster, start_the_member = re.split('(?=echo "Change one line)', learner.drill("solution"))
+        steps = re.split('(?=echo "Change one line|echo "A promotion)', learner.drill("solution"))
+        tell_the_cluster, start_the_member, promote = steps
 
         def wipe():
             cp4.manifest.unlink()
@@ -199,12 +200,14 @@ def test_replace_member(tmp_path):
         assert re.search("would form a new cluster|a cluster of its own", learner.drill("check", code=1))
         wipe()
         learner.shell(start_the_member)
+        learner.told("cp4 is a learner", "Promote")
+        learner.shell(re.search("export ETCDCTL_ENDPOINTS=.*\n", tell_the_cluster)[0] + promote)
         learner.solved()
 
         wipe()
-        learner.shell(tell_the_cluster.replace("cp3", "cp4").replace("add cp4", "add cp4 --learner"))
+        learner.shell(tell_the_cluster.replace("cp3", "cp4").replace(" --learner", ""))
         learner.shell(start_the_member)
-        learner.told("cp4 is a learner", "Promote")
+        learner.solved()
 
 
 def test_lost_majority(tmp_path):

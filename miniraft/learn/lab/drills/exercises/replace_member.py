@@ -42,8 +42,9 @@ class ReplaceMember(Drill):
         return [
             "The cluster has to be told of both changes: see `etcdctl member --help`. Remove the dead member "
             "first: with four members of which two are not running, there would be no majority.",
-            f"`member add cp4 --peer-urls=URL` takes the --initial-advertise-peer-urls of {TEMPLATE}, and "
-            "prints the settings that the new member needs.",
+            "`member add cp4 --learner --peer-urls=URL` takes the --initial-advertise-peer-urls of "
+            f"{TEMPLATE}, and prints the settings that the new member needs. A learner does not count for "
+            "quorum; once it runs, `member promote` makes it a voter.",
             "Put --initial-cluster with all three members and --initial-cluster-state=existing into the "
             "manifest before you move it to cp4/etc/kubernetes/manifests. If cp4 has already run without "
             "them, stop it and delete its data directory.",
@@ -55,7 +56,7 @@ class ReplaceMember(Drill):
             {self.exports(cp1, cp2)}
             etcdctl member remove $(etcdctl member list | awk -F', ' '$3 == "cp3" {{print $1}}')
             echo "An add is refused until the members have been connected for five seconds."
-            until etcdctl member add cp4 --peer-urls={cp4.peer_url}; do sleep 1; done
+            until etcdctl member add cp4 --learner --peer-urls={cp4.peer_url}; do sleep 1; done
             echo "Change one line and add one, as you would in an editor."
             awk '/--initial-cluster=/ {{
                 print "    - --initial-cluster={initial_cluster([cp1, cp2, cp4])}"
@@ -63,6 +64,9 @@ class ReplaceMember(Drill):
                 next
             }} {{print}}' {TEMPLATE} > etcd.yaml
             mv etcd.yaml cp4/etc/kubernetes/manifests/
+            echo "A promotion is refused until the learner has caught up."
+            LEARNER=$(etcdctl member list | awk -F', ' '$6 == "true" {{print $1}}')
+            until etcdctl member promote "$LEARNER"; do sleep 1; done
             """
 
     def check(self) -> str:
