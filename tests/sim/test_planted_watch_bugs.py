@@ -57,7 +57,7 @@ def test_sending_events_before_the_start_revision(monkeypatch):
 def test_skipping_the_history(monkeypatch):
     def begin_at_once(self, watcher):
         self.watcher_count += 1
-        self._join_synced(watcher)
+        self.join_synced(watcher)
 
     monkeypatch.setattr(WatchHub, "add", begin_at_once)
     expect_violation(", receives", WATCHED)
@@ -75,6 +75,7 @@ def test_skipping_the_events_in_a_snapshot(monkeypatch):
     def switch(self, keyspace):
         self._keyspace.on_changes = None
         self._keyspace = keyspace
+        self._replay.replace_keyspace(keyspace)
         if self._synced_count:
             keyspace.on_changes = self._on_changes
 
