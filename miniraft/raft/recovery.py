@@ -30,6 +30,11 @@ Why that is safe, as long as every majority has a member that forgot nothing:
   candidate with an unapplied change in its log, and for a leader with one that is committed or inherited.
   A sole voter does not campaign: it cannot know that it still is the only one, and nobody would object.
 - **Learners** count for nothing anyway. They recover in the same way, because they may be promoted.
+
+A limit: "all voters" do not include a removed one, whose acknowledgements count until the leader has applied
+the removal. Say entry 9 removes C. A commits entries 9 and 10 with C, while B receives and applies only 9. If
+A is rolled back now, A and B elect B without entry 10. B cannot tell this from a run in which there was no
+entry 10, so docs/reference/reliability.md counts C as lost.
 """
 
 from __future__ import annotations
