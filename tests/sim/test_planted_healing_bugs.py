@@ -43,7 +43,7 @@ def test_a_learner_without_data_that_sets_its_second_directory_aside_may_be_repl
     _, pod, *_ = simulation.pods.pods.values()
     while pod.server is None:
         simulation.scheduler.run_next()
-    pod.has_lost_volume = True
+    pod.server.had_other_directory = True
     assert pod.server.may_be_rejected
     removal = ConfigChange(kind=ConfigChange.REMOVE, member_id=pod.server.member_id)
     entry = Entry(2, 99, EntryKind.CONFIG_CHANGE, removal.SerializeToString())

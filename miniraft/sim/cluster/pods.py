@@ -36,14 +36,15 @@ class PodServer(SimServer):
 
     pod: Pod
     assumed: Sequence[MemberInfo] = ()
+    had_other_directory = False
 
     @property
     def may_be_rejected(self) -> bool:
         """Whether peers may rightly reject this member's data directory.
 
-        They may if the pod lost its volume, and an outdated member list gave the new directory the old id.
+        They may if an outdated member list gave it the id of a directory that was lost or set aside.
         """
-        return not self.persistence.identity.is_established and self.pod.has_lost_volume
+        return not self.persistence.identity.is_established and self.had_other_directory
 
     def start_if_needed(self) -> None:
         self.pod.start()
@@ -73,7 +74,7 @@ class Pod(Surroundings):
         self.url = peer_url(name)
         self.server: PodServer | None = None
         self.healer: Healer | None = None  # None while the process is down
-        self.exists = self.is_terminating = self.has_lost_volume = self.has_former_data = False
+        self.exists = self.is_terminating = self.has_former_data = False
         self.not_before_us = 0  # its machine is down until then
         self.looks_since_us = self.runs_since_us = 0  # when `find_place` began; when its member started
         self.callers: list[Pod] = []  # the pods that have connected since `find_place` began
@@ -124,7 +125,6 @@ class Pod(Surroundings):
     def lose_volume(self) -> None:
         """Ends the process, and empties the volume."""
         self._trace("loses its volume")
-        self.has_lost_volume = True
         self.has_former_data = False
         self.end_process()
         self._empty()
@@ -232,6 +232,7 @@ class Pod(Surroundings):
             identity = new_identity(Random(self._random.random()), place.cluster.lineage)
             server.persistence = Persistence(server, self._world, server.random, identity)
             server.is_lost = False
+            server.had_other_directory = True
             self._owner.note_new_directory(server)
         return server
 
