@@ -180,12 +180,36 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
     """Whether the cluster in `seen` has a leader, and has permanently continued without this directory."""
     if not seen.has_leader:
         return False
-    if (seen.cluster_id, seen.lineage) != (held.cluster_id, held.directory.lineage):
+    if not _is_own_cluster(held, seen):
         return held.may_give_way
-    listed = next((member for member in seen.members if member.id == held.member_id), None)
+    listed = _listing(held, seen)
     if listed is None:
         return seen.applied_index >= held.applied_index  # otherwise it may not know of the addition yet
     return listed.directory_id not in (0, held.directory.id) and not held.directory.is_established
+
+
+def find_disowning(held: Holding, sightings: Sightings) -> Sighting | None:
+    """Returns a sighting that disowns this directory and that no newer member list contradicts, or None.
+
+    Say entry 41 has added this member, which has applied nothing yet. A peer at entry 40 does not list it,
+    just as after a removal. Another peer that lists it at entry 41 shows that the first one only lags.
+    """
+    own_cluster = [seen for seen in sightings.values() if _is_own_cluster(held, seen)]
+    listed_index = max((seen.applied_index for seen in own_cluster if _listing(held, seen)), default=0)
+    for seen in sightings.values():
+        is_older = seen in own_cluster and seen.applied_index < listed_index
+        has_missed_addition = is_older and _listing(held, seen) is None
+        if is_disowned(held, seen) and not has_missed_addition:
+            return seen
+    return None
+
+
+def _is_own_cluster(held: Holding, seen: Sighting) -> bool:
+    return (seen.cluster_id, seen.lineage) == (held.cluster_id, held.directory.lineage)
+
+
+def _listing(held: Holding, seen: Sighting) -> MemberInfo | None:
+    return next((member for member in seen.members if member.id == held.member_id), None)
 
 
 # A member that starts ---------------------------------------------------------------------------
@@ -267,7 +291,7 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
 
     Called if the directory may be of no use: peers have refused it, or it was just restored, or never filled.
     """
-    if (cluster := next((seen for seen in sightings.values() if is_disowned(held, seen)), None)) is not None:
+    if (cluster := find_disowning(held, sightings)) is not None:
         return Place(Start.SET_ASIDE, cluster) if name in desired.members else _not_desired(name, cluster)
     if held.is_unused_restore:
         if name not in desired.members:
@@ -277,9 +301,8 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
     if held.applied_index:
         return Place(Start.RESUME)
-    for seen in sightings.values():
-        if seen.cluster_id == held.cluster_id and seen.members:
-            return Place(Start.RESUME, seen)
+    if peers := [seen for seen in sightings.values() if seen.cluster_id == held.cluster_id and seen.members]:
+        return Place(Start.RESUME, max(peers, key=lambda seen: seen.applied_index))
     reason = f"no member of cluster {format_id(held.cluster_id)} answers, which this one has begun to join"
     return Place(
         Start.WAIT, reason=reason, fix="start them; if they are gone permanently, empty this directory"

@@ -355,7 +355,7 @@ class Healer:
         if member.raft.leader:
             return False
         held = Holding.of(member)._replace(is_optional=self._name in desired.optional)
-        if any(decisions.is_disowned(held, seen) for seen in sightings.values()):
+        if decisions.find_disowning(held, sightings) is not None:
             return True
         voters = [listed.name for listed in member.cluster.members() if not listed.is_learner]
         if surplus := sorted(filter(desired.is_surplus, voters)):

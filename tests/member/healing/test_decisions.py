@@ -107,6 +107,25 @@ def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
 
 
 @pytest.mark.parametrize(
+    ("listing", "start"),
+    [
+        (cluster(voters(3), applied_index=41), Start.RESUME),
+        (cluster(voters(3), applied_index=41, has_leader=False), Start.RESUME),
+        (cluster(voters(3), applied_index=39), Start.SET_ASIDE),
+        (cluster(voters(3), applied_index=41, has_leader=False)._replace(lineage=5), Start.SET_ASIDE),
+    ],
+    ids=["added since", "added, and an election runs", "removed since", "in another history"],
+)
+def test_the_newer_member_list_tells_a_joining_member_whether_it_was_removed(listing, start):
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False))
+    lacking = cluster(voters(2), applied_index=40)
+    for first, second in ((lacking, listing), (listing, lacking)):
+        place = place_for_held("db-2", desired(3), {"db-0": first, "db-1": second}, held)
+        assert place.start is start
+        assert place.cluster == (listing if start is Start.RESUME else lacking)
+
+
+@pytest.mark.parametrize(
     ("other", "start"),
     [
         (EMPTY, Start.RESUME),

@@ -1,0 +1,77 @@
+"""With --self-heal, a learner restarts before it has applied anything, and one peer does not list it yet."""
+
+from dataclasses import replace
+
+import pytest
+
+from miniraft.sim.cluster.connection_faults import ConnectionFault, Direction
+from miniraft.sim.options import CALM
+from miniraft.sim.simulation import Simulation
+
+TIMEOUT_US = 60_000_000
+
+
+def wait_until(simulation, condition):
+    while not condition():
+        assert simulation.scheduler.now_us < TIMEOUT_US
+        simulation.scheduler.run_next()
+
+
+def is_voter(simulation, pod):
+    return pod.server is not None and pod.server.member_id in simulation.membership.newest.voters
+
+
+def lose_entries(simulation, sender, receiver):
+    direction = Direction(sender.server.member_id, receiver.server.member_id, is_bulk=True)
+    simulation.network.break_connection(direction, ConnectionFault())
+
+
+@pytest.fixture
+def simulation():
+    """Pod 0 leads, and has added pod 3. Neither that nor pod 1 receives entries."""
+    simulation = Simulation(1, replace(CALM, nodes=3, self_heal=True, statefulset=True))
+    leader, lagging, current, joining, _ = simulation.pods.pods.values()
+    simulation.start()
+    wait_until(simulation, lambda: is_voter(simulation, lagging) and is_voter(simulation, current))
+    lose_entries(simulation, leader, lagging)
+    simulation.pods.scale(4)
+    wait_until(simulation, lambda: joining.server)
+    lose_entries(simulation, leader, joining)
+    yield simulation
+    simulation.end()
+
+
+@pytest.mark.parametrize("restarts", [True, False], ids=["after a restart", "without a leader"])
+def test_it_keeps_its_directory_if_a_newer_peer_lists_it(simulation, restarts):
+    leader, lagging, _, joining, _ = simulation.pods.pods.values()
+    server = joining.server
+    if restarts:
+        joining.end_process()
+        wait_until(simulation, lambda: server.process)
+    else:
+        simulation.network.cut([(leader.server.member_id, server.member_id)])
+    process = server.process
+    simulation.scheduler.run_until(simulation.scheduler.now_us + 5_000_000)
+    assert lagging.describe().has_leader
+    assert not lagging.lists(joining)
+    assert not joining.has_former_data
+    assert server.process is process
+    simulation.network.heal()
+    wait_until(simulation, lambda: is_voter(simulation, joining))
+    assert not simulation.membership.removed
+
+
+def test_it_is_replaced_if_only_the_lagging_peer_answers(simulation):
+    leader, _, current, joining, _ = simulation.pods.pods.values()
+    first_id = joining.server.member_id
+    # The cluster learns of the first directory only when the second one runs.
+    publication = ConnectionFault(stalls=True)
+    simulation.network.break_connection(Direction(first_id, leader.server.member_id, True), publication)
+    wait_until(simulation, lambda: publication.held)
+    joining.end_process()
+    simulation.network.cut([(pod.server.member_id, first_id) for pod in (leader, current)])
+    wait_until(simulation, lambda: joining.has_former_data and joining.server)
+    assert joining.server.member_id == first_id
+    simulation.network.heal()
+    wait_until(simulation, lambda: is_voter(simulation, joining))
+    assert list(simulation.membership.removed) == [first_id]
