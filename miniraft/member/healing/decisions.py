@@ -302,7 +302,8 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
     if held.applied_index:
         return Place(Start.RESUME)
     if peers := [seen for seen in sightings.values() if seen.cluster_id == held.cluster_id and seen.members]:
-        return Place(Start.RESUME, max(peers, key=lambda seen: seen.applied_index))
+        newest = max(peers, key=lambda seen: (_is_own_cluster(held, seen), seen.applied_index))
+        return Place(Start.RESUME, newest)
     reason = f"no member of cluster {format_id(held.cluster_id)} answers, which this one has begun to join"
     return Place(
         Start.WAIT, reason=reason, fix="start them; if they are gone permanently, empty this directory"

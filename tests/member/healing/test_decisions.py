@@ -125,6 +125,15 @@ def test_the_newer_member_list_tells_a_joining_member_whether_it_was_removed(lis
         assert place.cluster == (listing if start is Start.RESUME else lacking)
 
 
+def test_a_member_that_joins_a_forced_cluster_takes_no_list_from_the_old_one():
+    held = Holding(CLUSTER, 11, DirectoryIdentity(1 << 63 | 1, lineage=5, is_established=False))
+    forced = cluster(voters(2), applied_index=18)._replace(lineage=5)
+    old = cluster(voters(3), applied_index=53, has_leader=False)
+    for first, second in ((forced, old), (old, forced)):
+        place = place_for_held("db-1", desired(3), {"db-0": first, "db-2": second}, held)
+        assert (place.start, place.cluster) == (Start.RESUME, forced)
+
+
 @pytest.mark.parametrize(
     ("other", "start"),
     [
