@@ -154,7 +154,7 @@ class Simulation:
         """Whether the quorum is lost permanently. Only the safety guarantees apply then.
 
         The causes are a membership change that the operators believed had failed, one that coincides with a
-        stale data directory, and lost volumes.
+        stale data directory or a corrupt keyspace, and lost volumes.
         """
         if self.is_blocked_by_copies:
             return True
@@ -212,8 +212,8 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
         return False, f"seed {seed}: ERROR: {format_exc()}to replay: {replay_command(seed, overrides)}"
     healed = ""
     if (pods := simulation.pods) is not None:
-        majority = " (a majority)" if pods.is_stuck else ""
-        healed = f" {pods.lost_volumes} lost volumes{majority}, {pods.resizes} new sizes,"
+        stuck = " (cannot heal)" if pods.is_stuck else ""
+        healed = f" {pods.lost_volumes} lost volumes{stuck}, {pods.resizes} new sizes,"
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"

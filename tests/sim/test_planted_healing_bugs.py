@@ -1,6 +1,7 @@
 """The simulator runs the real --self-heal, and finds each of its rules when it is left out."""
 
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -10,6 +11,7 @@ from miniraft.raft.entry import Entry, EntryKind
 from miniraft.sim.options import CALM, Overrides
 from miniraft.sim.simulation import Simulation, replay_command, run_one
 from miniraft.sim.world import Violation
+from miniraft.storage.store import Bucket
 from tests.sim.planted import expect_violation
 
 pytestmark = pytest.mark.slow
@@ -51,6 +53,23 @@ def test_a_learner_without_data_that_sets_its_second_directory_aside_may_be_repl
         simulation.pods.follow(entry)
     simulation.pods.check_set_aside(pod)  # as when a member that lags does not list it
     simulation.pods.follow(entry)
+    simulation.end()
+
+
+@pytest.mark.parametrize(("size", "is_stuck"), [(1, True), (2, False)])
+def test_a_corrupt_keyspace_is_replaced_unless_scaling_has_removed_all_intact_copies(size, is_stuck):
+    simulation = Simulation(1, replace(PODS, nodes=3))
+    simulation.start()
+    pods = simulation.pods
+    pods._converge()
+    server = pods.pods["db-0"].server
+    server.persistence.store.damage_value(Random(1), [Bucket.CLUSTER])  # read only at a start
+    pods.scale(size)
+    pods._converge()
+    assert server.persistence.store.holds_damage
+    simulation.settle()
+    assert pods.is_stuck == is_stuck
+    assert server.is_serving != is_stuck
     simulation.end()
 
 

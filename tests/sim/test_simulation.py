@@ -211,6 +211,19 @@ def test_growing_and_shrinking_all_the_time():
     assert any_seed(grows_and_shrinks, range(1, 40))
 
 
+@pytest.mark.parametrize(("nodes", "is_blocked"), [(1, True), (2, False)])
+def test_a_run_must_recover_from_a_corrupt_keyspace_only_if_a_member_has_an_intact_one(nodes, is_blocked):
+    simulation = Simulation(1, replace(CALM, nodes=nodes))
+    simulation.start()
+    simulation.scheduler.run_until(5_000_000)
+    server = simulation.world.servers[0]
+    server.persistence.store.damage_value(server.random, [Bucket.CLUSTER])
+    simulation.settle()
+    assert simulation.has_lost_quorum == is_blocked
+    assert server.is_serving != is_blocked
+    simulation.end()
+
+
 def test_a_member_applies_nothing_once_a_full_disk_has_ended_it():
     simulation = Simulation(1, replace(CALM, nodes=3, clients=4, think_us=(500, 2_000)))
     simulation.start()

@@ -44,14 +44,17 @@ def voters_in_force(world: World, model: MembershipModel, since: int | None = No
 
 
 def copies_block(world: World, model: MembershipModel) -> bool:
-    """Whether stale data directories may block the cluster permanently (docs/reference/reliability.md).
+    """Whether stale or corrupt data may block the cluster permanently (docs/reference/reliability.md).
 
     That is so if the other members are no majority, and agreement of all voters cannot replace one, because a
-    voter is lost or the voters are about to change.
+    voter is lost or the voters are about to change. It is also so if no member has an intact keyspace to
+    copy, because those that had one were removed before the corruption was detected.
     """
     present = [
         server for member_id in model.newest.members if not (server := world.all_servers[member_id]).is_lost
     ]
+    if all(server.persistence.store.holds_damage for server in present):
+        return True
     whole = {server.member_id for server in present if not server.is_behind}
     choices = voters_in_force(world, model)
     if len(whole) == len(present) or all(is_majority(whole, voters) for voters in choices):

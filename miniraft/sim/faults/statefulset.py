@@ -7,7 +7,8 @@ The size changes, volumes are lost, pods are deleted and killed, and the API ser
 - a member is removed only if its volume was lost, its pod was beyond the size, or it is a learner that has
   had time to lose its turn;
 - a directory is set aside only if its member was removed or has run with another one;
-- once the faults end, the voters become the pods, unless a majority has lost its volumes;
+- once the faults end, the voters become the pods, unless a majority has lost its volumes or every member's
+  keyspace is corrupt;
 - without faults, any change of the size succeeds in one step.
 """
 
@@ -63,7 +64,7 @@ class StatefulSet(Servers):
         self.world = self._world = world
         self.size = world.options.nodes
         self.lost_volumes = self.resizes = 0
-        self.is_stuck = False  # a majority has lost its volumes
+        self.is_stuck = False  # too much data is lost to heal
         self._seed = seed
         self._random = Random(f"{seed} statefulset")
         self._waiting = []
