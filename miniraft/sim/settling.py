@@ -31,6 +31,9 @@ _WRITERS = 3  # at each member
 _BEFORE_US, _AFTER_US = 50_000, 100_000  # how long clients write before and after the leader's crash
 _WRITE_TIMEOUT_US = 20_000_000
 _FAILOVER_ERRORS = (DeadlineExceeded, *INDEFINITE_ERRORS)
+# Two elections may fail by chance, such as by split votes. The third can come after a write's timeout.
+_SLOW_FAILOVER_TERMS = 3
+_SHORTEST_TIMEOUT_US = 5_500_000  # a member's 7 s, on the fastest clock
 _STEP_US = 200_000
 _LIMIT_US = 60_000_000  # the time allowed to elect a leader, commit and catch up
 _RESTART_REMOVED_US = 10_000_000  # without a leader by then, removed members are restarted
@@ -239,7 +242,8 @@ class LeaderLoss(Observer):
     """Crashes the leader of a healthy cluster under load, and checks that no write fails as a result.
 
     Writes sent to the leader itself are lost with it. The other members must propose theirs again to the
-    next leader, unless they install a snapshot, which hides whether a write was applied.
+    next leader, unless they install a snapshot, which hides whether a write was applied. A write may also
+    time out if elections fail repeatedly.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -248,6 +252,7 @@ class LeaderLoss(Observer):
         self._snapshots: dict[SimServer, SnapshotMetadata] = {}  # installed meanwhile
         self._writing = 0
         self._until_us = 0
+        self._term_at_crash = 0
 
     def run(self) -> None:
         """Crashes the leader while clients write. Raises Violation if a write fails at another member."""
@@ -257,6 +262,7 @@ class LeaderLoss(Observer):
         remaining = sum(server.member_id in voters for server in simulation.members) - 1
         if leader is None or remaining < majority(len(voters)):
             return  # no leader to crash, or no quorum to elect another
+        self._term_at_crash = _term(leader)
         simulation.world.observers.append(self)
         random = simulation.clients.random
         self._until_us = scheduler.now_us + _BEFORE_US + _AFTER_US
@@ -280,9 +286,19 @@ class LeaderLoss(Observer):
         self._writing += 1
         clients = self._simulation.clients
         while self._scheduler.now_us < self._until_us:
-            put = PutRequest(key=b"key0", value=b"at %d" % self._scheduler.now_us)
+            sent_us = self._scheduler.now_us
+            put = PutRequest(key=b"key0", value=b"at %d" % sent_us)
             error = (await clients.ask(put, server, timeout_us=_WRITE_TIMEOUT_US)).error
-            if isinstance(error, _FAILOVER_ERRORS) and server not in self._snapshots:
+            if isinstance(error, _FAILOVER_ERRORS) and not self._may_fail(server, sent_us):
                 raise Violation(f"a write at {server.name} fails because the leader crashed: {error}")
             await clients.pause(1_000, 20_000)
         self._writing -= 1
+
+    def _may_fail(self, server: SimServer, sent_us: int) -> bool:
+        has_timed_out = self._scheduler.now_us >= sent_us + _SHORTEST_TIMEOUT_US
+        is_failover_slow = _term(server) >= self._term_at_crash + _SLOW_FAILOVER_TERMS
+        return server in self._snapshots or (has_timed_out and is_failover_slow)
+
+
+def _term(server: SimServer) -> int:
+    return 0 if server.member is None else server.member.raft.term
