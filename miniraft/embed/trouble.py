@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Task, Words
-from miniraft.member.healing.decisions import FORCE_FILE
+from miniraft.common.deployment import FORCE_FILE
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from miniraft.member.healing.decisions import FORCE_FILE
+from miniraft.common.deployment import FORCE_FILE
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.statefulset import StatefulSet, Writer
 from tests.support.waiting import until

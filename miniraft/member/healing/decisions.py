@@ -23,6 +23,7 @@ from collections import Counter
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.deployment import FORCE_FILE
 from miniraft.member.identity.ids import format_id, is_healed_member_id
 from miniraft.member.identity.remedies import PROMOTE, add_learner
 from miniraft.member.membership.member_list import Cluster, voters_of
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
 
     Sightings = Mapping[str, "Sighting"]  # by desired name; an address that does not answer has none
 
-FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 LOST_MAJORITY = (
     "start the missing members with their data. If a majority has lost it permanently: create the file "
     f"{FORCE_FILE} in the data directory of the member with the newest data, empty the directories of all "

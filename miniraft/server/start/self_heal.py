@@ -16,11 +16,10 @@ from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Task, Words
+from miniraft.common.deployment import FORCE_FILE, Deployment
 from miniraft.common.tasks import Future
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import (
-    FORCE_FILE,
     DesiredMembers,
     Holding,
     Sighting,
@@ -95,7 +94,8 @@ class SelfHeal(Placement, Surroundings):
         revision = config.statefulset and os.environ.get(REVISION_VARIABLE)
         self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
         self._guarding: asyncio.Future[None] | None = None
-        self.words = _words_for(config)
+        deployment = Deployment.STATEFULSET if config.statefulset else Deployment.OTHER
+        self.words = deployment.words(config.name)
 
     # Placement --------------------------------------------------------------------------------
     @property
@@ -350,28 +350,3 @@ class SelfHeal(Placement, Surroundings):
         is_time = now >= warn_at
         self._failures[subject] = (now, now + _REPEAT_SECONDS if is_time else warn_at)
         return is_time
-
-
-def _words_for(config: ServerConfig) -> Words:
-    """Returns the wording of remedies under --self-heal.
-
-    Such a member needs no `member remove`, and a StatefulSet's user sets the chart's values instead of flags.
-    """
-    added_again = ", and the others add it again by themselves"
-    if not config.statefulset:
-        return Words(tasks={Task.REPLACE_MEMBER: f"start it with an empty data directory{added_again}"})
-    delete = f"`kubectl delete pvc/data-{config.name} pod/{config.name}`"
-    return Words(
-        {
-            "--auto-compaction-retention": "autoCompactionRetention",
-            "--auto-defragment": "automatic defragmentation, as in this chart,",
-            "--force-new-cluster": f"the file {FORCE_FILE}",
-            "--peer-trusted-ca-file": "ca.crt in tls.memberSecret",
-            "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
-            "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
-        },
-        {
-            Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{added_again}",
-            Task.RECOVER_MAJORITY: "if a majority is lost permanently, see docs/operating/recovery.md",
-        },
-    )
