@@ -45,6 +45,10 @@ class Task(Enum):
 
     REPLACE_MEMBER = "replace a member whose data is lost"
     RECOVER_MAJORITY = "go on after a majority is lost"
+    START_MEMBER = "start a member that is down"
+    ADD_MEMBER = "add a member, for an odd number"
+    FORCE_NEW_CLUSTER = "make a new cluster from one chosen member"
+    RENEW_CERTIFICATES = "renew the certificates of members and clients"
     COMPACT = "compact a large keyspace"
     DEFRAGMENT = "defragment large members"
 

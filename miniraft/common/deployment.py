@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from enum import Enum, auto
+from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Task, Words
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 _ADDED_AGAIN = ", and the others add it again by themselves"
@@ -14,6 +18,7 @@ class Deployment(Enum):
     """What starts and stops members that run with --self-heal."""
 
     OTHER = auto()  # such as systemd, or a terminal
+    COMPOSE = auto()
     STATEFULSET = auto()
 
     def words(self, name: str) -> Words:
@@ -23,11 +28,51 @@ class Deployment(Enum):
         """
         if self is Deployment.STATEFULSET:
             return _for_pod(name)
-        return Words(tasks={Task.REPLACE_MEMBER: f"start it with an empty data directory{_ADDED_AGAIN}"})
+        if self is Deployment.COMPOSE:
+            return _for_compose(name)
+        return _for_process(name)
+
+
+def container_deployment(environment: Mapping[str, str]) -> Deployment | None:
+    """Returns the deployment whose container has these variables, if it is the chart or the Compose file."""
+    if environment.get("MINIRAFT_POD_REVISION"):
+        return Deployment.STATEFULSET
+    return Deployment.COMPOSE if environment.get("MINIRAFT_COMPOSE_DIR") else None
+
+
+def _for_process(name: str) -> Words:
+    return Words(
+        tasks={
+            Task.REPLACE_MEMBER: f"start it with an empty data directory{_ADDED_AGAIN}",
+            Task.FORCE_NEW_CLUSTER: f"Stop every member but {name} and move their data directories away, or "
+            f"there will be two clusters. Then stop {name}, copy its data directory, create the file "
+            f"{FORCE_FILE} in the original, and start it, which can lose the last writes. Start the others "
+            "with empty data directories: they join by themselves.",
+        }
+    )
+
+
+def _for_compose(name: str) -> Words:
+    force = f"`docker compose exec {name} touch data/{FORCE_FILE} && docker compose restart {name}`"
+    return Words(
+        tasks={
+            Task.START_MEMBER: f"Run `docker compose start {name}`. It catches up by itself. If it exits, "
+            f"`docker compose logs {name}` says why.",
+            Task.ADD_MEMBER: "Start the missing member with `docker compose start NAME`: it joins by itself.",
+            Task.REPLACE_MEMBER: f"delete its volume{_ADDED_AGAIN} ('Delete a volume' in "
+            "docs/operating/docker.md has the commands)",
+            Task.FORCE_NEW_CLUSTER: f"Remove the containers and volumes of every member but {name}, or there "
+            f"will be two clusters. Then run {force}, which can lose the last writes. Start the others "
+            "again: they join by themselves.",
+            Task.RENEW_CERTIFICATES: "Run `docker compose run --rm certs miniraft-compose certs --renew`.",
+        }
+    )
 
 
 def _for_pod(name: str) -> Words:
     delete = f"`kubectl delete pvc/data-{name} pod/{name}`"
+    force = f"`kubectl exec {name} -- touch /var/lib/miniraft/data/{FORCE_FILE} && kubectl delete pod {name}`"
+    lost_node = "for a pod on a lost node, see docs/operating/helm.md"
     return Words(
         {
             "--auto-compaction-retention": "autoCompactionRetention",
@@ -38,7 +83,14 @@ def _for_pod(name: str) -> Words:
             "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
         },
         {
+            Task.START_MEMBER: f"Kubernetes starts it again, and it catches up by itself. If it stays down, "
+            f"`kubectl describe pod {name}` and `kubectl logs {name}` say why; {lost_node}.",
+            Task.ADD_MEMBER: "Check that all pods run, and set `replicas` to an odd number.",
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{_ADDED_AGAIN}",
             Task.RECOVER_MAJORITY: "if a majority is lost permanently, see docs/operating/recovery.md",
+            Task.FORCE_NEW_CLUSTER: f"Delete the volume claims and pods of every member but {name}, or there "
+            f"will be two clusters; {lost_node}. Then run {force}, which can lose the last writes. The "
+            "others join by themselves.",
+            Task.RENEW_CERTIFICATES: "Renew them: see 'Certificates' in docs/operating/helm.md.",
         },
     )

@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from miniraft.common.deployment import Deployment
 from miniraft.member.healing.decisions import DesiredMembers
 from miniraft.server.start.compose_volume import choose_directory
 from miniraft.server.start.self_heal import SelfHeal
@@ -35,6 +36,7 @@ class ComposeHeal(SelfHeal):
 
     def __init__(self, config: ServerConfig, shared: Path) -> None:
         super().__init__(config)
+        self.words = Deployment.COMPOSE.words(config.name)
         self._shared = shared
         self._lock: int | None = None  # a file descriptor, open until the process exits
 

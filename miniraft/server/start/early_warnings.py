@@ -131,6 +131,8 @@ class EarlyWarnings:
         yield gauge(
             "miniraft_auto_defragment", "Whether --auto-defragment is on.", self._config.auto_defragment
         )
+        is_healing = self._config.self_heal or bool(self._config.statefulset)
+        yield gauge("miniraft_self_heal", "Whether --self-heal or --statefulset is on.", is_healing)
         if self._expiries:
             ends = [({"file": file}, end) for file, end in self._expiries.items()]
             yield gauge("miniraft_certificate_expiry_time_seconds", "Unix time of the expiry.", ends)
