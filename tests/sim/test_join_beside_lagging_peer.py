@@ -61,17 +61,33 @@ def test_it_keeps_its_directory_if_a_newer_peer_lists_it(simulation, restarts):
     assert not simulation.membership.removed
 
 
-def test_it_is_replaced_if_only_the_lagging_peer_answers(simulation):
-    leader, _, current, joining, _ = simulation.pods.pods.values()
-    first_id = joining.server.member_id
-    # The cluster learns of the first directory only when the second one runs.
-    publication = ConnectionFault(stalls=True)
-    simulation.network.break_connection(Direction(first_id, leader.server.member_id, True), publication)
-    wait_until(simulation, lambda: publication.held)
-    joining.end_process()
-    simulation.network.cut([(pod.server.member_id, first_id) for pod in (leader, current)])
-    wait_until(simulation, lambda: joining.has_former_data and joining.server)
-    assert joining.server.member_id == first_id
+@pytest.mark.parametrize("restarts", [True, False], ids=["after a restart", "without a leader"])
+def test_it_keeps_its_directory_and_term_if_only_the_lagging_peer_answers(simulation, restarts):
+    leader, lagging, current, joining, _ = simulation.pods.pods.values()
+    server = joining.server
+    wait_until(simulation, lambda: server.member.raft.leader)
+    simulation.scheduler.run_until(simulation.scheduler.now_us + 100_000)  # for the sync of its term
+    term, identity = server.member.raft.term, server.persistence.identity
+    simulation.network.cut([(pod.server.member_id, server.member_id) for pod in (leader, current)])
+    if restarts:
+        joining.end_process()
+    simulation.scheduler.run_until(simulation.scheduler.now_us + 5_000_000)
+    assert lagging.describe().has_leader
+    assert not lagging.lists(joining)
+    assert not joining.has_former_data
+    assert (server.member.raft.term, server.persistence.identity) == (term, identity)
     simulation.network.heal()
     wait_until(simulation, lambda: is_voter(simulation, joining))
-    assert list(simulation.membership.removed) == [first_id]
+    assert not simulation.membership.removed
+
+
+def test_it_sets_its_directory_aside_if_it_was_removed_meanwhile(simulation):
+    _, _, _, joining, _ = simulation.pods.pods.values()
+    server = joining.server
+    joining.end_process()
+    simulation.pods.scale(3)
+    wait_until(simulation, lambda: server.member_id in simulation.membership.removed)
+    simulation.network.heal()
+    simulation.pods.scale(4)
+    wait_until(simulation, lambda: is_voter(simulation, joining))
+    assert joining.has_former_data

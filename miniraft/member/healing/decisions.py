@@ -134,28 +134,30 @@ class Holding(NamedTuple):
     is_alone: bool = False  # its member list has no other member
     is_removed: bool = False  # it has applied its own removal
     is_optional: bool = False  # see `DesiredMembers`; the others may have been restored while it was retired
+    is_listed: bool = False  # it has applied its own addition, and not its removal
+    is_reported_removed: bool = False  # a peer has refused it as a removed member
 
     @classmethod
     def of(cls, member: Member) -> Holding:
         """Returns the summary of a running member's data directory."""
-        return cls(
-            member.cluster_id,
-            member.member_id,
-            member.recognition.directory,
-            member.applied_snapshot.index,
-            member.raft.log.last_index,
-            [listed.id for listed in member.cluster.members()] == [member.member_id],
-            member.cluster.is_removed(member.member_id),
-        )
+        ids = (member.cluster_id, member.member_id)
+        indexes = (member.applied_snapshot.index, member.raft.log.last_index)
+        return cls(*ids, member.recognition.directory, *indexes)._with_membership(member.cluster)
 
     @classmethod
     def on_disk(cls, log: RecoveredLog, store: Store, directory: DirectoryIdentity) -> Holding:
         """Returns the summary of a data directory from its log and store, before a member runs on it."""
-        cluster_id, member_id = log.metadata
-        cluster = Cluster(store)
-        is_alone = [listed.id for listed in cluster.members()] == [member_id]
         indexes = (load_position(store).index, log.last_index)
-        return cls(cluster_id, member_id, directory, *indexes, is_alone, cluster.is_removed(member_id))
+        return cls(*log.metadata, directory, *indexes)._with_membership(Cluster(store))
+
+    def _with_membership(self, cluster: Cluster) -> Holding:
+        member_ids = [listed.id for listed in cluster.members()]
+        return self._replace(
+            is_alone=member_ids == [self.member_id],
+            is_removed=cluster.is_removed(self.member_id),
+            # Until its first snapshot, a member runs with a peer's list.
+            is_listed=self.applied_index > 0 and self.member_id in member_ids,
+        )
 
     @property
     def is_unused_restore(self) -> bool:
@@ -177,31 +179,27 @@ class Holding(NamedTuple):
 
 
 def is_disowned(held: Holding, seen: Sighting) -> bool:
-    """Whether the cluster in `seen` has a leader, and has permanently continued without this directory."""
+    """Whether the cluster in `seen` has a leader, and has permanently continued without this directory.
+
+    Absence from a member list is no proof of that. Say entry 41 has added this member, which has voted and
+    applied entry 30. A peer at entry 40 does not list it, just as after a removal. So the member must have
+    applied its addition, or know of its removal. One that does neither runs, and its peers refuse it if it
+    was removed.
+    """
     if not seen.has_leader:
         return False
     if not _is_own_cluster(held, seen):
         return held.may_give_way
     listed = _listing(held, seen)
     if listed is None:
-        return seen.applied_index >= held.applied_index  # otherwise it may not know of the addition yet
+        can_tell = held.is_listed or held.is_removed or held.is_reported_removed
+        return can_tell and seen.applied_index >= held.applied_index
     return listed.directory_id not in (0, held.directory.id) and not held.directory.is_established
 
 
 def find_disowning(held: Holding, sightings: Sightings) -> Sighting | None:
-    """Returns a sighting that disowns this directory and that no newer member list contradicts, or None.
-
-    Say entry 41 has added this member, which has applied nothing yet. A peer at entry 40 does not list it,
-    just as after a removal. Another peer that lists it at entry 41 shows that the first one only lags.
-    """
-    own_cluster = [seen for seen in sightings.values() if _is_own_cluster(held, seen)]
-    listed_index = max((seen.applied_index for seen in own_cluster if _listing(held, seen)), default=0)
-    for seen in sightings.values():
-        is_older = seen in own_cluster and seen.applied_index < listed_index
-        has_missed_addition = is_older and _listing(held, seen) is None
-        if is_disowned(held, seen) and not has_missed_addition:
-            return seen
-    return None
+    """Returns a sighting that disowns this directory, or None."""
+    return next((seen for seen in sightings.values() if is_disowned(held, seen)), None)
 
 
 def _is_own_cluster(held: Holding, seen: Sighting) -> bool:

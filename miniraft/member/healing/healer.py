@@ -90,6 +90,7 @@ class Healer:
         self.is_empty = False  # what it tells others: see `Sighting`
         self.is_running = False  # its member runs, so it names itself when it probes others
         self._was_rejected = False
+        self._is_reported_removed = False
         self._name = name
         self._around = around
         self._may_bootstrap = may_bootstrap
@@ -109,9 +110,13 @@ class Healer:
         if has_capacity and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
             self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
 
-    def note_rejected(self) -> None:
-        """Records that the last run ended because the cluster refused the member's data directory."""
+    def note_rejected(self, *, as_removed: bool) -> None:
+        """Records that the last run ended because the cluster refused the member's data directory.
+
+        `as_removed`: a peer has this member's id among the removed ones.
+        """
         self._was_rejected = True
+        self._is_reported_removed = as_removed
 
     async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
         """Probes the other members until it is clear how this one starts, and returns that decision.
@@ -121,6 +126,8 @@ class Healer:
         """
         if held is not None and held.applied_index and not (self._was_rejected or held.is_unused_restore):
             return Place(Start.RESUME)
+        if held is not None:
+            held = held._replace(is_reported_removed=self._is_reported_removed)
         began_ms = self._around.now_ms()
         self.is_empty = held is None
         try:
@@ -140,6 +147,7 @@ class Healer:
             self.is_empty = False
         self._may_be_listed = True
         self._was_rejected = False
+        self._is_reported_removed = False
         self._report("")
         return place
 

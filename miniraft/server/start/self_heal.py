@@ -208,7 +208,7 @@ class SelfHeal(Placement, Surroundings):
         is_new = recognition.is_rejected and not recognition.directory.is_established
         if node.stop_cause is StopCause.FAILURE and not is_new:
             return False
-        self._healer.note_rejected()
+        self._healer.note_rejected(as_removed=recognition.is_removed)
         log.event("info", "self-heal: no command is needed; the member joins anew if it is a desired member")
         return True
 

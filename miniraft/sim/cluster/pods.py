@@ -56,8 +56,9 @@ class PodServer(SimServer):
 
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
         if self.process is not None:
+            as_removed = self.process.member.recognition.is_removed
             super().crash(power_loss=False, reason=reason)
-            self.pod.rejected()
+            self.pod.rejected(as_removed=as_removed)
 
     def _fetch_members(self) -> Sequence[MemberInfo]:
         return self.assumed
@@ -129,12 +130,12 @@ class Pod(Surroundings):
         self.end_process()
         self._empty()
 
-    def rejected(self) -> None:
+    def rejected(self, *, as_removed: bool) -> None:
         """Handles a member that stopped because its directory was rejected: the healer decides anew."""
         if self._watch is not None:
             self._watch.cancel()
         if self.healer is not None:
-            self.healer.note_rejected()
+            self.healer.note_rejected(as_removed=as_removed)
             self._run(self._find_place(self.healer))
 
     def _empty(self) -> None:

@@ -94,7 +94,7 @@ def test_an_empty_bootstrap_member_does_not_pass_for_itself_by_the_first_member_
 
 
 def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
-    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), applied_index=40)
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), applied_index=40, is_listed=True)
     assert is_disowned(held, cluster(voters(2)))
     assert not is_disowned(held, cluster(voters(3)))
     assert not is_disowned(held, cluster(voters(2), has_leader=False))
@@ -106,23 +106,23 @@ def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
     assert place_for_held("db-2", desired(2), {"db-0": cluster(voters(2))}, held).start is Start.WAIT
 
 
+@pytest.mark.parametrize("applied_index", [0, 30], ids=["no snapshot yet", "one from before its addition"])
 @pytest.mark.parametrize(
-    ("listing", "start"),
-    [
-        (cluster(voters(3), applied_index=41), Start.RESUME),
-        (cluster(voters(3), applied_index=41, has_leader=False), Start.RESUME),
-        (cluster(voters(3), applied_index=39), Start.SET_ASIDE),
-        (cluster(voters(3), applied_index=41, has_leader=False)._replace(lineage=5), Start.SET_ASIDE),
-    ],
-    ids=["added since", "added, and an election runs", "removed since", "in another history"],
+    ("known", "start"),
+    [({}, Start.RESUME), ({"is_reported_removed": True}, Start.SET_ASIDE)],
+    ids=["not listed", "refused as removed"],
 )
-def test_the_newer_member_list_tells_a_joining_member_whether_it_was_removed(listing, start):
+def test_a_joining_member_needs_proof_of_its_removal(applied_index, known, start):
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False), applied_index, **known)
+    assert place_for_held("db-2", desired(3), {"db-0": cluster(voters(2))}, held).start is start
+
+
+def test_a_joining_member_resumes_with_the_newest_member_list():
     held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False))
-    lacking = cluster(voters(2), applied_index=40)
-    for first, second in ((lacking, listing), (listing, lacking)):
+    lagging, newest = cluster(voters(2), applied_index=40), cluster(voters(3), applied_index=41)
+    for first, second in ((lagging, newest), (newest, lagging)):
         place = place_for_held("db-2", desired(3), {"db-0": first, "db-1": second}, held)
-        assert place.start is start
-        assert place.cluster == (listing if start is Start.RESUME else lacking)
+        assert (place.start, place.cluster) == (Start.RESUME, newest)
 
 
 def test_a_member_that_joins_a_forced_cluster_takes_no_list_from_the_old_one():
