@@ -6,6 +6,7 @@ import pytest
 
 from miniraft.server.reporting import log
 from miniraft.server.server import start_server
+from miniraft.server.start import presence
 from tests.support.servers import single_config
 
 
@@ -17,6 +18,18 @@ def logged(monkeypatch):
         log, "event", lambda level, message, **fields: events.append((level, message, fields))
     )
     return events
+
+
+@pytest.fixture
+def short_first_attempt(monkeypatch):
+    """A starting member soon says that it waits for a silent peer."""
+    monkeypatch.setattr(presence, "_FIRST_TIMEOUT_MS", 50)
+
+
+@pytest.fixture
+def short_waits(monkeypatch, short_first_attempt):
+    """A starting member gives up on a silent peer after one short attempt."""
+    monkeypatch.setattr(presence, "WAIT_SECONDS", 0)
 
 
 @pytest.fixture

@@ -310,7 +310,9 @@ def force_new_cluster_out_of_sight(patient):
         member.kill()
     forced = patient.members[0]
     forced.flags += ["--force-new-cluster", f"--listen-peer-urls=http://127.0.0.1:{forced.spare_port}"]
-    for member in patient.members:
+    forced.start()
+    patient.wait_serving(forced)  # it would refuse the flag beside the others
+    for member in patient.members[1:]:
         member.start()
     patient.wait_serving()
     return forced

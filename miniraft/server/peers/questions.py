@@ -21,6 +21,10 @@ if TYPE_CHECKING:
     from miniraft.server.tls.context import TlsOptions
 
 
+class PeerSilentError(PeerUnreachableError):
+    """A peer has neither answered nor refused in time. It may be slow rather than down."""
+
+
 class QuestionChannel:
     """Makes unary calls to one peer, at first on the connection of the control stream.
 
@@ -103,7 +107,8 @@ async def describe_peer(
     except (EtcdError, OSError) as error:
         silent = isinstance(error, TimeoutError) and not str(error)
         failure = TimeoutError(f"no answer within {timeout_ms} ms") if silent else error
-        raise PeerUnreachableError(await explain_failure(url, failure, tls)) from None
+        kind = PeerSilentError if isinstance(error, TimeoutError) else PeerUnreachableError
+        raise kind(await explain_failure(url, failure, tls)) from None
     except (ValueError, DecodeError) as error:
         raise PeerUnreachableError(f"cannot query {url}: {error}") from error
     finally:

@@ -5,6 +5,7 @@ placement.py       how the member comes to belong to a cluster: `by_flags.py`, o
 statefulset.py     reads the number of pods from Kubernetes, for `self_heal.py`
 compose.py         self-healing for three or five containers; `compose_volume.py` opens older volumes
 bootstrap.py       opens or creates the log and the keyspace
+presence.py        finds out which other members run, before a new cluster is formed or forced
 replacement.py     replaces a damaged keyspace by another member's
 readiness.py       waits until the member may serve clients
 root_password.py   turns authentication on before it does

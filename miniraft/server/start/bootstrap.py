@@ -12,6 +12,7 @@ from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
+from miniraft.common.deployment import FORCE_FILE
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.identity.remedies import REPLACE_THIS
@@ -20,12 +21,14 @@ from miniraft.member.start.bootstrap import FIRST_INDEX, NOTHING, BootstrapError
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server.reporting import log
-from miniraft.server.start.by_flags import describe_running
 from miniraft.server.start.placement import Bootstrap
+from miniraft.server.start.presence import Presence, check_presence
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.member.membership.member_list import MemberInfo
@@ -34,6 +37,8 @@ if TYPE_CHECKING:
     from miniraft.server.start.placement import Join, Placement
     from miniraft.server.tls.context import TlsOptions
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
+
+_FILE_IS_DELETED = "The file has been deleted, so the next start is a normal one."
 
 
 @dataclass(slots=True)
@@ -51,14 +56,30 @@ class BootstrapResult:
 
 
 async def bootstrap(
-    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement
+    config: ServerConfig,
+    directory: DataDirectory,
+    tls: TlsOptions,
+    placement: Placement,
+    *,
+    is_forced_by_file: bool = False,
 ) -> BootstrapResult:
     """Opens or creates the log and the store, and determines the member's identity.
 
+    `is_forced_by_file`: FORCE_FILE has set --force-new-cluster, so no advice may speak of the flag.
     Raises BootstrapError, WalError, OSError; their messages say what to do. Raises DisownedError.
     """
     if directory.has_log():
-        return await _restart(config, directory, tls, placement)
+        return await _restart(config, directory, tls, placement, is_by_file=is_forced_by_file)
+    if is_forced_by_file:
+        raise BootstrapError(
+            Advice(
+                Cause("force-refused"),
+                f"the file {FORCE_FILE} creates a cluster from the data of one member, but there is no log "
+                f"in {directory.wal}",
+                Fix(". "),
+                f"{_FILE_IS_DELETED} Create it in the data directory of the member with the newest data",
+            )
+        )
     if config.force_new_cluster:
         raise BootstrapError(
             Advice(
@@ -88,7 +109,7 @@ async def bootstrap(
 
 # Restart ------------------------------------------------------------------------------------
 async def _restart(
-    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement
+    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement, *, is_by_file: bool
 ) -> BootstrapResult:
     wal, recovered = await asyncio.to_thread(directory.open_log)
     cluster_id, member_id = recovered.metadata
@@ -116,7 +137,7 @@ async def _restart(
         identity = _identity_at_restart(config, directory)
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, identity, is_restart=True)
         if config.force_new_cluster:
-            await _force(config, directory, started, tls)
+            await _force(config, directory, started, tls, is_by_file=is_by_file)
         else:
             started.assumed_members = await placement.place_restarted(recovered, store, identity)
         opened.pop_all()
@@ -204,7 +225,12 @@ def _check_store_has_log(directory: DataDirectory, store: LmdbStore) -> None:
 
 
 async def _force(
-    config: ServerConfig, directory: DataDirectory, started: BootstrapResult, tls: TlsOptions
+    config: ServerConfig,
+    directory: DataDirectory,
+    started: BootstrapResult,
+    tls: TlsOptions,
+    *,
+    is_by_file: bool,
 ) -> None:
     """Makes this member the only one of its cluster, with a new lineage; updates `started`.
 
@@ -214,17 +240,19 @@ async def _force(
     recovered = started.recovered
     plan = plan_new_cluster(recovered, started.store, config.max_learners)
     cluster_id = recovered.metadata.cluster_id
-    await asyncio.gather(*(_check_is_gone(member, cluster_id, tls) for member in plan.others))
+    await _check_are_gone(plan.others, cluster_id, tls, is_by_file=is_by_file)
     identity = started.identity
     if plan.is_needed or identity.is_catching_up or not identity.is_established or not identity.id:
         # Before the log: half of the plan must not meet the other members as if nothing had happened.
         started.identity = forced_identity(plan.own.directory_id or started.identity.id, SystemRandom())
         await asyncio.to_thread(directory.set_identity, started.identity)
     remedy = "remove the flag before adding members: the next start with it would remove them again"
+    if is_by_file:
+        remedy = "the other members join again once their data directories are empty"
     if not plan.is_needed:
         log.event(
             "warn",
-            "--force-new-cluster: this is already the only member",
+            f"{_how_forced(is_by_file=is_by_file)}: this is already the only member",
             cause="forced-new-cluster",
             fix=remedy,
         )
@@ -249,23 +277,38 @@ async def _force(
     )
 
 
-async def _check_is_gone(member: MemberInfo, cluster_id: int, tls: TlsOptions) -> None:
-    """Raises BootstrapError if a member is running: there would be two clusters with the same ids."""
-    description = await describe_running(member.peer_urls, tls)
-    if description is not None and description.cluster_id == cluster_id:
-        raise BootstrapError(
-            Advice(
-                Cause("force-refused"),
-                f"--force-new-cluster is only for a cluster whose other members are permanently lost, but "
-                f"{member.name} ({format_id(member.id)}) answers at {','.join(member.peer_urls)}",
-                Fix(". "),
-                "To only "
-                "restart this member: omit the flag. If most members are lost: stop those that "
-                "still run, start "
-                "the one with the newest data with the flag, then remove the data of the others and add them "
-                "again",
-            )
+async def _check_are_gone(
+    members: Sequence[MemberInfo], cluster_id: int, tls: TlsOptions, *, is_by_file: bool
+) -> None:
+    """Raises BootstrapError if a member may be running: there would be two clusters with the same ids."""
+    undecided = (Presence.UNREACHABLE, Presence.UNRESPONSIVE, Presence.STARTING)
+    alive = []
+    for member, finding in (await check_presence(members, tls, wait_for=undecided)).items():
+        name = f"{member.name or 'member'} ({format_id(member.id)})"
+        if finding.description is not None and finding.description.cluster_id != cluster_id:
+            log.event("info", f"{name} counts as lost", reason="another cluster answers at its address")
+        elif finding.presence in (Presence.GONE, Presence.UNREACHABLE):
+            log.event("info", f"{name} counts as lost", reason=finding.evidence)
+        else:
+            alive.append(f"{name} seems to run: {finding.evidence}")
+    if not alive:
+        return
+    to_restart = _FILE_IS_DELETED if is_by_file else "To only restart this member, omit the flag."
+    repeat = "create the file again" if is_by_file else "use the flag"
+    raise BootstrapError(
+        Advice(
+            Cause("force-refused"),
+            f"{_how_forced(is_by_file=is_by_file)} is only for a cluster whose other members are "
+            f"permanently lost, but {'; and '.join(alive)}",
+            Fix(". "),
+            f"{to_restart} If a majority is permanently lost, stop whatever still listens at the other "
+            f"members' peer URLs, and {repeat} on the member with the newest data",
         )
+    )
+
+
+def _how_forced(*, is_by_file: bool) -> str:
+    return f"the file {FORCE_FILE}" if is_by_file else "--force-new-cluster"
 
 
 def write_new_cluster(wal: WriteAheadLog, plan: NewCluster) -> None:

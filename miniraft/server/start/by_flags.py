@@ -14,7 +14,6 @@ Peers that are down now can object later, by the same rule: `member/identity/rec
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import time
 from dataclasses import replace
 from random import SystemRandom
@@ -38,6 +37,7 @@ from miniraft.server.peers import introductions
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.reporting import log
 from miniraft.server.start.placement import Bootstrap, Join, Placement
+from miniraft.server.start.presence import Presence, check_presence
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -159,24 +159,18 @@ async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
 async def _running_peers(
     first: FirstState, tls: TlsOptions
 ) -> list[tuple[Introduction, Sequence[MemberInfo]]]:
-    """Returns the introduction and member list of each other initial member that is already running."""
+    """Returns the introduction and member list of each other initial member that is already running.
+
+    A busy member is waited for, because empty members could otherwise form a new cluster beside it. A host
+    that drops packets is not: at a first start, it often does not exist yet.
+    """
     others = [member for member in first.members if member.id != first.member_id]
-    answers = await asyncio.gather(*(describe_running(member.peer_urls, tls) for member in others))
+    findings = await check_presence(others, tls, wait_for=[Presence.UNRESPONSIVE])
     return [
-        (introductions.in_description(answer), introductions.members_in(answer))
-        for answer in answers
-        if answer is not None
+        (introductions.in_description(finding.description), introductions.members_in(finding.description))
+        for finding in findings.values()
+        if finding.description is not None
     ]
-
-
-async def describe_running(urls: Sequence[str], tls: TlsOptions) -> peer_pb2.DescribeReply | None:
-    """Returns the description of the member at one of these URLs, or None if it is down or still starting."""
-    for url in urls:
-        with contextlib.suppress(PeerUnreachableError):
-            description = await describe_peer(url, tls, _DESCRIBE_TIMEOUT_MS)
-            if description.bootstrapped:
-                return description
-    return None
 
 
 async def _find_cluster(

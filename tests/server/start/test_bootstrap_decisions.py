@@ -2,7 +2,6 @@
 
 import asyncio
 import dataclasses
-from contextlib import asynccontextmanager
 
 import pytest
 
@@ -14,8 +13,6 @@ from miniraft.member.start.bootstrap import BootstrapError, new_cluster
 from miniraft.pb import peer_pb2
 from miniraft.raft.entry import Entry
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
-from miniraft.server.network.listener import Listener
-from miniraft.server.peers.server import PeerServer
 from miniraft.server.server import RunningServer
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
@@ -23,18 +20,10 @@ from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.store import Bucket
 from tests.support.free_ports import free_ports
 from tests.support.servers import single_config
+from tests.support.slow_peers import busy_peer, fake_peer
 from tests.support.store_commits import commit_all
 
 NO_TLS = TlsOptions()
-
-
-@asynccontextmanager
-async def fake_peer(url, reply):
-    """A member's peer API that answers Describe, and nothing else."""
-    listener = Listener(PeerServer(lambda: reply, NO_TLS), [url])
-    await listener.start()
-    yield
-    await listener.stop(1)
 
 
 def bootstrap_by_flags(config, directory):
@@ -88,6 +77,19 @@ def test_a_new_cluster_is_formed_while_no_peer_is_up(tmp_path):
         assert started.identity == m1.directory.read_identity()
         assert (started.identity.lineage, started.identity.is_established) == (0, False)
         m1.close(started)
+
+    asyncio.run(scenario())
+
+
+def test_a_wiped_member_forms_no_cluster_beside_a_peer_that_answers_late(
+    tmp_path, short_first_attempt, logged
+):
+    async def scenario():
+        m1 = StartingMember(tmp_path)
+        async with busy_peer(m1.urls["m2"], m1.description(started=("m1", "m2")), logged):
+            with pytest.raises(BootstrapError, match="has already been bootstrapped"):
+                await m1.start()
+        m1.close()
 
     asyncio.run(scenario())
 

@@ -13,12 +13,15 @@ from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.start.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.server import start_server
-from miniraft.server.start.bootstrap import write_new_cluster
+from miniraft.server.start.bootstrap import bootstrap, write_new_cluster
+from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
 from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
-from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags, fake_peer
+from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags
 from tests.support.lossy_disk import LossyDisk, PowerLost
+from tests.support.requirements import needs_linux
+from tests.support.slow_peers import busy_peer, dropped_packets, fake_peer, paused_process, waits
 
 NO_TLS = TlsOptions()
 
@@ -132,6 +135,7 @@ def test_an_unreachable_peer_is_removed(tmp_path, logged):
 
     asyncio.run(scenario())
     assert any(message == "forcing restart member" for _, message, _ in logged)
+    assert not waits(logged)
 
 
 def test_the_flag_is_refused_while_another_member_runs(tmp_path):
@@ -147,6 +151,44 @@ def test_the_flag_is_refused_while_another_member_runs(tmp_path):
             m1.close(await forced(m1))
 
     asyncio.run(scenario())
+
+
+def test_the_flag_is_refused_beside_a_member_that_answers_late(tmp_path, short_first_attempt, logged):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        async with busy_peer(m1.urls["m2"], m1.description(started=("m1", "m2")), logged):
+            with pytest.raises(BootstrapError, match=f"answers at {m1.urls['m2']}"):
+                await forced(m1)
+        assert m1.directory.read_identity().lineage == 0
+        m1.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_by_file", [False, True])
+def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_path, short_waits, is_by_file):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        config = replace(m1.config, force_new_cluster=True)
+        with paused_process(m1.urls["m2"]), pytest.raises(BootstrapError, match="does not answer") as refused:
+            await bootstrap(config, m1.directory, NO_TLS, ByFlags(), is_forced_by_file=is_by_file)
+        m1.close()
+        return str(refused.value)
+
+    text = asyncio.run(scenario())
+    assert ("flag" in text, "--" in text, "the file" in text) == (not is_by_file, not is_by_file, is_by_file)
+
+
+@needs_linux("a full backlog drops packets")
+def test_a_host_that_drops_packets_counts_as_lost_after_the_wait(tmp_path, short_waits, logged):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        with dropped_packets(m1.urls["m2"]):
+            m1.close(await forced(m1))
+
+    asyncio.run(scenario())
+    assert waits(logged) == ["m2"]
+    assert any(message == "forcing restart member" for _, message, _ in logged)
 
 
 def test_an_empty_directory_is_refused(tmp_path):

@@ -1,0 +1,125 @@
+"""Finds out which other members run, before a start that would split the cluster if it overlooked one.
+
+All members and all their URLs are asked at once. Only a member that may yet answer is waited for:
+
+| at a peer URL                                 | result                                                |
+|-----------------------------------------------|-------------------------------------------------------|
+| a member describes its cluster                | RUNNING                                               |
+| the connection is refused, or has no route    | GONE                                                  |
+| the name does not resolve, as for a dead pod  | GONE                                                  |
+| a member without data, or another program     | GONE                                                  |
+| packets are dropped, as by a host that is off | UNREACHABLE                                           |
+| the connection is accepted, without an answer | UNRESPONSIVE: a process holds the port, maybe paused  |
+| a member is still loading its data            | STARTING                                              |
+| a certificate is rejected, on either side     | UNVERIFIED                                            |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.advice import split
+from miniraft.common.urls import parse_url
+from miniraft.member.host import PeerUnreachableError
+from miniraft.server.network.names import look_up, open_socket
+from miniraft.server.peers.questions import PeerSilentError, describe_peer
+from miniraft.server.reporting import log
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from miniraft.member.membership.member_list import MemberInfo
+    from miniraft.pb import peer_pb2
+    from miniraft.server.tls.context import TlsOptions
+
+WAIT_SECONDS = 15.0
+# A connection ends once its pings go unanswered for five seconds, so a longer wait needs several attempts.
+_FIRST_TIMEOUT_MS = 1000
+_LATER_TIMEOUT_MS = 4000
+_CONNECT_SECONDS = 1.0  # the kernel accepts a connection, however busy the process is
+_PAUSE_SECONDS = 0.1
+# After these, the certificate at the URL was for its host. So the member runs, but TLS is set up wrongly.
+_CERTIFICATE_CAUSES = ("certificate-expired", "certificate-refused", "certificate-usage", "unknown-ca")
+
+
+class Presence(IntEnum):
+    """What was found at a peer URL. A higher value is a stronger sign that the member runs."""
+
+    GONE = auto()
+    UNREACHABLE = auto()
+    UNVERIFIED = auto()
+    UNRESPONSIVE = auto()
+    STARTING = auto()
+    RUNNING = auto()
+
+
+class Finding(NamedTuple):
+    """Whether a member runs, and the evidence in words."""
+
+    presence: Presence
+    evidence: str
+    description: peer_pb2.DescribeReply | None = None  # of a member that is RUNNING
+
+
+async def check_presence(
+    members: Sequence[MemberInfo], tls: TlsOptions, *, wait_for: Collection[Presence]
+) -> dict[MemberInfo, Finding]:
+    """Returns what was found of each member, at whichever of its URLs shows the most.
+
+    A URL is asked again while its result is in `wait_for`, until WAIT_SECONDS have passed.
+    """
+    deadline = time.monotonic() + WAIT_SECONDS
+
+    async def find_at(member: MemberInfo, url: str) -> Finding:
+        finding = await _ask(member, url, tls, _FIRST_TIMEOUT_MS)
+        if finding.presence in wait_for:
+            message = f"waiting up to {WAIT_SECONDS:g} s to learn whether {member.name or url} is running"
+            log.event("info", message, reason=finding.evidence)
+        while finding.presence in wait_for and time.monotonic() < deadline:
+            await asyncio.sleep(_PAUSE_SECONDS)
+            latest = await _ask(member, url, tls, _LATER_TIMEOUT_MS)
+            # Lost packets disprove nothing: a paused process drops them too, once its backlog is full.
+            if latest.presence is not Presence.UNREACHABLE:
+                finding = latest
+        return finding
+
+    async def find(member: MemberInfo) -> Finding:
+        findings = await asyncio.gather(*(find_at(member, url) for url in member.peer_urls))
+        return max(findings, key=lambda finding: finding.presence)
+
+    return dict(zip(members, await asyncio.gather(*map(find, members)), strict=True))
+
+
+async def _ask(member: MemberInfo, url: str, tls: TlsOptions, timeout_ms: int) -> Finding:
+    try:
+        answer = await describe_peer(url, tls, timeout_ms)
+    except PeerSilentError:
+        if await _accepts_connections(url):
+            return Finding(Presence.UNRESPONSIVE, f"{url} accepts connections, but does not answer")
+        return Finding(Presence.UNREACHABLE, f"{url} neither accepts nor refuses connections")
+    except PeerUnreachableError as error:
+        cause, evidence, _ = split(str(error))
+        return Finding(Presence.UNVERIFIED if cause in _CERTIFICATE_CAUSES else Presence.GONE, evidence)
+    if answer.bootstrapped:
+        return Finding(Presence.RUNNING, f"it answers at {url}", answer)
+    # A member reports its cluster once it has loaded its data. If it is not bootstrapped then, it has none.
+    if answer.is_empty or answer.cluster_id or answer.member_name != member.name:
+        return Finding(Presence.GONE, f"the member at {url} has no data of this cluster")
+    return Finding(Presence.STARTING, f"it is starting at {url}")
+
+
+async def _accepts_connections(url: str) -> bool:
+    address = parse_url(url.rstrip("/"))
+    if address.path:
+        return True  # a Unix socket drops no packets
+    try:
+        addresses = await look_up(address.host)
+        async with asyncio.timeout(_CONNECT_SECONDS):
+            connection = await open_socket(addresses, address.port)
+    except OSError:
+        return False
+    connection.close()
+    return True
