@@ -29,7 +29,7 @@ from miniraft.raft.observation import (
     VoteReceived,
 )
 from miniraft.raft.quorum import is_quorum, majority, tally
-from miniraft.raft.state import NO_MEMBER, InvariantViolation, Role
+from miniraft.raft.state import NO_MEMBER, ConfigChangeKind, InvariantViolation, Role
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -311,7 +311,7 @@ def _count_vote(raft: Raft, voter: int, result: int) -> None:
             result=result,
             granted_count=candidacy.full_votes(),
             rejected_count=count.rejected,
-            quorum=count.quorum,
+            quorum=max(count.quorum, candidacy.full_votes() + _missing_remaining_votes(raft)),
         )
     )
     has_won = count.won and _has_quorum(raft)
@@ -330,7 +330,24 @@ def _has_quorum(raft: Raft) -> bool:
     is_settled = not log.config_changes(log.applied, log.last_index)
     # A candidate that recovers needs all: a voter that it has not heard may hold one of its forgotten votes.
     uncounted = raft.candidacy.recovering_voters if raft.recovery is None else voters
-    return is_quorum(granted, voters, uncounted, is_settled=is_settled)
+    has_quorum = is_quorum(granted, voters, uncounted, is_settled=is_settled)
+    return has_quorum and _missing_remaining_votes(raft) <= 0
+
+
+def _missing_remaining_votes(raft: Raft) -> int:
+    """Returns how many votes are missing for a majority of the voters that remain after a removal in the log.
+
+    Our addition. Say entry 9 removes C, and only B knows that it is committed. If A and C elected C in term
+    5, and A were then rolled back, A and B could elect B in term 5 too. So C also needs B's vote. That costs
+    no availability: once elected, C would commit entry 9, and nothing more would be committed without B.
+    """
+    log = raft.log
+    remaining = raft.config
+    for index in log.config_changes(log.applied, log.last_index):
+        (change,) = log.slice(index, index)
+        remaining = remaining.changed(ConfigChangeKind.REMOVE, raft.removed_by(change.data))
+    count = tally(raft.candidacy.votes, remaining.voters)
+    return count.quorum - count.granted
 
 
 def _become_leader(raft: Raft) -> None:

@@ -12,7 +12,8 @@ Membership changes add or remove one member at a time (thesis 4.1, 4.2). They ta
 applied, not when they are appended as in the thesis, so a member's configuration may be one change behind its
 log. Quorums of configurations that are one change apart overlap. Two rules prevent a difference of two
 changes: a leader accepts no change before the last one is applied, and a member with a committed but
-unapplied change does not campaign (`election.may_campaign`).
+unapplied change does not campaign (`election.may_campaign`). Entries after a change are committed only by the
+new voters (`replication.advance_commit`).
 """
 
 from __future__ import annotations
@@ -75,13 +76,15 @@ def _give_way(raft: Raft, successor: liveness.Successor) -> None:
 
 
 def _is_disk_stalled(raft: Raft) -> bool:
-    """Returns whether this leader's disk is stalled while a majority still commits entries.
+    """Returns whether this leader's disk is stalled while a majority still stores entries.
 
     Heartbeats do not depend on the disk, so the member would lead forever. But its clients' writes would not
-    complete, because it may apply a committed entry only after its own disk has it.
+    complete, because it may apply a committed entry only after its own disk has it. After a membership change
+    nobody's writes would, because the commit index stops there until this member has applied the change.
     """
     durability = raft.durability
-    return durability.stalled_ticks >= raft.settings.election_ticks and raft.log.committed > durability.index
+    is_stalled = durability.stalled_ticks >= raft.settings.election_ticks
+    return is_stalled and replication.committable_index(raft) > durability.index
 
 
 # Leadership transfer -----------------------------------------------------------------------
@@ -150,5 +153,4 @@ def membership_changed(raft: Raft) -> None:
     if raft.transfer is not None and raft.transfer.target not in raft.config.voters:
         abort_transfer(raft)
     raft.reads.forget_recipients()
-    replication.advance_commit(raft)  # a smaller quorum may already have more entries
     read_index.confirm(raft)

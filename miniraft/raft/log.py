@@ -136,7 +136,8 @@ class RaftLog:
 
     def config_changes(self, after: int, last: int) -> list[int]:
         """Returns the indexes of the membership changes after `after` up to `last`."""
-        if min(last, self.newest_config_change) <= after:
+        last = min(last, self.newest_config_change)
+        if last <= after:
             return []
         entries = self.slice(after + 1, last)
         return [entry.index for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE]

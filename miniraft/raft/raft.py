@@ -69,6 +69,10 @@ def _second_leader(raft: Raft, message: Message) -> None:
     raise InvariantViolation(f"two leaders in term {raft.term}: {raft.member_id} and {message.sender}")
 
 
+def _removes_nobody(_payload: bytes) -> int:
+    return NO_MEMBER
+
+
 Handlers = dict[type, "Callable[[Raft, Any], None]"]
 
 _FROM_A_LEADER = frozenset({AppendEntries, CommitNotice, Heartbeat, InstallSnapshot})
@@ -166,12 +170,14 @@ class Raft:
         random: random.Random,
         first_forward_number: int = 1,
         start_id: int = 0,
+        removed_by: Callable[[bytes], int] = _removes_nobody,
     ) -> None:
         """Starts as a follower, with the state that was restored from disk.
 
         `random` is for election timeouts and nonces. `start_id` must differ after each start: it tells
         this process's messages, and the replies to them, from those of earlier ones. Without it, and for a
         leader up to release 0.6.0, `first_forward_number` must exceed all numbers that were used before.
+        `removed_by` returns the member that the payload of a membership change removes, or NO_MEMBER.
 
         Raises InvariantViolation if the restored state is inconsistent: acknowledged entries are missing, or
         there is a gap between the state machine and the log.
@@ -184,6 +190,7 @@ class Raft:
         self.random = random
         self.member_id = settings.member_id
         self.start_id = start_id
+        self.removed_by = removed_by
 
         # The state of figure 2, which every module reads
         self.term = term  # currentTerm; never decreases
@@ -244,9 +251,7 @@ class Raft:
 
     def is_quorum(self, agreeing: Collection[int]) -> bool:
         """Returns whether these voters form a quorum on this leader, which discounts recovering followers."""
-        # A change that this leader has inherited may be committed without its knowing.
-        maybe_committed = max(self.log.committed, self.replication.term_start_index)
-        is_settled = not self.log.config_changes(self.log.applied, maybe_committed)
+        is_settled = not self.log.config_changes(self.log.applied, self.log.committed)
         return is_quorum(agreeing, self.config.voters, self.barriers, is_settled=is_settled)
 
     def is_own(self, start_id: int) -> bool:
@@ -441,7 +446,12 @@ class Raft:
 
     def advance_applied(self, index: int) -> None:
         """Reports that the state machine has applied all entries up to `index`."""
-        self.log.mark_applied(index)
+        log = self.log
+        may_have_stopped = log.newest_config_change > log.applied
+        log.mark_applied(index)
+        if may_have_stopped and self.role == Role.LEADER:
+            self.idle = False
+            replication.advance_commit(self)  # the new voters may already have the entries after the change
 
     def apply_config_change(self, kind: int, member_id: int) -> ConfigState:
         """Applies a committed membership change (`kind` as in ConfigChangeKind); returns the new membership.

@@ -27,14 +27,13 @@ Why that is safe, as long as every majority has a member that forgot nothing:
   in a later term. So the winner lacks nothing, even in a cluster of two. If a majority has forgotten,
   the winner has all that is left. A member that recovers is elected in no other way.
 - **Membership.** "All voters" must not be those of an outdated membership. So that rule is suspended for a
-  candidate with an unapplied change in its log, and for a leader with one that is committed or inherited.
+  candidate with an unapplied change in its log, and for a leader with a committed one. A leader that has
+  inherited a change may not know that it is committed, but commits nothing after it and serves no read.
   A sole voter does not campaign: it cannot know that it still is the only one, and nobody would object.
+- **Removed members** are not among "all voters", so nothing may rest on them. Whoever has applied a removal
+  has all entries before it, and those after it need the remaining voters (`replication.advance_commit`).
+  So does the election of a candidate whose log has the removal (`election._missing_remaining_votes`).
 - **Learners** count for nothing anyway. They recover in the same way, because they may be promoted.
-
-A limit: "all voters" do not include a removed one, whose acknowledgements count until the leader has applied
-the removal. Say entry 9 removes C. A commits entries 9 and 10 with C, while B receives and applies only 9. If
-A is rolled back now, A and B elect B without entry 10. B cannot tell this from a run in which there was no
-entry 10, so docs/reference/reliability.md counts C as lost.
 """
 
 from __future__ import annotations

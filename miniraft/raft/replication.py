@@ -153,7 +153,26 @@ def handle_heartbeat_reply(raft: Raft, message: HeartbeatReply) -> None:
 
 
 def advance_commit(raft: Raft) -> None:
-    """Commits the entries that are durable on a majority of the voters, including this member.
+    """Commits the entries that a quorum has stored, but none after a membership change that is not applied.
+
+    That stop is our addition. Say entry 9 removes C, and A and C store entries 9 and 10. The leader A commits
+    only 9, applies it, and then needs B for entry 10. Otherwise 10 would be on just one of the two remaining
+    voters, and a rollback of that one would lose it (recovery.py).
+
+    The stop is safe, because it commits a prefix of what Raft allows. So an inherited change is committed
+    only once an entry of this term is on a quorum, although that entry stays uncommitted for now.
+    """
+    log = raft.log
+    index = committable_index(raft)
+    if log.newest_config_change > log.applied:
+        index = min(log.config_changes(log.applied, index), default=index)
+    if index > log.committed:
+        log.commit_to(index)
+        raft.replication.append_due = True
+
+
+def committable_index(raft: Raft) -> int:
+    """Returns the highest index that the paper lets this leader commit; at least its commit index.
 
     Figure 2: "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     log[N].term == currentTerm: set commitIndex = N". Entries of earlier terms are never committed by
@@ -170,8 +189,8 @@ def advance_commit(raft: Raft) -> None:
     matches = [own_match if voter == own_id else followers[voter].match for voter in raft.config.voters]
     index = _quorum_index(raft, matches) if raft.barriers else majority_index(matches)
     if index > raft.log.committed and raft.log.term(index) == raft.term:
-        raft.log.commit_to(index)
-        raft.replication.append_due = True
+        return index
+    return raft.log.committed
 
 
 def _quorum_index(raft: Raft, matches: Sequence[int]) -> int:

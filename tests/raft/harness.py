@@ -13,7 +13,7 @@ from miniraft.raft.entry import Entry
 from miniraft.raft.log import RestoredState
 from miniraft.raft.message import InstallSnapshot
 from miniraft.raft.raft import Raft
-from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
+from miniraft.raft.state import ConfigChangeKind, ConfigState, HardState, RaftConfig, SnapshotMetadata
 
 
 @dataclass
@@ -77,6 +77,11 @@ class Store:
         return SnapshotMetadata(self.applied, self.term, self.config)
 
 
+def removed_by(payload):
+    kind, member_id = map(int, payload.split())
+    return member_id if kind == ConfigChangeKind.REMOVE else 0
+
+
 class Host:
     """One member with its disk and state machine."""
 
@@ -113,7 +118,7 @@ class Host:
         self.store = self.stored
         self.durable_sequence = 0
         self.starts += 1
-        self.raft = Raft(self.settings, restored, self.random, start_id=self.starts)
+        self.raft = Raft(self.settings, restored, self.random, start_id=self.starts, removed_by=removed_by)
         if self.store.applied:
             self.raft.snapshot_available(self.store.metadata)
 

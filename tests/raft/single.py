@@ -17,6 +17,7 @@ from miniraft.raft.message import (
 )
 from miniraft.raft.raft import Raft
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
+from tests.raft.harness import removed_by
 
 CONFIG = ConfigState((1, 2, 3))
 BASIC_RAFT = {"pre_vote": False, "check_quorum": False}  # the paper's Raft, without the thesis' additions
@@ -30,7 +31,7 @@ def member(log=(), term=0, vote=0, commit=0, voters=(1, 2, 3), **settings):
     restored = RestoredState(
         HardState(term, vote, commit), SnapshotMetadata(0, 0, config), list(log), 0, config
     )
-    return Raft(RaftConfig(1, **(BASIC_RAFT | settings)), restored, random.Random(1))
+    return Raft(RaftConfig(1, **(BASIC_RAFT | settings)), restored, random.Random(1), removed_by=removed_by)
 
 
 def drain(raft):

@@ -139,6 +139,13 @@ def replace_all_members_at_once(monkeypatch):
         ConfigState, "changed", lambda self, kind, member_id: self._replace(voters=(member_id,))
     )
 
+    def commit_past_changes(raft):
+        raft.log.commit_to(replication.committable_index(raft))
+        raft.replication.append_due = True
+
+    # The stop at a change would hide this bug, because the former voters commit nothing after it.
+    monkeypatch.setattr(replication, "advance_commit", commit_past_changes)
+
 
 def never_campaign(monkeypatch):
     monkeypatch.setattr(election, "may_campaign", lambda raft: False)

@@ -11,7 +11,7 @@ from miniraft.raft.raft import Raft
 from tests.raft.single import member
 
 SOURCES = sorted(Path(message.__file__).parent.glob("*.py"))
-CONSTANT = {"settings", "random", "member_id", "start_id"}
+CONSTANT = {"settings", "random", "member_id", "start_id", "removed_by"}
 OWNERS = {
     attribute: owners.split(", ")
     for attributes, owners in re.findall(r"^ +(\w[\w, ]*?)  +(\w+\.py.*)$", Raft.__doc__, re.MULTILINE)

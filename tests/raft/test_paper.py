@@ -191,10 +191,11 @@ def test_thesis_4_1_a_new_leader_waits_for_a_change_that_may_be_in_its_log():
     log = [*entries_of(1), Entry(1, 2, 1, b"0 4")]
     raft = lead(member(log, term=1))
     receive(raft, AppendEntriesReply, term=2, match_index=3)
-    assert raft.committed == 3
-    with pytest.raises(ProposalDropped, match="another membership change"):
+    assert raft.committed == 2
+    with pytest.raises(ProposalDropped, match="try again"):
         raft.propose_config_change(b"0 5")
     drain(raft)
+    assert raft.committed == 3
     raft.propose_config_change(b"0 5")
 
 

@@ -4,6 +4,7 @@ import copy
 
 import pytest
 
+from miniraft.raft.entry import Entry
 from miniraft.raft.message import (
     AppendEntries,
     AppendEntriesReply,
@@ -229,19 +230,15 @@ def test_a_sole_voter_does_not_lead_because_its_witness_may_be_out_of_date_too()
     assert RecoveryStarted(2, 2, is_sole_voter=True) in cluster.hosts[1].observations
 
 
-def test_a_leader_that_has_inherited_a_change_does_not_take_its_voters_for_all():
-    cluster = started(1, 2, learners=(3,))
-    cluster[1].propose_config_change(f"{ConfigChangeKind.PROMOTE} 3".encode())
-    cluster.run()
-    cluster.deliver_one()
-    cluster.run()
-    cluster.queue.clear()
-    leader = cluster[2]
-    leader.campaign()
-    for pre_vote in (True, False):
-        leader.step(RequestVoteReply(1, 2, leader.term, leader.candidacy.term, pre_vote))
-    leader.step(RecoveryRequest(1, 2, leader.term, nonce=1))
-    assert (leader.role, leader.is_quorum([1, 2])) == ("leader", False)
+def test_a_leader_that_has_inherited_a_change_serves_nothing_by_the_former_voters():
+    raft = lead(member([*entries_of(1), Entry(1, 2, 1, b"4 4")], term=1))
+    for follower in (2, 3):
+        step(raft, RecoveryRequest, follower, term=2, nonce=1)
+    raft.read_index(7)
+    for follower in (2, 3):
+        receive(raft, AppendEntriesReply, follower, term=2, match_index=raft.last_index)
+    raft.ready()
+    assert (raft.committed, raft.reads.rounds) == (2, [])
 
 
 @pytest.mark.parametrize(

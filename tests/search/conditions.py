@@ -16,6 +16,7 @@ from miniraft.member.proposals import ProposalBuffer
 from miniraft.raft import (
     election,
     following,
+    leadership,
     liveness,
     log,
     proposals,
@@ -76,11 +77,8 @@ CONDITIONS = {
         election._start, "pre_vote and succession", "succession", "tests/raft/test_succession.py"
     ),
     # Who counts
-    "a leader doubts its voters while it has inherited a change": C(
-        Raft.is_quorum,
-        "max(self.log.committed, self.replication.term_start_index)",
-        "self.log.committed",
-        "a stale member and an inherited promotion",
+    "a leader doubts its voters while it has a committed, unapplied change": C(
+        Raft.is_quorum, "is_settled=is_settled", "is_settled=True", "a stale member and a leader that lags"
     ),
     "a candidate doubts its voters while it has an unapplied change": C(
         election._has_quorum, "is_settled=is_settled", "is_settled=True", "a stale member after a promotion"
@@ -205,6 +203,27 @@ CONDITIONS = {
         "a stale member with a long tail that only its leader knows",
     ),
     # Changes of members
+    "a commit stops at a change": C(
+        replication.advance_commit,
+        "log.newest_config_change > log.applied",
+        "False",
+        "a write during a removal",
+    ),
+    "a commit continues once the change is applied": C(
+        Raft.advance_applied, "may_have_stopped and", "False and", "tests/raft/test_commit_at_a_change.py"
+    ),
+    "a leader whose disk stalls at a change transfers leadership": C(
+        leadership._is_disk_stalled,
+        "replication.committable_index(raft)",
+        "raft.log.committed",
+        "tests/raft/test_commit_at_a_change.py",
+    ),
+    "a candidate needs a majority of the voters that a removal leaves": C(
+        election._has_quorum,
+        " and _missing_remaining_votes(raft) <= 0",
+        "",
+        "an election during a removal",
+    ),
     "a change is answered when the new voters know of it": C(
         confirmation.needs_confirmation, "return has_changed", "return False", "two voters to three"
     ),

@@ -14,7 +14,7 @@ from miniraft.raft.message import InstallSnapshot, RequestVote
 from miniraft.raft.observation import LeaderElected, RecoveryFinished
 from miniraft.raft.progress import Contact
 from miniraft.raft.raft import Raft
-from miniraft.raft.state import ConfigState, HardState, RaftConfig, Role, SnapshotMetadata
+from miniraft.raft.state import ConfigChangeKind, ConfigState, HardState, RaftConfig, Role, SnapshotMetadata
 
 NAMES = " abcde"  # by member id
 
@@ -59,6 +59,11 @@ def numbers_in(data):
     return tuple(map(int, data.split()[2:]))
 
 
+def _removed_by(data):
+    kind, member_id = numbers_in(data)
+    return member_id if kind == ConfigChangeKind.REMOVE else 0
+
+
 class Member:
     """Each public method but `handle` and `introduce` is an event."""
 
@@ -85,7 +90,8 @@ class Member:
         self.keyspace, self.received = disk.keyspace, None
         applied, _, config = self.keyspace.position
         restored = RestoredState(disk.hard_state, disk.snapshot, disk.entries, applied, config)
-        self.raft = Raft(self.settings, restored, self.random, start_id=self.random.getrandbits(64))
+        start_id = self.random.getrandbits(64)
+        self.raft = Raft(self.settings, restored, self.random, start_id=start_id, removed_by=_removed_by)
         self.raft.snapshot_available(self.keyspace.position)
         self.buffer = ProposalBuffer(_is_waiting)
         self.unsynced, self.is_stalled = [], False

@@ -12,7 +12,7 @@ from tests.search.member import numbers_in
 
 # Left out of a state. A field that is wrongly named here hides executions.
 _UNREAD = {
-    *("settings", "_is_waiting"),  # constant
+    *("settings", "_is_waiting", "removed_by"),  # constant
     *("_ends", "_slice", "_slice_first", "_slice_last", "size_bytes", "idle"),  # follow from the rest
     *("sequence", "_writes"),  # follow from `Member.unsynced`
     *("leader_heard_at", "snapshot_sent_at"),  # times

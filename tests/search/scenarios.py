@@ -196,6 +196,35 @@ SCENARIOS = {
         (*HALF_PROMOTED, "b times out; 4 waves in ab", "c times out; 2 waves in ac"),
         **TWO_AND_A_LEARNER,
     ),
+    "a stale member and a leader that lags": Scenario(
+        "a takes a read|a sends",
+        (
+            *led("abc"),
+            *reported("b", "abc"),
+            "a promotes c",
+            "a stops syncing",
+            *["a sends heartbeats; all in abc"] * 2,
+            "b times out; all in bc",
+            "b is rolled back",
+        ),
+        **TWO_AND_A_LEARNER,
+    ),
+    "a write during a removal": Scenario(
+        "a sends|rolled back|b times out|a syncs",
+        (
+            *led("abc"),
+            *reported("a", "abc"),
+            "a stops syncing",
+            "a removes c; all in ab",
+            "a takes a write; all in ac",
+        ),
+        4,
+    ),
+    "an election during a removal": Scenario(
+        "[ac] times out|rolled back",
+        (*led("abc"), *reported("b", "abc"), "a removes c; 2 waves in ac", "a crashes"),
+        3,
+    ),
     "a stale member with a long tail": Scenario(
         "times out|b takes a write|rolled back",
         (*LONG_TAIL, "a reports; all in abc", "b takes a write; all in ab"),

@@ -22,9 +22,10 @@ def test_no_execution_breaks_a_guarantee(name):
 @pytest.mark.parametrize(
     ("name", "violation"),
     [
+        pytest.param("a commit stops at a change", "a write is lost", marks=pytest.mark.slow),
         pytest.param(
-            "a leader doubts its voters while it has inherited a change",
-            "a write is lost",
+            "a candidate needs a majority of the voters that a removal leaves",
+            "term 3 has two leaders",
             marks=pytest.mark.slow,
         ),
         ("a member gives up its turn only once", "no progress"),

@@ -51,18 +51,39 @@ def test_counting_majorities_over_the_membership_before_the_last_change(monkeypa
         before[id(raft)] = raft.config
         return apply_config_change(raft, kind, member_id)
 
-    def advance_commit(raft):
+    def committable_index(raft):
         match = {voter: follower.match for voter, follower in raft.replication.followers.items()}
         match[raft.member_id] = raft.durability.index
         voters = before.get(id(raft), raft.config).voters
         index = majority_index([match.get(voter, 0) for voter in voters])
-        if index > raft.log.committed and raft.log.term(index) == raft.term:
-            raft.log.commit_to(index)
-            raft.replication.append_due = True
+        return max(index if raft.log.term(index) == raft.term else 0, raft.log.committed)
 
     monkeypatch.setattr(Raft, "apply_config_change", remember)
-    monkeypatch.setattr(replication, "advance_commit", advance_commit)
+    monkeypatch.setattr(replication, "committable_index", committable_index)
     expect_violation("counts as committed", BUSY)
+
+
+def test_committing_past_a_change_that_is_not_applied(monkeypatch):
+    def advance_commit(raft):
+        raft.log.commit_to(replication.committable_index(raft))
+        raft.replication.append_due = True
+
+    monkeypatch.setattr(replication, "advance_commit", advance_commit)
+    expect_violation("before it applied the membership change", BUSY)
+
+
+def test_committing_an_inherited_change_by_counting_replicas(monkeypatch):
+    committable_index = replication.committable_index
+
+    def with_changes(raft):
+        match = {voter: follower.match for voter, follower in raft.replication.followers.items()}
+        match[raft.member_id] = raft.durability.index
+        stored = majority_index([match[voter] for voter in raft.config.voters])
+        return max([committable_index(raft), *raft.log.config_changes(raft.log.committed, stored)])
+
+    monkeypatch.setattr(replication, "committable_index", with_changes)
+    slow = replace(BUSY, crash_rate=1, delay_us=(1_000, 50_000), max_append_bytes=1, max_inflight_appends=1)
+    expect_violation("by counting replicas", slow)
 
 
 def test_counting_votes_over_the_first_membership(monkeypatch):
@@ -120,7 +141,6 @@ def test_a_removed_leader_that_keeps_leading(monkeypatch):
         }
         raft.reads.recipients = []
         raft.replication.append_due = True
-        replication.advance_commit(raft)
 
     monkeypatch.setattr(leadership, "membership_changed", update)
     expect_violation("but it is no longer a voter", BUSY)

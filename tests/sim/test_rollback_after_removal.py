@@ -1,4 +1,4 @@
-"""Three voters become two, and one is rolled back: both sides of the limit in reliability.md."""
+"""Three voters become two, and one is rolled back: no acknowledged write is lost."""
 
 from dataclasses import replace
 
@@ -8,7 +8,6 @@ from miniraft.pb.rpc_pb2 import MemberRemoveRequest, PutRequest, RangeRequest
 from miniraft.sim.cluster.connection_faults import ConnectionFault, Direction
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
-from miniraft.sim.world import Violation
 
 TIMEOUT_US = 60_000_000
 
@@ -52,7 +51,7 @@ class Cluster:
         return answers[0].response
 
     def write_during_removal(self):
-        """Commits the removal together with a later put, which the remaining follower does not receive."""
+        """Stores a put after the removal on all but the remaining follower; returns the put's answers."""
         leader_id = self.leader.member_id
         replies = [
             Direction(follower.member_id, leader_id, is_bulk)
@@ -71,13 +70,13 @@ class Cluster:
         put = self.send(PutRequest(key=b"key", value=b"acknowledged"))
         holders = (leader_id, self.removed.member_id)
         self.wait_until(lambda: min(map(durable_end, holders)) > removal_index)
-        assert not self.mix_ups.may_roll_back(self.leader)  # although the removal is not committed yet
         for direction in replies:
             self.network.repair_connection(direction)
-        self.response(put)
-        self.wait_until(lambda: self.remaining.applied_index == removal_index)
+        self.wait_until(lambda: self.remaining.applied_index == removal_index <= self.leader.applied_index)
+        return put
 
     def roll_back_leader(self):
+        assert self.mix_ups.may_roll_back(self.leader)
         self.leader.crash(power_loss=False, reason="for a rollback")
         self.mix_ups.roll_back(self.leader)
         self.network.heal()
@@ -92,21 +91,18 @@ def cluster():
     cluster.simulation.end()
 
 
-@pytest.mark.parametrize("has_exited", [False, True])
-def test_no_rollback_is_simulated_while_only_the_removed_member_has_a_write_too(cluster, has_exited):
-    cluster.write_during_removal()
-    if has_exited:
-        cluster.removed.crash(power_loss=False, reason="removed")
-    assert not cluster.mix_ups.may_roll_back(cluster.leader)
-    with pytest.raises(Violation, match="leader completeness"):
-        cluster.roll_back_leader()
+def test_a_write_that_only_the_removed_member_has_too_is_not_acknowledged(cluster):
+    put = cluster.write_during_removal()
+    assert cluster.leader.member.raft.committed == cluster.remaining.applied_index
+    assert not put
+    cluster.roll_back_leader()
+    assert not cluster.response(cluster.send(RangeRequest(key=b"key"))).kvs
 
 
-def test_a_rollback_loses_nothing_once_the_remaining_voters_have_committed_a_write(cluster):
-    cluster.write_during_removal()
+def test_a_rollback_loses_nothing_as_soon_as_the_write_is_acknowledged(cluster):
+    put = cluster.write_during_removal()
     cluster.network.heal()
-    cluster.response(cluster.send(PutRequest(key=b"further")))
-    assert cluster.mix_ups.may_roll_back(cluster.leader)
+    cluster.response(put)
     cluster.roll_back_leader()
     (pair,) = cluster.response(cluster.send(RangeRequest(key=b"key"))).kvs
     assert pair.value == b"acknowledged"

@@ -11,6 +11,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, NamedTuple
 
+from google.protobuf.message import DecodeError
+
 from miniraft.errors import (
     LearnersOnlyPromoted,
     MemberIdExists,
@@ -21,7 +23,7 @@ from miniraft.errors import (
 )
 from miniraft.member.identity.ids import directory_id_in, format_id
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.raft.state import ConfigChangeKind, ConfigState
+from miniraft.raft.state import NO_MEMBER, ConfigChangeKind, ConfigState
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
@@ -209,6 +211,15 @@ def decode_change(data: bytes, max_learners: int) -> ConfigChange:
     if change.kind == ConfigChange.ADD_LEARNER and not change.HasField("max_learners"):
         change.max_learners = max_learners
     return change
+
+
+def removed_by(data: bytes) -> int:
+    """Returns the member that an encoded membership change removes, or NO_MEMBER."""
+    try:
+        change = ConfigChange.FromString(data)
+    except DecodeError:
+        return NO_MEMBER  # the entry is reported if it is ever applied
+    return change.member_id if change.kind == ConfigChange.REMOVE else NO_MEMBER
 
 
 def voters_of(members: Iterable[MemberInfo]) -> list[MemberInfo]:

@@ -19,7 +19,7 @@ from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.recognition import keep_in_memory
 from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.member import Member
-from miniraft.member.membership.member_list import Cluster
+from miniraft.member.membership.member_list import Cluster, removed_by
 from miniraft.member.position import load_position
 from miniraft.raft.log import RestoredState, commit_at_start
 from miniraft.raft.raft import Raft
@@ -97,6 +97,7 @@ def restore_member(
         random,
         first_forward_number,
         start_id=first_request_id,
+        removed_by=removed_by,
     )
     raft.snapshot_available(position)
     cluster = Cluster(store)

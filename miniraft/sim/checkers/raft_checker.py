@@ -13,6 +13,7 @@ reports.
 - one change at a time: no log has more than one uncommitted membership change, and a leader appends none
   before it has committed an entry in its term;
 - a leader never commits entries of earlier terms by counting replicas (section 5.4.2);
+- a leader commits nothing after a membership change that it has not applied;
 - state machine safety: no two servers apply different entries at one index, and none skips an entry;
 - leader completeness: a leader's log contains all entries committed in earlier terms;
 - stale data directories: a member that was rolled back to one counts in an election or for a commit only if
@@ -115,7 +116,7 @@ class RaftChecker(Observer):
         self._model = model
         self._max_commit = FIRST_INDEX  # the highest commit index on any server
         self._votes: dict[tuple[int, int], int] = {}  # (term, voter) -> candidate; durable votes only
-        self._commit_at_election: dict[int, int] = {}  # term -> its leader's commit index when elected
+        self._leader_commits: dict[int, int] = {}  # term -> its leader's commit index, as last checked
         self._committed_in: dict[int, int] = {}  # index -> a term by which it was committed
         self._entries: dict[tuple[int, int], tuple[Entry, int]] = {}  # (index, term) -> entry, term before it
         self._hashes: dict[tuple[int, int, int], tuple[int, str]] = {}
@@ -203,7 +204,7 @@ class RaftChecker(Observer):
             if entry.term > term:
                 self._entries.pop((entry.index, entry.term), None)
         for led in [led for led, name in self.leaders.items() if led > term and name == server.name]:
-            self._commit_at_election.pop(led, None)
+            self._leader_commits.pop(led, None)
 
     def rolled_back(self, server: SimServer) -> None:
         """Saves the durable log and the votes that a server loses in a rollback of its data directory."""
@@ -304,10 +305,8 @@ class RaftChecker(Observer):
             entry = record.written.entries.get(index)
             if entry is None:
                 raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
-            earlier = {record.member_id for record in self._forgotten if record.durable.holds(entry)}
-            holders = earlier | {
-                member_id for member_id, other in self._records.items() if other.durable.holds(entry)
-            }
+            earlier = self._earlier_holders(entry)
+            holders = earlier | self._holders(entry)
             if not any(is_majority(holders, membership.voters) for membership in memberships):
                 voters = " or ".join(str(self._names(membership.voters)) for membership in memberships)
                 raise Violation(
@@ -413,8 +412,8 @@ class RaftChecker(Observer):
         leader = self.leaders.setdefault(term, name)
         if leader != name:
             raise Violation(f"election safety: {leader} and {name} both lead term {term}")
-        if term not in self._commit_at_election:
-            self._commit_at_election[term] = committed
+        if term not in self._leader_commits:
+            self._leader_commits[term] = committed
             for index, entry in self.committed.items():
                 committed_in = self._committed_in[index]
                 if committed_in < term and not record.written.holds(entry):
@@ -422,12 +421,43 @@ class RaftChecker(Observer):
                         f"leader completeness: {name} leads term {term} without entry {index},"
                         f" committed by term {committed_in}"
                     )
-        newest = record.written.entries.get(committed)
-        if newest is not None and newest.term != term and committed > self._commit_at_election[term]:
+        if committed > self._leader_commits[term]:
+            self._check_leader_commit(name, term, record, committed)
+            self._leader_commits[term] = committed
+
+    def _check_leader_commit(self, name: str, term: int, record: _ServerRecord, committed: int) -> None:
+        """Checks the index to which the leader of `term` has just advanced its commit index."""
+        entries = record.written.entries
+        newest = entries.get(committed)
+        if newest is not None and newest.term != term and not self._is_inherited_change(record, newest, term):
             raise Violation(
                 f"commitment: {name}, leader of term {term}, committed entry {committed} of term"
                 f" {newest.term} by counting replicas"
             )
+        for index in range(max(record.applied + 1, self._leader_commits[term]), committed):
+            if index in entries and entries[index].kind == EntryKind.CONFIG_CHANGE:
+                raise Violation(
+                    f"commitment: {name} committed entry {committed} before it applied the membership change"
+                    f" at entry {index}"
+                )
+
+    def _is_inherited_change(self, record: _ServerRecord, entry: Entry, term: int) -> bool:
+        """Whether `entry` is a membership change, and a majority has the leader's first entry of `term`.
+
+        The commit index then stops at the change, short of the entry that has committed it.
+        """
+        if entry.kind != EntryKind.CONFIG_CHANGE:
+            return False
+        first = next(later for later in record.written.entries.values() if later.term == term)
+        holders = self._holders(first) | self._earlier_holders(first)
+        return is_majority(holders, self._membership.at(entry.index - 1).voters)
+
+    def _holders(self, entry: Entry) -> set[int]:
+        return {member_id for member_id, record in self._records.items() if record.durable.holds(entry)}
+
+    def _earlier_holders(self, entry: Entry) -> set[int]:
+        """Returns the members on which an entry was durable before they were rolled back."""
+        return {record.member_id for record in self._forgotten if record.durable.holds(entry)}
 
     def _names(self, member_ids: Iterable[int]) -> list[str]:
         return sorted(self.servers[member_id].name for member_id in member_ids)

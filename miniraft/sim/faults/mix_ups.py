@@ -22,7 +22,7 @@ from miniraft.member.start.bootstrap import FIRST_INDEX, FirstState
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import SnapshotMetadata
 from miniraft.sim.cluster.server import SimServer
-from miniraft.sim.faults.quorums import removed_but_ahead, voters_in_force
+from miniraft.sim.faults.quorums import voters_in_force
 from miniraft.sim.world import World
 from miniraft.storage.store import StoreDamaged
 
@@ -152,7 +152,6 @@ class MixUps:
         lost = [other for other in self._world.all_servers.values() if other.is_lost or other.is_damaged]
         lacking = [other for other in servers if other.lacks_data]
         forgetful = {other.member_id for other in (server, *lost, *lacking)}
-        forgetful |= removed_but_ahead(self._world, self._membership, forgetful)
         choices = voters_in_force(self._world, self._membership, copied.index)
         if any(len(forgetful & voters) >= majority(len(voters)) for voters in choices):
             return False

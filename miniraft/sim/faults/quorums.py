@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from miniraft.member.position import load_position
 from miniraft.pb.log_pb2 import ConfigChange
@@ -12,7 +12,7 @@ from miniraft.storage.log.write_ahead_log import log_exists, open_log
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
+    from collections.abc import Sequence
 
     from miniraft.raft.entry import Entry
     from miniraft.sim.checkers.membership import MembershipModel
@@ -62,42 +62,6 @@ def copies_block(world: World, model: MembershipModel) -> bool:
     voters = model.newest.voters
     is_one_gone = any(world.all_servers[voter].is_lost for voter in voters)
     return is_one_gone or len(voters) == 1 or len(choices) > 1 or any(map(unapplied_changes, present))
-
-
-def removed_but_ahead(world: World, model: MembershipModel, forgetful: Collection[int]) -> set[int]:
-    """Returns the removed members that have a later term or log than each remaining voter that has its data.
-
-    They may have been part of a quorum, but the remaining voters no longer ask them. A removal counts as soon
-    as it is in a log. `forgetful` are the members that lack data.
-    """
-    changes = (change for server in world.servers for change in unapplied_changes(server))
-    pending = {change.member_id for change in changes if change.kind == ConfigChange.REMOVE}
-    removed = model.removed.keys() | (pending & model.newest.members.keys())
-    remaining = set(model.newest.voters).difference(removed, forgetful)
-
-    def is_ahead(member_id: int) -> bool:
-        progress = _progress(world.all_servers[member_id])
-        return not any(_progress(world.all_servers[voter]).covers(progress) for voter in remaining)
-
-    return set(filter(is_ahead, removed))
-
-
-class _Progress(NamedTuple):
-    term: int = 0
-    last_entry: tuple[int, int] = (0, 0)  # its term and index
-
-    def covers(self, other: _Progress) -> bool:
-        return self.term >= other.term and self.last_entry >= other.last_entry
-
-
-def _progress(server: SimServer) -> _Progress:
-    if server.member is not None:
-        raft = server.member.raft
-        return _Progress(raft.term, (raft.log.last_term, raft.log.last_index))
-    if (stored := _stored_log(server)) is None:
-        return _Progress()
-    last = stored.entries[-1] if stored.entries else stored.snapshot
-    return _Progress(stored.hard_state.term, (last.term, last.index))
 
 
 def _stored_log(server: SimServer) -> RecoveredLog | None:
