@@ -11,8 +11,8 @@ from miniraft.member.position import load_position, store_config, store_position
 from miniraft.member.proposals import encode_proposal, request_id_of
 from miniraft.member.start.restore import RestoreError, needs_received_snapshot, restore_member
 from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.raft.entry import Entry
-from miniraft.raft.message import ForwardProposals, Heartbeat, RequestVote
+from miniraft.raft.entry import Entry, EntryKind
+from miniraft.raft.message import ForwardProposals, Heartbeat, RequestVote, RequestVoteReply
 from miniraft.raft.state import ConfigState, HardState, RaftConfig, SnapshotMetadata
 from miniraft.storage.log.records import WalMetadata
 from miniraft.storage.log.recovery import RecoveredLog
@@ -50,6 +50,25 @@ def test_a_store_whose_position_is_within_the_log_is_accepted(applied):
     assert member.applied_snapshot == SnapshotMetadata(applied, 2, CONFIG)
     assert (member.raft.first_index, member.raft.last_index) == (11, 20)
     assert member.raft.config == CONFIG
+
+
+@pytest.mark.parametrize(
+    ("data", "is_elected"),
+    [
+        (ConfigChange(kind=ConfigChange.REMOVE, member_id=3).SerializeToString(), False),
+        (ConfigChange(kind=ConfigChange.UPDATE, member_id=3).SerializeToString(), True),
+        (b"\xff", True),
+    ],
+    ids=["removal", "update", "malformed"],
+)
+def test_the_vote_of_a_member_that_the_log_removes_is_not_enough(data, is_elected):
+    log = log_of(10, 10)
+    log.entries.append(Entry(2, 11, EntryKind.CONFIG_CHANGE, data))
+    raft = restore(log, store_at(10)).raft
+    raft.campaign()
+    for pre_vote in (True, False):
+        raft.step(RequestVoteReply(3, 1, raft.term, 3, pre_vote))
+    assert (raft.role == "leader") == is_elected
 
 
 def test_a_restored_member_marks_its_messages_as_those_of_this_process():
