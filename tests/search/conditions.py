@@ -117,7 +117,7 @@ CONDITIONS = {
         read_index.request, " or raft.must_not_confirm", "", "a stale member and a deposed leader"
     ),
     "a stale member does not count for a commit": C(
-        replication.advance_commit, "if raft.barriers", "if False", "a stale member and a deposed leader"
+        replication.committable_index, "if raft.barriers", "if False", "a stale member and a deposed leader"
     ),
     "a stale member does not confirm its forwarded read": C(
         read_index.handle_read_index,
