@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 _ADDED_AGAIN = ", and the others add it again by themselves"
+_SEE_RECOVERY = "if a majority is lost permanently, see docs/operating/recovery.md"
 
 
 class Deployment(Enum):
@@ -44,6 +45,9 @@ def _for_process(name: str) -> Words:
     return Words(
         tasks={
             Task.REPLACE_MEMBER: f"start it with an empty data directory{_ADDED_AGAIN}",
+            Task.RECOVER_MAJORITY: "if a majority is lost permanently: stop all members, create the file "
+            f"{FORCE_FILE} in the data directory of the one with the newest data, and start it; writes that "
+            "only the others had are lost. Start the others with empty data directories",
             Task.FORCE_NEW_CLUSTER: f"Stop every member but {name} and move their data directories away, or "
             f"there will be two clusters. Then stop {name}, copy its data directory, create the file "
             f"{FORCE_FILE} in the original, and start it, which can lose the last writes. Start the others "
@@ -54,13 +58,17 @@ def _for_process(name: str) -> Words:
 
 def _for_compose(name: str) -> Words:
     force = f"`docker compose exec {name} touch data/{FORCE_FILE} && docker compose restart {name}`"
+    delete = (
+        f"`docker compose stop {name} && docker compose run --rm --no-deps {name} rm -rf data && "
+        f"docker compose start {name}`"
+    )
     return Words(
         tasks={
             Task.START_MEMBER: f"Run `docker compose start {name}`. It catches up by itself. If it exits, "
             f"`docker compose logs {name}` says why.",
             Task.ADD_MEMBER: "Start the missing member with `docker compose start NAME`: it joins by itself.",
-            Task.REPLACE_MEMBER: f"delete its volume{_ADDED_AGAIN} ('Delete a volume' in "
-            "docs/operating/docker.md has the commands)",
+            Task.REPLACE_MEMBER: f"delete its data with {delete}{_ADDED_AGAIN}",
+            Task.RECOVER_MAJORITY: _SEE_RECOVERY,
             Task.FORCE_NEW_CLUSTER: f"Remove the containers and volumes of every member but {name}, or there "
             f"will be two clusters. Then run {force}, which can lose the last writes. Start the others "
             "again: they join by themselves.",
@@ -87,7 +95,7 @@ def _for_pod(name: str) -> Words:
             f"`kubectl describe pod {name}` and `kubectl logs {name}` say why; {lost_node}.",
             Task.ADD_MEMBER: "Check that all pods run, and set `replicas` to an odd number.",
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{_ADDED_AGAIN}",
-            Task.RECOVER_MAJORITY: "if a majority is lost permanently, see docs/operating/recovery.md",
+            Task.RECOVER_MAJORITY: _SEE_RECOVERY,
             Task.FORCE_NEW_CLUSTER: f"Delete the volume claims and pods of every member but {name}, or there "
             f"will be two clusters; {lost_node}. Then run {force}, which can lose the last writes. The "
             "others join by themselves.",

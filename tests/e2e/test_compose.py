@@ -465,10 +465,18 @@ def test_without_quorum_no_volume_is_deleted_and_one_member_forces_a_new_cluster
     refused = _paste(healthy, recipe("docker.md", "docker volume rm").replace("=30s", "=2s"))
     assert refused.returncode == 1
     assert "Error: " in refused.stderr
-    delete_volumes("n3")  # which fails if the recipe has done so
+    healthy.docker("volume", "inspect", f"{healthy.project}_n3")  # which fails if the recipe has deleted it
 
     forced = _paste(healthy, recipe("recovery.md", "docker compose restart"))
     assert forced.returncode == 0, forced.stderr
+    healthy.wait_leader(["n2"])
+    healthy.docker("start", healthy.container("n3"))  # with its old data
+
+    def advice():
+        return re.search(r"forced or restored.*`(.*)`", healthy.compose("logs", "n3").stdout)
+
+    emptied = _paste(healthy, until(advice, "n3 to say what to do")[1])
+    assert emptied.returncode == 0, emptied.stderr
     healthy.up()
     assert {healthy.get(name, "survives") for name in healthy.members} == {"1"}
 

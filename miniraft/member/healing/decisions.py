@@ -23,9 +23,10 @@ from collections import Counter
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.advice import Advice
 from miniraft.common.deployment import FORCE_FILE
 from miniraft.member.identity.ids import format_id, is_healed_member_id
-from miniraft.member.identity.remedies import PROMOTE, add_learner
+from miniraft.member.identity.remedies import IF_DATA_IS_SAFE, PROMOTE, REPLACE_THIS, add_learner
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
@@ -186,8 +187,10 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
     applied its addition, or know of its removal. One that does neither runs, and its peers refuse it if it
     was removed.
     """
-    if not seen.has_leader:
-        return False
+    return seen.has_leader and _has_gone_on(held, seen)
+
+
+def _has_gone_on(held: Holding, seen: Sighting) -> bool:
     if not _is_own_cluster(held, seen):
         return held.may_give_way
     listed = _listing(held, seen)
@@ -200,6 +203,22 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
 def find_disowning(held: Holding, sightings: Sightings) -> Sighting | None:
     """Returns a sighting that disowns this directory, or None."""
     return next((seen for seen in sightings.values() if is_disowned(held, seen)), None)
+
+
+def wait_if_left_behind(held: Holding, sightings: Sightings) -> Place | None:
+    """Returns why this member cannot rejoin, if a peer was forced or restored to go on without it; or None.
+
+    The directory is not set aside: it may have writes that the new cluster lacks.
+    """
+    for name, seen in sightings.items():
+        is_successor = seen.lineage != 0 and not _is_own_cluster(held, seen)
+        if is_successor and _listing(held, seen) is None:
+            reason = (
+                f"{name} belongs to a cluster that was forced or restored without this member. "
+                "This data directory is kept, because it may have writes that the new cluster lacks"
+            )
+            return Place(Start.WAIT, reason=reason, fix=Advice(f"{IF_DATA_IS_SAFE}, ", REPLACE_THIS))
+    return None
 
 
 def _is_own_cluster(held: Holding, seen: Sighting) -> bool:
@@ -297,6 +316,8 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
         if reason := _why_not_bootstrap(name, desired, sightings):
             fix = "to go on with their data, start the others; to start from the backup, empty their volumes"
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
+    if (place := _wait_if_refused(held, sightings)) is not None:
+        return place
     if held.applied_index:
         return Place(Start.RESUME)
     if peers := [seen for seen in sightings.values() if seen.cluster_id == held.cluster_id and seen.members]:
@@ -306,6 +327,27 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
     return Place(
         Start.WAIT, reason=reason, fix="start them; if they are gone permanently, empty this directory"
     )
+
+
+def _wait_if_refused(held: Holding, sightings: Sightings) -> Place | None:
+    """Returns why a member must not run, if peers would only refuse it again; or None.
+
+    It does run while a peer still lists this directory, because that peer may need its vote.
+    """
+    is_removed = held.is_removed or held.is_reported_removed
+    if is_removed and (place := wait_if_left_behind(held, sightings)) is not None:
+        return place
+    clusters = [seen for seen in sightings.values() if seen.members]
+    is_refused = is_removed or any(_has_gone_on(held, seen) for seen in clusters)
+    if not is_refused or any(_counts_on(held, seen) for seen in clusters):
+        return None
+    reason = "the others have gone on without this data directory, but none of them answers with a leader"
+    return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
+
+
+def _counts_on(held: Holding, seen: Sighting) -> bool:
+    listed = _listing(held, seen) if _is_own_cluster(held, seen) else None
+    return listed is not None and listed.directory_id in (0, held.directory.id)
 
 
 def _not_desired(name: str, cluster: Sighting = Sighting()) -> Place:  # noqa: B008 (it is immutable)

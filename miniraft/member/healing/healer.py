@@ -139,7 +139,6 @@ class Healer:
                     self._report(place.reason, place.fix)
                 elif _would_bootstrap(place, held) and waited_ms < LISTEN_MS:
                     self._report("before it bootstraps a cluster, it listens for one that has a member here")
-                # Without a leader, a member that lags may need the vote of one that was removed.
                 elif place.start is not Start.RESUME or not self._was_rejected or waited_ms >= _RETRY_MS:
                     break
                 await self._around.sleep(_BUSY_MS if waited_ms < _BUSY_FOR_MS else _IDLE_MS)
@@ -366,7 +365,11 @@ class Healer:
         if decisions.find_disowning(held, sightings) is not None:
             return True
         voters = [listed.name for listed in member.cluster.members() if not listed.is_learner]
-        if surplus := sorted(filter(desired.is_surplus, voters)):
+        # A peer without a leader may be the one that was left behind.
+        led = {name: seen for name, seen in sightings.items() if seen.has_leader}
+        if (left_behind := decisions.wait_if_left_behind(held, led)) is not None:
+            self._report(left_behind.reason, left_behind.fix)
+        elif surplus := sorted(filter(desired.is_surplus, voters)):
             size = 1 + max(decisions.ordinal_of(name, desired.statefulset) or 0 for name in surplus)
             fix = f"scale the StatefulSet to {size}, wait until its pods are ready, then scale it down"
             if desired.retired:

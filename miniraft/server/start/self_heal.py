@@ -209,7 +209,7 @@ class SelfHeal(Placement, Surroundings):
         if node.stop_cause is StopCause.FAILURE and not is_new:
             return False
         self._healer.note_rejected(as_removed=recognition.is_removed)
-        log.event("info", "self-heal: no command is needed; the member joins anew if it is a desired member")
+        log.event("info", "self-heal: run no command yet; the member tries to rejoin, and warns if it cannot")
         return True
 
     async def leave(self) -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniraft.common.deployment import Deployment
 from miniraft.member.healing.decisions import (
     Change,
     DesiredMembers,
@@ -123,6 +124,45 @@ def test_a_joining_member_resumes_with_the_newest_member_list():
     for first, second in ((lagging, newest), (newest, lagging)):
         place = place_for_held("db-2", desired(3), {"db-0": first, "db-1": second}, held)
         assert (place.start, place.cluster) == (Start.RESUME, newest)
+
+
+REFUSED = Holding(
+    CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), applied_index=40, is_listed=True, is_reported_removed=True
+)
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+@pytest.mark.parametrize(
+    "old", [{}, {"db-1": cluster(voters(3), has_leader=False)}], ids=["alone", "with another"]
+)
+def test_a_member_that_a_forced_cluster_has_left_behind_waits_and_says_what_to_do(has_leader, old):
+    forced = cluster(voters(1), has_leader=has_leader)._replace(lineage=5)
+    place = place_for_held("db-2", desired(3), {"db-0": forced, **old}, REFUSED)
+    assert place.start is Start.WAIT
+    assert "db-0 belongs to a cluster that was forced" in place.reason
+    assert "kubectl delete pvc/data-db-2 pod/db-2" in Deployment.STATEFULSET.words("db-2").render(place.fix)
+
+
+@pytest.mark.parametrize(
+    ("sightings", "start"),
+    [
+        ({}, Start.WAIT),
+        ({"db-0": cluster(voters(2), has_leader=False)}, Start.WAIT),
+        (
+            {"db-0": cluster(voters(2), has_leader=False), "db-1": cluster(voters(3), has_leader=False)},
+            Start.RESUME,
+        ),
+    ],
+    ids=["no peer answers", "all know of the removal", "one lags"],
+)
+def test_a_removed_member_runs_again_only_for_a_peer_that_may_need_its_vote(sightings, start):
+    assert place_for_held("db-2", desired(3), sightings, REFUSED).start is start
+
+
+def test_a_second_directory_that_peers_refuse_waits_for_their_leader():
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 9, is_established=False))
+    sightings = {"db-0": cluster(voters(3), has_leader=False)}
+    assert place_for_held("db-2", desired(3), sightings, held).start is Start.WAIT
 
 
 def test_a_member_that_joins_a_forced_cluster_takes_no_list_from_the_old_one():
