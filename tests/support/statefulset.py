@@ -104,7 +104,7 @@ class StatefulSet:
         self._login, self._log_starts = {}, {}
         self._client_port, self._peer_port, self._probe_port = free_ports(3)
         ca = CertificateAuthority(directory / "pki")
-        self._ca = ca.cert_file
+        self.ca_file = ca.cert_file
         hosts = ("*.db.test", "*.old.test", "127.0.0.1", *map(address_of, range(5)))
         self._own = ca.issue("member", hosts, 365)
 
@@ -149,7 +149,7 @@ class StatefulSet:
                 "key-file": self._own.key_file,
                 "peer-cert-file": self._own.cert_file,
                 "peer-key-file": self._own.key_file,
-                "peer-trusted-ca-file": self._ca,
+                "peer-trusted-ca-file": self.ca_file,
                 "bcrypt-cost": 4,
                 "log-format": "console",
                 "log-level": "debug",  # shows a wait at once
@@ -200,7 +200,7 @@ class StatefulSet:
 
     def client(self, *ordinals, timeout=PATIENCE_SECONDS):
         endpoints = [f"https://{address_of(ordinal)}:{self._client_port}" for ordinal in ordinals]
-        return Client(endpoints, cacert=self._ca, timeout=timeout, **self._login)
+        return Client(endpoints, cacert=self.ca_file, timeout=timeout, **self._login)
 
     def enable_users(self):
         """Has the pods that start from now on turn authentication on."""
