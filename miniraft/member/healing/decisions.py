@@ -279,9 +279,11 @@ def place_for_empty(
         return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
     reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
     fix = "see the leader's log; it needs --self-heal too"
+    add = f"'{add_learner(name, desired.members[name])}'; {PROMOTE}"
     if own is None:
-        command = add_learner(name, desired.members[name])
-        fix += f", and {name} among its desired members. Or run '{command}'; {PROMOTE}"
+        fix += f", and {name} among its desired members. Or run {add}"
+    elif own.is_learner and not is_healed_member_id(own.id):  # desired only if the leader's flags list it
+        fix = f"it was added by hand, so run 'etcdctl member remove {format_id(own.id)}' and then {add}"
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 

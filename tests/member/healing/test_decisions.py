@@ -16,7 +16,7 @@ from miniraft.member.healing.decisions import (
     place_for_held,
     pods,
 )
-from miniraft.member.identity.ids import DirectoryIdentity
+from miniraft.member.identity.ids import DirectoryIdentity, healed_member_id
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.member.start.bootstrap import RESTORED_INDEX
 
@@ -92,6 +92,13 @@ def test_an_empty_bootstrap_member_does_not_pass_for_itself_by_the_first_member_
     """A learner has that list from its snapshot, until the next entries come."""
     first = cluster([member(0, has_run=False)], has_leader=has_leader, applied_index=1)
     assert place_for_empty("db-0", desired(3), {"db-1": first}, may_bootstrap=True).start is Start.WAIT
+
+
+@pytest.mark.parametrize(("member_id", "is_by_hand"), [(12, True), (healed_member_id(["url"], 0), False)])
+def test_a_wiped_learner_is_told_to_be_removed_only_if_it_was_added_by_hand(member_id, is_by_hand):
+    learner = member(2, is_learner=True)._replace(id=member_id)
+    place = place_for_empty("db-2", desired(3), {"db-0": cluster([*voters(2), learner])}, may_bootstrap=True)
+    assert (f"member remove {member_id:x}' and then 'etcdctl member add db-2 " in place.fix) == is_by_hand
 
 
 def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():
