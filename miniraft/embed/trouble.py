@@ -43,6 +43,8 @@ def words_for(listen: str) -> Words:
             "move its directory away and restart it, and the others add it again by themselves"
         ),
         Task.RECOVER_MAJORITY: f"if a majority is permanently lost, {_FORCE}",
+        Task.FORCE_NEW_CLUSTER: f"Stop all instances, move the others' directories away, create the file "
+        f"{FORCE_FILE} in this one's, and start them again.",
     }
     return Words(settings, tasks)
 

@@ -4,6 +4,7 @@ import asyncio
 import copy
 import errno
 import pickle
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -65,7 +66,7 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
     assert "kubectl delete pvc/data-store-0" in chart.render(text)
     for words in (chart, EMBEDDED):
         assert words.tasks[Task.REPLACE_MEMBER] in words.render(text)
-        assert "--" not in words.render(text)
+        assert not re.search("--[a-z]", words.render(text))
     assert "member remove" not in words_of("--self-heal").render(text)
 
 

@@ -94,31 +94,23 @@ class Verdict(NamedTuple):
 def compare(one: Introduction, other: Introduction) -> Verdict | None:
     """Returns why two members must not talk, or None. Both come to the same result, and neither stops."""
     if one.cluster_id != other.cluster_id:
+        is_restored = one.directory.lineage or other.directory.lineage
         return Verdict(
             Difference.CLUSTER,
             Advice(
                 f"cluster ID mismatch: {one} belongs to cluster {format_id(one.cluster_id)}, "
                 f"{other} to cluster "
-                f"{format_id(other.cluster_id)}. One of them keeps data of an earlier cluster or was started "
-                "with another --initial-cluster or --initial-cluster-token",
-                Fix(),
-                "correct its flags. If it is the one that should join, and you do not need its data, "
-                "stop it and "
-                "remove its data directory. If the others were restored from a "
-                f"snapshot, move its data directory away and {remedies.RESTORE_ALIKE}",
+                f"{format_id(other.cluster_id)}. Their data directories were made for different "
+                "clusters, or with different values of --initial-cluster or --initial-cluster-token",
+                Fix(". "),
+                "Those flags count only on an empty directory. Stop the member that is in the wrong cluster, "
+                "move its data directory away with any writes that only it has, and start it with the same "
+                "two flags as the others",
+                f". If they were restored, {remedies.RESTORE_ALIKE}" if is_restored else "",
             ),
         )
     if one.directory.lineage != other.directory.lineage:
-        return Verdict(
-            Difference.LINEAGE,
-            Advice(
-                f"{one} and {other} do not continue the same data: only one of them was restored or started "
-                f"with --force-new-cluster, or they were restored from different snapshots",
-                Fix(". "),
-                f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous "
-                "data directory",
-            ),
-        )
+        return Verdict(Difference.LINEAGE, _explain_other_lineage(one, other))
     for subject, witness in ((one, other), (other, one)):
         if is_replaced(subject, witness.record_of(subject.member_id)):
             return Verdict(
@@ -145,6 +137,36 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                 ),
             )
     return _compare_logs(one, other)
+
+
+def _explain_other_lineage(one: Introduction, other: Introduction) -> str:
+    differ = f"{one} and {other} do not continue the same data"
+    for successor, former in ((one, other), (other, one)):
+        if _has_left_behind(successor, former):
+            return Advice(
+                f"{differ}: the cluster of {successor.name} has gone on without {former.name}",
+                Fix(". "),
+                f"{successor.name} needs no action. The log of {former.name} says how it joins again; its "
+                "data directory may have writes that the cluster lacks",
+            )
+    return Advice(
+        f"{differ}: only one of them was restored or forced, or they were restored from different snapshots",
+        Fix(". "),
+        f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory",
+    )
+
+
+def _has_left_behind(successor: Introduction, former: Introduction) -> bool:
+    """Returns whether a cluster was forced without `former`, rather than being in the middle of a restore.
+
+    A forced member keeps its directory, which `former` therefore knows. One that has joined since is unknown
+    to it, but has a leader. A restore makes new directories, and brings back removed ids.
+    """
+    if not successor.is_receiver_removed or not successor.directory.lineage:
+        return False
+    record = former.record_of(successor.member_id)
+    is_known = record is not None and record.directory_id == successor.directory.id
+    return is_known or (successor.has_leader and former.directory.is_established and not former.has_leader)
 
 
 def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:

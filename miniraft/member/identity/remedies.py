@@ -13,20 +13,23 @@ if TYPE_CHECKING:
 
 # Every remedy adds a learner. A new voter counts for quorum at once: if it does not start, a cluster that had
 # one voter can neither commit nor remove it.
-PROMOTE = "once it has caught up, promote it ('etcdctl member promote')"
-_FORCE_BY_HAND = (
-    "if a majority of the members is lost permanently: stop all members, start the one with the newest data "
-    "once with --force-new-cluster, then add the others, one at a time, with 'etcdctl member add --learner'. "
-    f"Start each with an empty data directory and --initial-cluster-state=existing; {PROMOTE}"
+PROMOTE = "once it has caught up, promote it ('etcdctl member promote NEW_ID')"
+_START_EMPTY = (
+    "start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster that "
+    f"this prints; {PROMOTE}"
 )
-LOST_MAJORITY = Advice(Steps(Task.RECOVER_MAJORITY, _FORCE_BY_HAND))
-REPLACE_THIS = Advice(
-    Steps(
-        Task.REPLACE_MEMBER,
-        "remove this member ('etcdctl member remove'), add it again ('etcdctl member add --learner') and "
-        f"start it with an empty data directory; {PROMOTE}",
-    )
+_ADD_ANY = f"'etcdctl member add NAME --learner --peer-urls=URL', then {_START_EMPTY}"
+_FORCE = (
+    "once with --force-new-cluster, and restart it without that flag; writes that only the others had are "
+    f"lost. Add the others one at a time: {_ADD_ANY}"
 )
+_FORCE_NEWEST = f"stop all members, start the one with the newest data {_FORCE}"
+LOST_MAJORITY = Advice(
+    Steps(Task.RECOVER_MAJORITY, f"if a majority of the members is lost permanently: {_FORCE_NEWEST}")
+)
+FORCE_NEWEST = Advice(Steps(Task.RECOVER_MAJORITY, _FORCE_NEWEST))  # where the majority is known to be lost
+FORCE_THIS = Advice(Steps(Task.FORCE_NEW_CLUSTER, f"Stop all members, start this one {_FORCE}"))
+REPLACE_THIS = Advice(Steps(Task.REPLACE_MEMBER, f"run 'etcdctl member remove ID' and {_ADD_ANY}"))
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
 RESTORE_ALIKE = (
@@ -48,26 +51,29 @@ def add_learner(name: str, peer_urls: Sequence[str]) -> str:
 
 def add_member(name: str, peer_urls: Sequence[str]) -> str:
     """Returns the instructions, for an error message, to add a member that is not in the member list."""
-    return (
-        f"'{add_learner(name, peer_urls)}', then start it with an empty data directory, "
-        "--initial-cluster-state=existing and the --initial-cluster that this prints (under Compose, an "
-        f"empty data directory is enough; 'miniraft cluster' has the commands add and replace); {PROMOTE}"
-    )
+    return f"'{add_learner(name, peer_urls)}', then {_START_EMPTY}"
+
+
+def add_again(name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
+    """Returns the instructions, for an error message, to bring back a member that was removed."""
+    steps = Advice(Steps(Task.REPLACE_MEMBER, f"add it again with {add_member(name, peer_urls)}"))
+    return steps if has_leader else once_there_is_a_leader(steps)
 
 
 def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
-    """Returns the instructions, for an error message, to replace a member whose data is lost.
-
-    If the cluster has no leader, they also say how to recover from a lost majority.
-    """
+    """Returns the instructions, for an error message, to replace a member whose data is lost."""
     by_hand = (
         f"run on a member that is up: 'etcdctl member remove {format_id(member_id)}' and "
         f"{add_member(name, peer_urls)}"
     )
-    replace = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
-    if has_leader:
-        return replace
-    return replace + ". That needs a leader, and there is none now: start the others, or, " + LOST_MAJORITY
+    steps = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
+    return steps if has_leader else once_there_is_a_leader(steps)
+
+
+def once_there_is_a_leader(steps: str) -> str:
+    """Returns `steps`, which change the member list, for a cluster that has no leader now."""
+    first = "first start the missing members, because the cluster has no leader. Once it has one, "
+    return Advice(first, steps, ". But ", LOST_MAJORITY)
 
 
 def update_member(member_id: int, peer_urls: Sequence[str]) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 _TO_JOIN = "To join them, if you do not need the writes that only this member has, "
-_KEEP_OWN_DATA = ". To keep this member's data instead, as " + remedies.LOST_MAJORITY
+_KEEP_OWN_DATA = ". To keep this member's data instead, treat the others as lost. " + remedies.FORCE_THIS
 CANNOT_RECORD = Advice(
     Cause("disk-error"),
     "its data directory is a stale copy, and it cannot record that in member/identity",
@@ -28,13 +28,14 @@ CANNOT_RECORD = Advice(
 )
 
 
-def removed(own: Introduction, _peer: Introduction, urls: Sequence[str]) -> str:
+def removed(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     """Returns the message for a member that has been removed from the cluster."""
     return Advice(
         Cause("removed"),
         f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused",
         Fix(),
-        f"{remedies.IF_DATA_IS_SAFE}, add it again with {remedies.add_member(own.name, urls)}",
+        f"{remedies.IF_DATA_IS_SAFE}, ",
+        remedies.add_again(own.name, urls, has_leader=peer.has_leader),
     )
 
 
@@ -61,17 +62,30 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     if record.has_run:
         join = remedies.replace_member(record.member_id, own.name, urls, has_leader=peer.has_leader)
     else:
-        join = (
+        by_hand = (
             "start it with an empty data directory, --initial-cluster-state=existing and all members in "
             "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
             "too ('etcdutl-py snapshot restore')"
         )
+        join = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
+    running = (
+        f"cluster {format_id(peer.cluster_id)} is already running and has a member at this address (reported "
+        f"by {peer.name})"
+    )
+    if own.records:  # it has a member list, so its data directory decides and its flags may be correct
+        return Advice(
+            Cause("cluster-id-mismatch"),
+            f"{own.name} has formed a cluster of its own, by the flags of its first start on this data "
+            f"directory, but {running}",
+            Fix(". "),
+            "Other flags do not change that. To join the running cluster, move this data directory away, "
+            "with any writes that only it has. Then ",
+            join,
+        )
     return Advice(
         Cause("cluster-id-mismatch"),
-        f"with its flags and its new data directory, {own.name} would form a new cluster, but cluster "
-        f"{format_id(peer.cluster_id)} is already running and has a member at this address (reported by "
-        f"{peer.name}). A likely cause is that its --initial-cluster-token or --initial-cluster differs from "
-        "the others'",
+        f"with its flags and its new data directory, {own.name} would form a new cluster, but {running}. A "
+        "likely cause is that its --initial-cluster-token or --initial-cluster differs from the others'",
         Fix(". "),
         "If so, correct it. If you want a new one, stop the members of that one first. To join it, ",
         join,

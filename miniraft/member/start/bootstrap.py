@@ -25,11 +25,19 @@ from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id, format_id
 from miniraft.member.identity.introduction import Introduction
 from miniraft.member.identity.recognition import objection
-from miniraft.member.membership.member_list import Cluster, MemberInfo, config_of, decode_change, write_member
+from miniraft.member.membership.member_list import (
+    Cluster,
+    MemberInfo,
+    config_of,
+    decode_change,
+    voters_of,
+    write_member,
+)
 from miniraft.member.position import FIRST_TERM, load_position, store_config, store_position
 from miniraft.member.start.restore import check_fit
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import Entry, EntryKind
+from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigState, HardState, SnapshotMetadata
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
@@ -169,9 +177,30 @@ def find_own_member(
             f"the running cluster has no member with peer URLs {','.join(sorted(advertised))} "
             f"(it has {known})",
             Fix("; "),
-            "correct --initial-advertise-peer-urls, or first add it with "
-            f"`{remedies.add_learner(name, sorted(advertised))}`; {remedies.PROMOTE}",
+            _how_to_be_listed(listed, name, sorted(advertised), has_leader=has_leader),
         )
+    )
+
+
+def _how_to_be_listed(
+    members: Sequence[MemberInfo], name: str, peer_urls: Sequence[str], *, has_leader: bool
+) -> str:
+    """Returns the remedy for a joining member whose peer URLs the member list lacks."""
+    voters = voters_of(members)
+    awaited = [voter for voter in voters if not voter.name]
+    # A leader that has just added such a voter still reports itself, but can commit nothing.
+    if awaited and len(voters) - len(awaited) < majority(len(voters)):
+        urls = " and ".join(",".join(voter.peer_urls) for voter in awaited)
+        return Advice(
+            f"the member list cannot be changed until a voter has started at {urls}. If that URL is right, "
+            "start one there, or correct --initial-advertise-peer-urls. If it is wrong, the majority is "
+            "lost: ",
+            remedies.FORCE_NEWEST,
+        )
+    add = f"add it with {remedies.add_member(name, peer_urls)}"
+    return Advice(
+        "correct --initial-advertise-peer-urls, or ",
+        add if has_leader else remedies.once_there_is_a_leader(add),
     )
 
 

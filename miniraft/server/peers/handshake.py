@@ -20,7 +20,6 @@ from miniraft.common.version import SERVER_VERSION
 from miniraft.errors import Code
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Introduction, compare
-from miniraft.member.identity.remedies import PROMOTE
 from miniraft.pb import peer_pb2
 from miniraft.server.network.calls import CallError
 from miniraft.server.network.names import addresses_of, name_of
@@ -235,7 +234,8 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
                 f"{caller} called member {hello.receiver_id:x} but reached {us}: the peer URLs in the "
                 "member list lead to the wrong member",
                 Fix("; "),
-                f"correct them with 'etcdctl member update {hello.receiver_id:x} --peer-urls=...'",
+                f"start that member at its listed URL, or, while the cluster has a leader, correct the list "
+                f"with 'etcdctl member update {hello.receiver_id:x} --peer-urls=URL'",
             ),
         )
     if local.is_removed(hello.member_id):
@@ -244,9 +244,7 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
             Advice(
                 f"{caller} has been removed from cluster {local.cluster_id:x}, and ids are not reused",
                 Fix(),
-                "stop it. If it is to join again, and this cluster has the data that you need: add it again "
-                "with 'etcdctl member add --learner', and start it with an empty data directory and "
-                f"--initial-cluster-state=existing; {PROMOTE}",
+                "stop it, or see its log for how it joins again",
             ),
         )
     if verdict is not None:

@@ -108,7 +108,7 @@ class PeerTransport:
         self.statistics: dict[int, PeerStatistics] = {}  # of every peer seen so far
         self.missed_snapshot_bytes = 0  # the size of the last snapshot, if it could not be received
         self.encoder = MessageEncoder()
-        self._tls = tls
+        self.tls = tls
         self._server = server
         self._links: dict[int, PeerLink] = {}  # also to peers not in the member list: see `_use_claims`
         self._cut_off: frozenset[int] = frozenset()  # these have no link
@@ -189,7 +189,7 @@ class PeerTransport:
         return self.statistics.setdefault(member_id, PeerStatistics())
 
     def _open(self, peer: MemberInfo) -> PeerLink:
-        link = self._links[peer.id] = PeerLink(peer, self, self._tls)
+        link = self._links[peer.id] = PeerLink(peer, self, self.tls)
         return link
 
     def _drop(self, member_id: int) -> None:
@@ -360,7 +360,7 @@ class PeerTransport:
                 with self.local.calling(message.receiver) as hello:
                     await send_snapshot_file(connection, hello, message, path)
             except (EtcdError, OSError, ValueError) as error:
-                reason = str(error) if connection else await explain_failure(url, error, self._tls)
+                reason = str(error) if connection else await explain_failure(url, error, self.tls)
                 log.event("warn", "sending snapshot failed", cause="snapshot-failed", error=reason, **fields)
             else:
                 log.event("info", "peer has received the snapshot", **fields)

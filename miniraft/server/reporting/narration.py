@@ -185,6 +185,11 @@ def _members_changed(note: MembersChanged) -> LogEvent:
     spare = len(after) - majority(len(after))
     spare_now = spare - sum(not voter.name for voter in after)
     message = f"{done} {name}: {_quorum_effect(before, after)}"
+    if spare_now < 0:
+        fields["fix"] = (
+            "start it at that URL. If the URL is wrong, no leader can correct it: see 'Recover from quorum "
+            "loss' in docs/operating/recovery.md"
+        )
     if spare_now < 0 or (spare_now == 0 and spare > 0):
         return LogEvent("warn", message, {"cause": "member-not-started", **fields})
     return LogEvent("info", message, fields)

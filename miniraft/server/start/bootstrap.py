@@ -218,8 +218,9 @@ def _check_store_has_log(directory: DataDirectory, store: LmdbStore) -> None:
                 f"{directory.wal}",
                 Fix(),
                 Setting("--wal-dir", "point {} at it, or "),
-                "if the log is lost, ",
+                "if the log is lost and the other members have a leader, ",
                 REPLACE_THIS,
+                ". If they cannot elect one, see docs/operating/recovery.md",
             )
         )
 

@@ -14,12 +14,14 @@ from miniraft.server.config.settings import DEFAULT_PEER_URLS
 from miniraft.server.network.names import find_match
 from miniraft.server.peers.link import MAX_PAUSE_WHILE_DOWN_SECONDS
 from miniraft.server.reporting import log
+from miniraft.server.start.presence import check_presence
 
 if TYPE_CHECKING:
     from miniraft.member.identity.new_address import Move
     from miniraft.member.member import Member
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.node import Node
+    from miniraft.server.start.placement import Placement
 
 
 MOVED = "the member list has another peer address for this member, at which the others look for it"
@@ -89,6 +91,32 @@ def find_own_move(member: Member, config: ServerConfig) -> Move | None:
     return find_move(member.cluster.members(), member.member_id, urls, config.initial_members)
 
 
+async def warn_of_flags(member: Member, config: ServerConfig, placement: Placement) -> None:
+    """Logs how to proceed if the member list of a ready member contradicts its flags."""
+    own_urls = set(config.initial_advertise_peer_urls)
+    others = {
+        name: urls
+        for name, urls in sorted(config.initial_members.items())
+        if name not in ("", config.name) and own_urls.isdisjoint(urls)
+    }
+    is_alone = len(member.cluster.members()) == 1
+    # Self-healing adds the others, and a forced start has its own warning.
+    if not (others and is_alone and placement.ignores_flags_at_restart) or config.force_new_cluster:
+        await warn_of_move(member, config)
+        return
+    update = await _remedy_for_move(member, config)
+    first = f"first run '{update}'. Then " if update else ""
+    log.event(
+        "warn",
+        f"the data directory holds a cluster of one, and --initial-cluster does not add {', '.join(others)}",
+        cause="doubtful-setting",
+        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}"
+        "add each in turn, as in "
+        f"{remedies.add_member(*next(iter(others.items())))}. To form an empty cluster instead, stop all "
+        "members, move their data directories away, and start them again",
+    )
+
+
 async def warn_of_move(member: Member, config: ServerConfig) -> None:
     """Logs how to correct the member list if this member has moved."""
     if fix := await _remedy_for_move(member, config):
@@ -116,6 +144,17 @@ async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
     return "; ".join(move.commands)
 
 
+async def _has_leader(node: Node) -> bool:
+    """Whether this member or a peer knows a leader. A leader does not talk to a member that has moved."""
+    member = node.member
+    if member.raft.leader:
+        return True
+    peers = [peer for peer in member.cluster.members() if peer.id != member.member_id]
+    findings = await check_presence(peers, node.transport.tls, wait_for=())
+    descriptions = filter(None, (finding.description for finding in findings.values()))
+    return any(peer.cluster_id == member.cluster_id and peer.leader_id for peer in descriptions)
+
+
 def _hosts(config: ServerConfig) -> list[str]:
     return [urlsplit(url).hostname or "" for url in config.initial_advertise_peer_urls]
 
@@ -137,6 +176,9 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     cause, is_fix_shown = "start-incomplete", True
     if not voters:
         message = "waiting for the leader to send this new member its data"
+        urls = ",".join(config.initial_advertise_peer_urls)
+        advice = {"fix": f"the others need a leader, and must reach this member at {urls}: check that URL"}
+        is_fix_shown = is_long
     elif node.member.raft.recovery is not None:
         message = "catching up from a stale copy: it needs a majority of the other members, or all voters"
         cause, is_fix_shown = "stale-directory", is_long
@@ -157,10 +199,13 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
         message = "catching up with what the cluster has committed"
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
-    if missing and (fix := await _remedy_for_move(node.member, config)):
+    if (missing or not voters) and (update := await _remedy_for_move(node.member, config)):
         cause = "peer-url-changed"
         message = MOVED
-        advice = {"fix": fix}
+        if not await _has_leader(node):
+            moved_too = "if others have moved too, list their new URLs in --initial-cluster. Otherwise "
+            update = moved_too + remedies.once_there_is_a_leader(f"run '{update}'")
+        advice = {"fix": update}
         is_fix_shown = True
     leader = f"{node.member.raft.leader:x}"
     brief = message + (f" (missing: {', '.join(sorted(missing))})" if missing else "")

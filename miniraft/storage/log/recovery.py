@@ -115,8 +115,8 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
     }.get(case, "")
     by_hand = (
         f"`etcdctl-py member remove {member}`, `etcdctl-py member add NAME --learner --peer-urls=URL`, then "
-        "start it with an empty data directory and --initial-cluster-state=existing; once it has caught up, "
-        "`etcdctl-py member promote NEW_ID`"
+        "start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster "
+        "that this prints; once it has caught up, `etcdctl-py member promote NEW_ID`"
     )
     return Advice(
         f"{first}while" if first else "While",

@@ -183,6 +183,39 @@ def test_only_a_peer_of_the_same_history_can_report_a_removal():
     assert not told(One(1, (listed(1), listed(2, OTHER_ID), listed(3)), lineage=7)), "n2 was not restored"
 
 
+@pytest.mark.parametrize(
+    ("changes", "has_removed", "is_restore"),
+    [
+        ({"has_leader": False}, True, False),  # it was forced
+        ({"id": OTHER_ID}, True, False),  # it has joined a forced cluster
+        ({"id": OTHER_ID}, False, True),
+        ({"id": OTHER_ID, "has_leader": False}, True, True),  # it is left over from before a second restore
+    ],
+)
+def test_only_a_restore_is_advised_to_be_finished(changes, has_removed, is_restore):
+    peer = One(2, RUNNING[1:], lineage=7, **changes).rule.introduce(1)
+    peer = peer._replace(is_receiver_removed=has_removed)
+    old = One(1, has_leader=False).rule.introduce(2)
+    assert compare(peer, old).text.count("To finish a restore") == is_restore
+    assert compare(old, peer).text.count("The log of n1 says how it joins again") != is_restore
+
+
+def test_flags_are_blamed_only_before_a_data_directory_is_made():
+    running = One(2, (listed(1, 0), *RUNNING[1:]))
+    first_start = Introduction(5, 1, "n1", new_identity(Random(9)), 1)
+    assert "--initial-cluster-token" in objection(first_start, ["URL"], running.rule.introduce(1))
+    restarted = new(1, (listed(1, OTHER_ID),), cluster_id=5)
+    assert restarted.meet(running) == (Difference.CLUSTER, True)
+    assert "move this data directory away" in restarted.verdict.text
+    assert "--initial-cluster-token" not in restarted.verdict.text
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_a_removed_member_is_told_if_there_is_no_leader_to_add_it(has_leader):
+    peer = One(2, RUNNING[1:], has_leader=has_leader).rule.introduce(1)._replace(is_receiver_removed=True)
+    assert ("the cluster has no leader" in One(1).rule.meet(peer, is_listed=True).text) != has_leader
+
+
 @pytest.mark.parametrize("cluster_id", [CLUSTER, 5])
 def test_a_member_alone_believes_callers_until_it_is_established(cluster_id):
     def alone():

@@ -101,3 +101,14 @@ def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
 def test_an_initial_member_that_has_never_run_may_join_as_existing():
     late = MemberInfo(0xDEF, "late", ("http://late:2380",), (), False)
     assert find_own_member([late], "late", ["http://late:2380"]) == late
+
+
+@pytest.mark.parametrize(("is_learner", "has_leader"), [(True, True), (True, False), (False, True)])
+def test_a_mistyped_url_is_fixed_by_member_add_only_if_there_can_be_a_leader(is_learner, has_leader):
+    first = MemberInfo(1, "n1", ("http://n1:2380",), ("http://n1:2379",), False)
+    mistyped = MemberInfo(2, "", ("http://n22:2380",), (), is_learner)
+    with pytest.raises(BootstrapError) as refused:
+        find_own_member([first, mistyped], "n2", ["http://n2:2380"], has_leader=has_leader)
+    text = str(refused.value)
+    assert ("member add n2" in text) == is_learner
+    assert ("--force-new-cluster" in text) != (is_learner and has_leader)

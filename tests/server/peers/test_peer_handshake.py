@@ -46,7 +46,7 @@ def test_each_mismatch_names_both_ends_and_what_to_do():
         "wrong-cluster": (hello(cluster_id=0xC2), ["c2", "c1", "--initial-cluster"]),
         "wrong-receiver": (hello(receiver_id=0xEE), ["ee", "a1", "member update"]),
         "same-member": (hello(member_id=0xA1), ["a1", "own data directory"]),
-        "removed-member": (hello(member_id=0xD4), ["d4", "member add"]),
+        "removed-member": (hello(member_id=0xD4), ["d4", "see its log"]),
         "unknown-member": (hello(member_id=0xF5), ["f5", "c1"]),
     }
     for kind, (greeting, words) in cases.items():

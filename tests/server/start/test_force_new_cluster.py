@@ -22,6 +22,7 @@ from tests.server.start.test_bootstrap_decisions import StartingMember, bootstra
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux
 from tests.support.slow_peers import busy_peer, dropped_packets, fake_peer, paused_process, waits
+from tests.support.waiting import eventually
 
 NO_TLS = TlsOptions()
 
@@ -226,6 +227,21 @@ def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
     asyncio.run(scenario())
 
 
+def test_a_restart_after_the_flag_warns_that_the_other_initial_members_are_left_out(tmp_path, logged):
+    def warnings():
+        return [fields["fix"] for _, message, fields in logged if "holds a cluster of one" in message]
+
+    async def scenario():
+        m1 = await formed(tmp_path)
+        m1.close(await forced(m1))
+        server = await start_server(m1.config)
+        await eventually(warnings)
+        await server.stop()
+        assert f"member add m2 --learner --peer-urls={m1.urls['m2']}" in warnings()[0]
+
+    asyncio.run(scenario())
+
+
 def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
     async def scenario():
         m1 = await formed(tmp_path)
@@ -234,6 +250,7 @@ def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
         server = await start_server(
             replace(m1.config, initial_advertise_peer_urls=moved, force_new_cluster=True)
         )
+        await eventually(lambda: any(fields.get("cause") == "peer-url-changed" for _, _, fields in logged))
         await server.stop()
         fixes = [fields.get("fix") for _, _, fields in logged]
         assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
