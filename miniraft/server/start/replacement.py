@@ -70,6 +70,8 @@ async def replace_keyspace(
             if not other_urls(config):
                 others_listed = Setting("--initial-cluster", ". If there are other members, list them in {}")
                 raise BootstrapError(Advice(str(damage), others_listed))
+            message = "the keyspace is damaged: asking the other members for the member list"
+            log.event("warn", message, cause="database-damaged", error=str(damage))
             members = await fetch_members(config, tls, cluster_id)
         others = [member for member in members if member.id != member_id]
         if not others:
