@@ -47,6 +47,7 @@ if TYPE_CHECKING:
 
     from miniraft.member.identity.ids import DirectoryIdentity
     from miniraft.storage.log.recovery import RecoveredLog
+    from miniraft.storage.log.write_ahead_log import WriteAheadLog
     from miniraft.storage.store import Store
 
 
@@ -264,6 +265,17 @@ def plan_new_cluster(recovered: RecoveredLog, store: Store, max_learners: int) -
         others,
         bool(others) or position.config != ConfigState((member_id,)),
     )
+
+
+def write_new_cluster(wal: WriteAheadLog, plan: NewCluster) -> None:
+    """Appends the planned entries to the log, each durable before the next. Blocks. Raises OSError."""
+    wal.append(plan.hard_state, ())
+    wal.sync()
+    for change in plan.changes:
+        wal.append(None, (change,))
+        wal.sync()
+        wal.append(plan.hard_state._replace(commit=change.index), ())
+        wal.sync()
 
 
 def _cluster_at_the_end(

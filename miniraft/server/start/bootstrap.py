@@ -17,7 +17,14 @@ from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.position import load_position
-from miniraft.member.start.bootstrap import FIRST_INDEX, NOTHING, BootstrapError, plan_new_cluster, seed_store
+from miniraft.member.start.bootstrap import (
+    FIRST_INDEX,
+    NOTHING,
+    BootstrapError,
+    plan_new_cluster,
+    seed_store,
+    write_new_cluster,
+)
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server.reporting import log
@@ -32,7 +39,6 @@ if TYPE_CHECKING:
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
     from miniraft.member.membership.member_list import MemberInfo
-    from miniraft.member.start.bootstrap import NewCluster
     from miniraft.server.config.settings import ServerConfig
     from miniraft.server.start.placement import Join, Placement
     from miniraft.server.tls.context import TlsOptions
@@ -310,14 +316,3 @@ async def _check_are_gone(
 
 def _how_forced(*, is_by_file: bool) -> str:
     return f"the file {FORCE_FILE}" if is_by_file else "--force-new-cluster"
-
-
-def write_new_cluster(wal: WriteAheadLog, plan: NewCluster) -> None:
-    """Appends the planned entries to the log, each durable before the next. Blocks. Raises OSError."""
-    wal.append(plan.hard_state, ())
-    wal.sync()
-    for change in plan.changes:
-        wal.append(None, (change,))
-        wal.sync()
-        wal.append(plan.hard_state._replace(commit=change.index), ())
-        wal.sync()

@@ -9,11 +9,11 @@ import pytest
 from miniraft.api.operations import COMMANDS
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.config import MemberConfig
-from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
+from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster, write_new_cluster
 from miniraft.member.start.restore import restore_member
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
 from miniraft.server.server import start_server
-from miniraft.server.start.bootstrap import bootstrap, write_new_cluster
+from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
