@@ -75,7 +75,11 @@ class Options:
     outdated_flags: bool = False  # without `statefulset`: once all pods vote, their flags lack the later ones
     auto_defragment: bool = False  # see `cluster/defragmentation.py`; needs a membership that does not change
     # Faults
-    lost_volume_rate: float = 0.0  # these four need `self_heal`
+    lost_volume_rate: float = 0.0  # these eight need `self_heal`
+    found_volume_rate: float = 0.0  # a lost volume is mounted again
+    restored_volume_rate: float = 0.0  # one pod's directory is restored from a backup
+    addition_rate: float = 0.0  # `member add`, by hand
+    force_rate: float = 0.0  # --force-new-cluster
     pod_restart_rate: float = 0.0
     scale_rate: float = 0.0
     api_outage_rate: float = 0.0
@@ -310,7 +314,7 @@ _THEMES: dict[str, dict[str, tuple[Any, ...]]] = {
         "users": ((),),
     },
 }
-# Laid over the theme. The checkers cannot tell the faults that damage a directory from a lost volume.
+# Laid over the theme. A stand-in (`mix_up_rate`) has no healer, so pods get wrong directories in other ways.
 _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     "statefulset": (True, True, False),
     "nodes": (2, 3, 3, 3, 5, 5),
@@ -329,9 +333,14 @@ _SELF_HEAL: dict[str, tuple[Any, ...]] = {
     "lock_clients": (0,),
     "accept_removed_peers": (False,),
     "operators": (0,),
-    "rollback_rate": (0.0, 0.0, 0.8),
-    **dict.fromkeys(("mix_up_rate", "bit_flip_rate"), (0.0,)),
-    "after_rollback_share": (0.0,),
+    "mix_up_rate": (0.0,),
+    "rollback_rate": (0.0, 1.5, 3.0),
+    "after_rollback_share": (0.0, 0.5),
+    "bit_flip_rate": (0.0, 1.5),
+    "found_volume_rate": (0.0, 0.3, 1.5),
+    "restored_volume_rate": (0.0, 0.2),
+    "addition_rate": (0.0, 0.3),
+    "force_rate": (0.0, 0.0, 0.15),
 }
 # Laid over the theme. Members take turns only while all are healthy, and a turn takes seconds.
 _AUTO_DEFRAGMENT: dict[str, Any] = {

@@ -109,7 +109,7 @@ class Simulation:
                 server.start()
         else:
             self.raft.on_committed.insert(0, self.pods.follow)
-            self.pods.start(self.membership, self.faults)
+            self.pods.start(self)
         self._check_hashes()
         Workload(self.clients).start()
         self.lease_clients.start()
@@ -212,8 +212,8 @@ def run_one(seed: int, overrides: Overrides, echo: Callable[[str], None] | None 
         return False, f"seed {seed}: ERROR: {format_exc()}to replay: {replay_command(seed, overrides)}"
     healed = ""
     if (pods := simulation.pods) is not None:
-        stuck = " (cannot heal)" if pods.is_stuck else ""
-        healed = f" {pods.lost_volumes} lost volumes{stuck}, {pods.resizes} new sizes,"
+        healed = "".join(f" {count} {fault}," for fault, count in sorted(pods.counts.items()))
+        healed += " cannot heal," if pods.is_stuck else ""
     return True, (
         f"seed {seed}: {options.nodes} servers, {simulation.scheduler.now_us / 1e6:.1f} virtual seconds,"
         f" {len(simulation.raft.leaders)} leaders, {simulation.raft.last_committed} entries,"

@@ -7,18 +7,7 @@ import pytest
 from miniraft.sim.cluster.connection_faults import ConnectionFault, Direction
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
-
-TIMEOUT_US = 60_000_000
-
-
-def wait_until(simulation, condition):
-    while not condition():
-        assert simulation.scheduler.now_us < TIMEOUT_US
-        simulation.scheduler.run_next()
-
-
-def is_voter(simulation, pod):
-    return pod.server is not None and pod.server.member_id in simulation.membership.newest.voters
+from tests.sim.scripted import is_voter, wait_until
 
 
 def lose_entries(simulation, sender, receiver):

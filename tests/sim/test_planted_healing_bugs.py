@@ -6,11 +6,8 @@ from random import Random
 import pytest
 
 from miniraft.member.healing import decisions, healer
-from miniraft.pb.log_pb2 import ConfigChange
-from miniraft.raft.entry import Entry, EntryKind
 from miniraft.sim.options import CALM, Overrides
 from miniraft.sim.simulation import Simulation, replay_command, run_one
-from miniraft.sim.world import Violation
 from miniraft.storage.store import Bucket
 from tests.sim.planted import expect_violation
 
@@ -29,7 +26,6 @@ SCALING = replace(PODS, scale_rate=0.4)
 def test_pods_heal_among_other_faults(seed):
     passed, summary = run_one(seed, Overrides(self_heal=True))
     assert passed, summary
-    assert "lost volumes" in summary
     assert "--self-heal" in replay_command(seed, Overrides(self_heal=True))
 
 
@@ -39,21 +35,23 @@ def test_a_learner_that_is_slow_to_catch_up_keeps_its_turn():
     assert not simulation.membership.removed
 
 
-def test_a_learner_without_data_that_sets_its_second_directory_aside_may_be_replaced():
-    simulation = Simulation(1, replace(PODS, nodes=2, statefulset=False, commit_us=(1_500_000, 2_000_000)))
-    simulation.start()
-    _, pod, *_ = simulation.pods.pods.values()
-    while pod.server is None:
-        simulation.scheduler.run_next()
-    pod.server.had_other_directory = True
-    assert pod.server.may_be_rejected
-    removal = ConfigChange(kind=ConfigChange.REMOVE, member_id=pod.server.member_id)
-    entry = Entry(2, 99, EntryKind.CONFIG_CHANGE, removal.SerializeToString())
-    with pytest.raises(Violation, match="though it has its volume"):
-        simulation.pods.follow(entry)
-    simulation.pods.check_set_aside(pod)  # as when a member that lags does not list it
-    simulation.pods.follow(entry)
-    simulation.end()
+@pytest.mark.parametrize(
+    ("rates", "fault"),
+    [
+        ({"bit_flip_rate": 0.5}, "corrupt logs"),
+        ({"lost_volume_rate": 0.5, "found_volume_rate": 1.0}, "found volumes"),
+        ({"restored_volume_rate": 0.5}, "restored volumes"),
+        ({"addition_rate": 0.5}, "members added by hand"),
+        ({"force_rate": 0.3}, "forced clusters"),
+    ],
+)
+def test_pods_heal_after_each_kind_of_fault(rates, fault):
+    def has_healed(seed):
+        simulation = Simulation(seed, replace(PODS, **rates))
+        simulation.run()
+        return simulation.pods.counts[fault] and not simulation.pods.is_stuck
+
+    assert any(map(has_healed, range(1, 20)))
 
 
 @pytest.mark.parametrize(("size", "is_stuck"), [(1, True), (2, False)])

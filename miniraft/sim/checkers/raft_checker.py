@@ -115,6 +115,7 @@ class RaftChecker(Observer):
         self._membership = membership
         self._model = model
         self._max_commit = FIRST_INDEX  # the highest commit index on any server
+        self._newest_commit: Entry | None = None  # the entry there
         self._votes: dict[tuple[int, int], int] = {}  # (term, voter) -> candidate; durable votes only
         self._leader_commits: dict[int, int] = {}  # term -> its leader's commit index, as last checked
         self._committed_in: dict[int, int] = {}  # index -> a term by which it was committed
@@ -135,6 +136,9 @@ class RaftChecker(Observer):
             self._rolled_back.remove(server.member_id)
         elif server.member_id in self._records:
             self._check_recovered(server.name, self._records[server.member_id], recovered)
+        self._note_log(server, recovered)
+
+    def _note_log(self, server: SimServer, recovered: RecoveredLog) -> None:
         start, start_term, _ = recovered.snapshot
         entries = {entry.index: entry for entry in recovered.entries}
         written, durable = (
@@ -212,6 +216,24 @@ class RaftChecker(Observer):
         durable = self._records[member_id].durable
         self._forgotten.append(_Forgotten(member_id, durable, dict(self._votes), self._max_commit))
         self._rolled_back.add(member_id)
+
+    def has_newest_data(self, server: SimServer) -> bool:
+        """Whether every committed entry and the term of every leader are durable on this server."""
+        record = self._records.get(server.member_id)
+        if record is None or self._newest_commit is None or server.member_id in self._rolled_back:
+            return False
+        has_last_term = record.durable.hard_state.term >= max(self.leaders)
+        return has_last_term and record.durable.holds(self._newest_commit)
+
+    def forced(self, server: SimServer, recovered: RecoveredLog) -> None:
+        """Commits the whole log of a server that `has_newest_data`, after --force-new-cluster extended it."""
+        for entry in recovered.entries:
+            if entry.index > self.last_committed:
+                self._commit(server.name, entry, recovered.hard_state.term)
+        self._newest_commit = recovered.entries[-1]
+        self._max_commit = recovered.last_index
+        self._forgotten = [record for record in self._forgotten if record.member_id != server.member_id]
+        self._note_log(server, recovered)
 
     def _behind(self, committed: int) -> set[int]:
         """Returns the rolled-back members that have not caught up.
@@ -305,6 +327,7 @@ class RaftChecker(Observer):
             entry = record.written.entries.get(index)
             if entry is None:
                 raise Violation(f"{server.name} considers entry {index} committed, but does not have it")
+            self._newest_commit = entry
             earlier = self._earlier_holders(entry)
             holders = earlier | self._holders(entry)
             if not any(is_majority(holders, membership.voters) for membership in memberships):

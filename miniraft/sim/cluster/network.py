@@ -436,7 +436,8 @@ class Connections:
             if server is not None and server.process is not None and answer is not Handshake.NO_RESPONSE:
                 other = server.process.connections
                 is_accepted = other._meet(self, is_listed=False)
-                if not (self._meet(other, is_listed=True) and is_accepted):
+                is_accepted &= self._meet(other, is_listed=True)
+                if not is_accepted and not self._member.recognition.is_removed:
                     answer = None
             if answer is Handshake.ACCEPTED:
                 if member_id not in connected:

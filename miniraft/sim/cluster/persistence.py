@@ -13,8 +13,9 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.effects import Persist
+from miniraft.member.identity.ids import forced_identity
 from miniraft.member.position import load_position
-from miniraft.member.start.bootstrap import NOTHING, BootstrapError, seed_store
+from miniraft.member.start.bootstrap import NOTHING, BootstrapError, seed_store, write_new_cluster
 from miniraft.member.start.restore import needs_received_snapshot
 from miniraft.raft.log import commit_at_start
 from miniraft.sim.cluster.disk import SimDisk
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from miniraft.member.identity.ids import DirectoryIdentity
-    from miniraft.member.start.bootstrap import FirstState
+    from miniraft.member.start.bootstrap import FirstState, NewCluster
     from miniraft.raft.state import SnapshotMetadata
     from miniraft.sim.cluster.process import Process
     from miniraft.sim.cluster.server import SimServer
@@ -59,8 +60,7 @@ class DirectoryCopy(NamedTuple):
 
     def commit_index(self) -> int:
         """Returns the commit index that a member would have after starting on this copy."""
-        wal, recovered = open_log(self.disk.copy())
-        wal.close()
+        recovered = _read_log(self.disk)
         applied = max(load_position(self.store).index, recovered.snapshot.index)
         return commit_at_start(recovered.hard_state.commit, applied, recovered.entries)
 
@@ -113,6 +113,17 @@ class Persistence:
             self._server.trace("finishes installing a snapshot that a crash interrupted")
             self._use_received(recovered.snapshot)
         return recovered
+
+    def read_log(self) -> RecoveredLog:
+        """Returns what a start would find in the log, without changing the disk. Raises WalError."""
+        return _read_log(self.disk)
+
+    def force_new_cluster(self, plan: NewCluster) -> None:
+        """Does what --force-new-cluster does before the member runs. The process must be down."""
+        wal, _ = open_log(self.disk, segment_bytes=self._options.segment_bytes)
+        self.identity = forced_identity(self.identity.id, self._random)
+        write_new_cluster(wal, plan)
+        wal.close()
 
     def crash(self, *, power_loss: bool) -> None:
         """Discards uncommitted changes to the store and, with `power_loss`, unsynced data on the disk."""
@@ -192,7 +203,8 @@ class Persistence:
         therefore left intact in runs that send snapshots.
         """
         pairs = list(self.store.scan(Bucket.KEY))
-        sends_snapshots = self._options.operators or self._options.snapshot_count < _LARGE_SNAPSHOT_COUNT
+        has_joins = self._options.operators or self._options.self_heal
+        sends_snapshots = has_joins or self._options.snapshot_count < _LARGE_SNAPSHOT_COUNT
         if not pairs or sends_snapshots or self._random.random() < 0.5:
             return self.disk.flip_bit()
         place, pair = self._random.choice(pairs)
@@ -329,6 +341,12 @@ class Persistence:
         if commit is not None:
             commit.write()
             commit.finish()
+
+
+def _read_log(disk: SimDisk) -> RecoveredLog:
+    wal, recovered = open_log(disk.copy())
+    wal.close()
+    return recovered
 
 
 def _installs(job: Persist | _SnapshotRecord) -> bool:

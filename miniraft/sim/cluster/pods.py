@@ -14,7 +14,8 @@ from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.sim.cluster.persistence import Persistence
 from miniraft.sim.cluster.server import SimServer, peer_url
 from miniraft.sim.world import Violation
-from miniraft.storage.log.write_ahead_log import log_exists, open_log
+from miniraft.storage.log.records import WalError
+from miniraft.storage.log.write_ahead_log import log_exists
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -37,14 +38,16 @@ class PodServer(SimServer):
     pod: Pod
     assumed: Sequence[MemberInfo] = ()
     had_other_directory = False
+    is_left_behind = False  # another member was forced into a new cluster
 
     @property
     def may_be_rejected(self) -> bool:
         """Whether peers may rightly reject this member's data directory.
 
-        They may if an outdated member list gave it the id of a directory that was lost or set aside.
+        They may if it was left behind, or if an outdated member list gave it the id of a lost directory.
         """
-        return not self.persistence.identity.is_established and self.had_other_directory
+        is_second = self.had_other_directory and not self.persistence.identity.is_established
+        return is_second or self.is_left_behind
 
     def start_if_needed(self) -> None:
         self.pod.start()
@@ -55,10 +58,14 @@ class PodServer(SimServer):
             self.pod.end_process()
 
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
-        if self.process is not None:
-            as_removed = self.process.member.recognition.is_removed
-            super().crash(power_loss=False, reason=reason)
-            self.pod.rejected(as_removed=as_removed)
+        if self.process is None:
+            return
+        recognition = self.process.member.recognition
+        super().crash(power_loss=False, reason=reason)
+        if recognition.is_rejected and recognition.directory.is_established and not recognition.is_removed:
+            self.pod.end_process()  # as in `SelfHeal.goes_on_after`
+        else:
+            self.pod.rejected(as_removed=recognition.is_removed)
 
     def _fetch_members(self) -> Sequence[MemberInfo]:
         return self.assumed
@@ -67,14 +74,17 @@ class PodServer(SimServer):
 class Pod(Surroundings):
     """A simulated Kubernetes pod. It gives its `Healer` a clock, the desired members and probes of peers.
 
-    Invariant: `server` is the member whose log is on the volume; None if the volume is empty.
+    Invariant: `server` is the member whose log is on the volume; None if that is empty or `restored`.
     """
 
     def __init__(self, owner: StatefulSet, name: str, random: Random) -> None:
         self.name = name
         self.url = peer_url(name)
         self.server: PodServer | None = None
+        self.restored: Holding | None = None  # a directory from a backup, on which no member has run
         self.healer: Healer | None = None  # None while the process is down
+        self.advice = ""  # the fix in the healer's last log line
+        self.restarts = 0  # by itself and on the same directory, since the faults ended
         self.exists = self.is_terminating = self.has_former_data = False
         self.not_before_us = 0  # its machine is down until then
         self.looks_since_us = self.runs_since_us = 0  # when `find_place` began; when its member started
@@ -107,6 +117,7 @@ class Pod(Surroundings):
     def end_healer(self) -> None:
         """Drops the healer and cancels its tasks. Does not stop the member."""
         self.healer, tasks, self._tasks = None, self._tasks, []
+        self.advice = ""
         for task in tasks:
             task.cancel()
 
@@ -134,6 +145,9 @@ class Pod(Surroundings):
         """Handles a member that stopped because its directory was rejected: the healer decides anew."""
         if self._watch is not None:
             self._watch.cancel()
+        if self._world.network.is_healed:
+            self.restarts += 1
+            self._owner.check_restart(self)
         if self.healer is not None:
             self.healer.note_rejected(as_removed=as_removed)
             self._run(self._find_place(self.healer))
@@ -143,6 +157,8 @@ class Pod(Surroundings):
             self.server.is_lost = True
             self._withdraw()
         self.server = None
+        self.restored = None
+        self.restarts = 0
 
     def _withdraw(self) -> None:
         """Removes the member from the targets of clients and faults, unless it is the last one."""
@@ -168,6 +184,9 @@ class Pod(Surroundings):
         except (BootstrapError, OSError):  # its damaged keyspace cannot be replaced yet
             self.end_process()
             return
+        except WalError as error:
+            self._owner.replace_corrupt_log(self, error)
+            return
         calls = self._run(self._be_called())
         place = await healer.find_place(holding, has_former_data=self.has_former_data)
         if place.start is Start.SET_ASIDE:
@@ -177,6 +196,10 @@ class Pod(Surroundings):
             self._empty()
             place = await healer.find_place(None, has_former_data=True)
         calls.cancel()
+        self.advice = ""
+        if self.restored is not None:
+            self._owner.start_from_backup(self)
+            return
         server = self.server or self._new_directory(place)
         if server is None:
             return
@@ -213,10 +236,10 @@ class Pod(Surroundings):
 
     def _holding(self) -> Holding | None:
         if self.server is None:
-            return None
+            return self.restored
         persistence = self.server.persistence
-        wal, recovered = open_log(persistence.disk.copy())
-        wal.close()
+        recovered = persistence.read_log()
+        self.server.is_damaged = False  # if a bit has flipped, it was not in use
         try:
             return Holding.on_disk(recovered, persistence.store, persistence.identity)
         except StoreDamaged as damage:
@@ -229,10 +252,14 @@ class Pod(Surroundings):
         server = self._world.all_servers[place.member.id]
         if not isinstance(server, PodServer) or server.pod is not self:
             raise Violation(f"{self.name} takes the place of {server.name}")
-        if server.is_lost:
+        if server.is_lost and self._owner.operator.is_unrecorded_voter(place.member):
+            self.end_process()  # a limit of the guarantees: the peers could not refuse the second directory
+            return None
+        if not log_exists(server.persistence.disk) or server.is_lost:
             identity = new_identity(Random(self._random.random()), place.cluster.lineage)
             server.persistence = Persistence(server, self._world, server.random, identity)
-            server.is_lost = False
+        if server.is_lost:
+            server.is_lost = server.is_damaged = False
             server.had_other_directory = True
             self._owner.note_new_directory(server)
         return server
@@ -277,6 +304,7 @@ class Pod(Surroundings):
         return future
 
     def log(self, level: str, message: str, **fields: Any) -> None:  # noqa: ARG002 (all levels are traced)
+        self.advice = fields.get("fix", "") if fields.get("cause") == "self-heal-waits" else ""
         self._trace(f"{message} {fields or ''}".strip())
 
     def read_desired(self) -> Future[DesiredMembers | None]:

@@ -69,6 +69,10 @@ class MixUps:
             self._backups[server] = _Backup(directory, directory.commit_index())
             server.trace("its directory is copied")
 
+    def drop_backups(self) -> None:
+        """Forgets all copies of directories."""
+        self._backups.clear()
+
     def begin(self, server: SimServer) -> None:
         """Rolls back a server that is down, or else starts a stand-in for it on a wrong data directory.
 

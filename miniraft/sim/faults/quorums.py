@@ -8,7 +8,7 @@ from miniraft.member.position import load_position
 from miniraft.pb.log_pb2 import ConfigChange
 from miniraft.raft.entry import EntryKind
 from miniraft.sim.checkers.membership import is_majority
-from miniraft.storage.log.write_ahead_log import log_exists, open_log
+from miniraft.storage.log.write_ahead_log import log_exists
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from miniraft.sim.checkers.membership import MembershipModel
     from miniraft.sim.cluster.server import SimServer
     from miniraft.sim.world import World
-    from miniraft.storage.log.recovery import RecoveredLog
 
 COPY_WAIT_US = 20_000_000  # only after this time without faults is `copies_block` taken as the reason
 
@@ -64,14 +63,6 @@ def copies_block(world: World, model: MembershipModel) -> bool:
     return is_one_gone or len(voters) == 1 or len(choices) > 1 or any(map(unapplied_changes, present))
 
 
-def _stored_log(server: SimServer) -> RecoveredLog | None:
-    if server.is_damaged or not log_exists(server.persistence.disk):
-        return None
-    wal, recovered = open_log(server.persistence.disk.copy())
-    wal.close()
-    return recovered
-
-
 def applied_index(server: SimServer) -> int:
     """Returns the last entry that a server has applied, also while it is down; 0 if that is unknown."""
     try:
@@ -86,7 +77,7 @@ def unapplied_changes(server: SimServer) -> list[ConfigChange]:
     if server.member is not None:
         log = server.member.raft.log
         entries = log.slice(log.applied + 1, log.last_index) if log.applied < log.last_index else ()
-    elif (recovered := _stored_log(server)) is not None:
+    elif not server.is_damaged and log_exists(server.persistence.disk):
         applied = applied_index(server)
-        entries = [entry for entry in recovered.entries if entry.index > applied]
+        entries = [entry for entry in server.persistence.read_log().entries if entry.index > applied]
     return [ConfigChange.FromString(entry.data) for entry in entries if entry.kind == EntryKind.CONFIG_CHANGE]

@@ -89,7 +89,7 @@ class Faults:
     def _trace(self, text: str) -> None:
         self._world.trace.add(_TRACE_SOURCE, text)
 
-    def repeat(self, rate: float, fault: Callable[[], None]) -> None:
+    def repeat(self, rate: float, fault: Callable[[], object]) -> None:
         """Injects a fault at random times, `rate` times a second on average."""
 
         def inject() -> None:
