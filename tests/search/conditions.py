@@ -207,7 +207,7 @@ CONDITIONS = {
         replication.advance_commit,
         "log.newest_config_change > log.applied",
         "False",
-        "a write during a removal",
+        "among abc, a removes c: a is stale, a syncs late",
     ),
     "a commit continues once the change is applied": C(
         Raft.advance_applied, "may_have_stopped and", "False and", "tests/raft/test_commit_at_a_change.py"

@@ -1,9 +1,10 @@
 """The bounds of the search: the members, the steps that every execution begins with, and what may follow.
 
 A beginning leads to a fragile moment that lies too deep for a search from the start. `steps.py` explains
-the words.
+the words. The scenarios that combine a membership change with a rollback are generated from `CHANGES`.
 """
 
+from itertools import product
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -16,11 +17,13 @@ class Scenario(NamedTuple):
     quick_depth: int = 2  # the number of steps that `test_search.py` exhausts
     voters: str = "abc"
     learners: str = ""
+    joining: str = ""  # may be added; each begins with the same first snapshot as the members
     keeps: tuple = ()  # the kinds of messages that may arrive late, and repeatedly
     is_overtaken: bool = False  # whether waves leave out the kept messages, so that all others overtake them
     has_waves: bool = True  # otherwise, each step delivers one kept message at most
     is_disturbed: bool = False  # whether kept messages from outside a majority arrive in each of its rounds
     max_requests: int = 99
+    has_forwarding: bool = True  # otherwise, only leaders take requests
     settings: object = MappingProxyType({})  # of RaftConfig
 
 
@@ -209,17 +212,6 @@ SCENARIOS = {
         ),
         **TWO_AND_A_LEARNER,
     ),
-    "a write during a removal": Scenario(
-        "a sends|rolled back|b times out|a syncs",
-        (
-            *led("abc"),
-            *reported("a", "abc"),
-            "a stops syncing",
-            "a removes c; all in ab",
-            "a takes a write; all in ac",
-        ),
-        4,
-    ),
     "an election during a removal": Scenario(
         "[ac] times out|rolled back",
         (*led("abc"), *reported("b", "abc"), "a removes c; 2 waves in ac", "a crashes"),
@@ -303,4 +295,70 @@ SCENARIOS = {
         USUAL + "|crashes",
         (*COPY_OF_C, *reported("b", "abc"), "b is rolled back, and hears a", "c is rolled back, and hears a"),
     ),
+}
+
+
+class Change(NamedTuple):
+    """A membership change that the leader a makes."""
+
+    words: str
+    voters: str
+    copied: str  # who may be rolled back, one scenario each; never a majority of the old or the new voters
+    learners: str = ""
+    joining: str = ""
+
+
+CHANGES = (
+    Change("adds the voter b", "a", "b", joining="b"),
+    Change("adds the voter c", "ab", "ab", joining="c"),
+    Change("adds the voter d", "abc", "ab", joining="d"),
+    Change("adds the learner b", "a", "b", joining="b"),
+    Change("adds the learner c", "ab", "ab", joining="c"),
+    Change("adds the learner d", "abc", "ab", joining="d"),
+    Change("adds the learner e", "abcd", "ab", joining="e"),
+    Change("promotes b", "a", "b", learners="b"),
+    Change("promotes c", "ab", "abc", learners="c"),
+    Change("promotes d", "abc", "ab", learners="d"),
+    Change("removes b", "ab", "b"),
+    Change("removes c", "abc", "abc"),
+    Change("removes d", "abcd", "ab"),
+    Change("removes a", "ab", "a"),
+    Change("removes a", "abc", "ab"),
+    Change("removes a", "abcd", "ab"),
+)
+
+
+def change_and_rollback(change, copied, stalled):
+    """Returns a scenario that begins with a change which only some members can apply.
+
+    If the leader's disk has stalled, the followers are ahead of it. If a follower's has, the messages end
+    before anybody but the leader knows of the commit.
+    """
+    members = change.voters + change.learners
+    copy = reported(copied, members) if copied in members else (f"{copied} is copied",)
+    waves = "all" if stalled == "a" else "2 waves"
+    return Scenario(
+        f"{USUAL}|a takes a read|{stalled} syncs|a crashes|rolled back",
+        (
+            *led(members),
+            *copy,
+            f"a takes a write; all in {members}",  # stores the report's commit, so that no crash forgets it
+            f"{stalled} stops syncing",
+            f"a {change.words}; {waves} in {members}{change.joining}",
+        ),
+        quick_depth=1,
+        voters=change.voters,
+        learners=change.learners,
+        joining=change.joining,
+        max_requests=5,
+        has_forwarding=False,
+    )
+
+
+SCENARIOS |= {
+    f"among {change.voters}, a {change.words}: {copied} is stale, {stalled} syncs late": change_and_rollback(
+        change, copied, stalled
+    )
+    for change in CHANGES
+    for copied, stalled in product(change.copied, "ab")
 }

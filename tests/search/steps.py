@@ -42,7 +42,7 @@ class Cluster:
         self.scenario, self.numbering = scenario, Numbering()
         self.views, self.messages = self.numbering.views, self.numbering.messages
         config = ConfigState(ids_of(scenario.voters), ids_of(scenario.learners))
-        self.ids = tuple(sorted(config.members))
+        self.ids = tuple(sorted(config.members + ids_of(scenario.joining)))
         self.histories, self._history_numbers = [], {}
         self._follow = cache(self._follow)
         self._is_in_scenario = cache(lambda words: re.search(scenario.actions, words) is not None)
@@ -146,9 +146,15 @@ class Cluster:
             yield from self._rollbacks(state, own, history, is_in_scenario)
         for other in self.ids if not is_in_scenario else ():
             yield f"meets {NAMES[other]}", "meet", self.views[state.members[other]].introduction
-        if not view.leader or (is_in_scenario and history.requests >= self.scenario.max_requests):
+        may_ask = history.requests < self.scenario.max_requests and (
+            view.leads or self.scenario.has_forwarding
+        )
+        if not view.leader or (is_in_scenario and not may_ask):
             return
         yield from (("takes a write", "write"), ("takes a read", "read"), ("reports", "report"))
+        for other in ids_of(self.scenario.joining):
+            yield f"adds the voter {NAMES[other]}", "change", ConfigChangeKind.ADD_VOTER, other
+            yield f"adds the learner {NAMES[other]}", "change", ConfigChangeKind.ADD_LEARNER, other
         for other in self.ids:
             yield f"removes {NAMES[other]}", "change", ConfigChangeKind.REMOVE, other
             if other not in view.voters:
