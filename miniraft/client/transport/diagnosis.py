@@ -278,23 +278,22 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
             "The member hangs or is starting, or another kind of server listens there.",
             is_silent=True,
         )
-    is_refusal = has_alert or is_over  # some servers close without an alert
     cert = endpoint.files[1]
-    if is_refusal and endpoint.given_context:
+    if has_alert and endpoint.given_context:
         return Cause(
             f"the server finds no client certificate that it accepts in ssl_context ({reason})",
             f"{endpoint.peer_port_hint}Load one that the member's --trusted-ca-file has signed, with"
             " load_cert_chain().",
-            is_permanent=has_alert,
+            is_permanent=True,
         )
-    if is_refusal and cert:
+    if has_alert and cert:
         return Cause(
             f"the server rejects the client certificate {cert} ({reason})",
             f"{endpoint.peer_port_hint}It must be valid, for client use, and signed by the member's"
             " --trusted-ca-file.",
-            is_permanent=has_alert,
+            is_permanent=True,
         )
-    if is_refusal:
+    if has_alert:
         return Cause(
             "the server asks for a client certificate, and none was given",
             Advice(
@@ -304,7 +303,13 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
                 _KEY,
                 ", signed by the CA it trusts.",
             ),
-            is_permanent=has_alert,
+            is_permanent=True,
+        )
+    if is_over:  # only an alert shows that the certificate is the cause
+        return Cause(
+            "it closed the connection after the TLS handshake",
+            f"{endpoint.peer_port_hint}The member is probably restarting: try again. If this lasts, check its"
+            " log, and whether a proxy wants another client certificate.",
         )
     return Cause(f"the TLS handshake failed ({reason})", "Check the member's log for the reason.")
 

@@ -160,6 +160,23 @@ def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch
     assert cause.is_permanent
 
 
+@pytest.mark.parametrize("has_certificate", [True, False])
+def test_a_member_that_stops_after_the_handshake_has_rejected_no_certificate(tmp_path, has_certificate):
+    ca = CertificateAuthority(tmp_path)
+    issued = ca.issue("server")
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.cert_file)
+    context.load_cert_chain(issued.cert_file, issued.key_file)
+    context.verify_mode = ssl.CERT_OPTIONAL
+    own = (issued.cert_file, issued.key_file) if has_certificate else (None, None)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        stopped = pool.submit(lambda: context.wrap_socket(listener.accept()[0], server_side=True).close())
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}"
+        cause = diagnosis.diagnose(url, (ca.cert_file, *own), PATIENCE_SECONDS)
+        stopped.result()
+    assert cause.text.startswith("it closed the connection after the TLS handshake. The member is probably")
+    assert not cause.is_permanent
+
+
 def test_a_wrong_scheme_is_reported_immediately(server, error_message):
     address, ca = server
     assert f"expects https. Write https://{address}" in error_message(f"http://{address}")
