@@ -339,6 +339,10 @@ def test_the_page(tmp_path, program):
         client.delete(prefix("/app/"))
         client.put("/app/since", "stays")
         reader.compact()
+        (tmp_path / "wal-copy").mkdir()  # left from an earlier accident
+        with pytest.raises(AssertionError, match="mkdir: "):
+            reader.follow("1.")
+        (tmp_path / "wal-copy").rmdir()
         reader.follow("1.")
         assert "miniraft open" in reader.follow("2.")
         assert "The last deletion took 2 keys" in reader.follow("3.")

@@ -56,7 +56,7 @@ class Rescue(Drill):
 
     def solution(self) -> str:
         return (
-            "cp -R cp1/var/lib/etcd etcd-copy\n"
+            "mkdir etcd-copy && cp -R cp1/var/lib/etcd/. etcd-copy\n"
             "miniraft rescue etcd-copy --output rescued.db\n"
             f"etcdutl snapshot restore rescued.db --data-dir {RESTORED}\n{POINT_THE_MANIFEST}"
         )
