@@ -57,9 +57,10 @@ def steps(
 
 def _how_to_declare(outcome: Outcome) -> Step:
     who = "this member" if len(outcome.roster.voters) == 1 else "a majority of the members"
+    naming = "" if outcome.roster.voters else " The files name no members, so add --initial-cluster too."
     return Step(
         f"If {who} can never start again as it is, run this again with --lost=all and a new --output FILE. "
-        "That prints the commands that restore the cluster.",
+        f"That prints the commands that restore the cluster.{naming}",
         action="declare",
     )
 

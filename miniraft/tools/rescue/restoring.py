@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 _BUMP = ("--bump-revision", "1000000000", "--mark-compacted")
 _MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 _PARKED = "/etc/kubernetes/etcd.yaml"
-_DEFAULT = {"default": ("http://localhost:2380",)}
 _OWNER = """"$(ls -dnL member | awk '{print $3 ":" $4}')\""""  # the options of `stat` differ between systems
 _POD_URL = re.compile(r"://[a-z0-9-]+-[0-9]+\.[a-z0-9.-]+\.svc\b")
 _NOT_RUN = "This follows its manual, and was not run."
@@ -38,12 +37,18 @@ def restore_steps(
 
     The restored members are `new_cluster`, or `voters` if that is empty.
     """
-    cluster = new_cluster or {voter.name or f"{voter.id:x}": voter.peer_urls for voter in voters} or _DEFAULT
+    cluster = new_cluster or {voter.name or f"{voter.id:x}": voter.peer_urls for voter in voters}
     snapshot = str(output.absolute())
     check = ["miniraft", "rescue", "member", f"--before-restore={seen_in(outcome.evidence)}"]
     check += [f"--backup={snapshot}"] if saved.is_complete else []
     if saved.platform in (Platform.K3S, Platform.RKE2, Platform.OPENSHIFT):
         return [*_by_the_platform(saved.platform, snapshot, shlex.join(check)), _cleaning("")]
+    if not cluster:  # a guess would succeed in every member's directory, and give as many clusters
+        sentence = (
+            "The files name no members. For the commands that restore the snapshot, run this again with a "
+            "new --output FILE, and all members in --initial-cluster NAME=PEER-URL,..."
+        )
+        return [Step(sentence, action="declare")]
     is_kubeadm = saved.platform is Platform.KUBEADM
     where = "its data directory (with kubeadm, /var/lib/etcd)" if is_kubeadm else "its data directory"
     found = [*_unnamed(() if new_cluster else voters), *_stopping(saved, cluster)]
@@ -118,8 +123,7 @@ def _restore(outcome: Outcome, saved: Saved, words: list[str], urls: Sequence[st
         f"--initial-cluster-token=rescued-{saved.index}",  # keeps out a member that was forgotten
         *(_BUMP if _wants_bump(saved) and not is_old else ()),
     ]
-    # etcdutl-py would say to start on the directory that is moved.
-    return shlex.join(restore) + ("" if program == "etcdutl" else " >/dev/null")
+    return shlex.join(restore)
 
 
 def _afterwards(
@@ -143,10 +147,9 @@ def _afterwards(
             member.name or f"{member.id:x}" for member in outcome.roster.members if member not in voters
         ]:
             yield Step(f"The restored cluster leaves out {', '.join(others)}; add new members later.")
-        known = (
-            "For other addresses or fewer members" if voters else "The files name no members; to name yours"
+        yield Step(
+            "For other addresses or fewer members, run this again with --initial-cluster NAME=PEER-URL,..."
         )
-        yield Step(f"{known}, run this again with --initial-cluster NAME=PEER-URL,...")
     if saved.has_alarms:
         disarm = etcdctl(outcome, () if new_cluster else voters, "alarm", "disarm")
         yield Step("The cluster had an alarm. Once its cause is gone:", (disarm,), "disarm")

@@ -290,7 +290,9 @@ class Incident:
 
     def _declare_all_lost(self, given):
         report = self.rescue(given, "--lost=all")
-        if re.search(r"--initial-cluster=\S+ instead", str(report)):  # the operator knows who exists
+        if re.search(
+            r"--initial-cluster=\S+ instead|name no members", str(report)
+        ):  # the operator knows who exists
             report = self.rescue(given, "--lost=all", f"--initial-cluster={initial_cluster(*self.voters)}")
         return report
 

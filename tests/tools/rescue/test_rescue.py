@@ -74,7 +74,9 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     run_it = partial(subprocess.run, printed, shell=True, cwd=new, env={"PATH": path}, capture_output=True)
     assert (run_it().returncode != 0, [*new.iterdir()]) == (True, []), "this is no data directory"
     (new / "member").mkdir()
-    assert (run_it().returncode, database_of(new).exists()) == (0, True)
+    pasted = run_it()
+    assert (pasted.returncode, database_of(new).exists()) == (0, True)
+    assert b"--data-dir" not in pasted.stdout + pasted.stderr, "the restore's directory is empty by now"
     restored = files_in(new)
     assert (run_it().returncode != 0, files_in(new)) == (True, restored), "a second paste changes nothing"
 
@@ -84,6 +86,15 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     assert "what was written after revision 21 may be missing" in run(3)
     segment.unlink()
     assert "NOTHING can be saved" in run(1)
+
+
+def test_no_restore_is_printed_for_members_that_nothing_names(lives, tmp_path):
+    data = copy(lives / "first", tmp_path / "data")
+    database_of(data).unlink()
+    assert "so add --initial-cluster too" in str(rescued(data)[1]["steps"])
+    code, report = rescued(data, "--lost=all", "--output", tmp_path / "out.db")
+    assert (code, [step["commands"] for step in report["steps"]]) == (0, [[]])
+    assert "all members in --initial-cluster" in report["steps"][0]["sentence"]
 
 
 def test_intact_files_in_an_archive(lives, tmp_path):

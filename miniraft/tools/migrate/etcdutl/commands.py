@@ -299,7 +299,8 @@ def _warn_of_etcds_log(call: Invocation, source: Path) -> None:
 def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_drill: bool) -> list[str]:
     """Returns the lines that report a restore, and say how to start the member.
 
-    A drill gets fewer: there, what the learner calls etcd is miniraft, and the kubelet starts it.
+    A drill gets fewer: there, what the learner calls etcd is miniraft, and the kubelet starts it. So does a
+    restore inside a data directory, as `rescue` prints it: the next command moves the result into place.
     """
     from miniraft.member.identity.ids import format_id
 
@@ -319,12 +320,14 @@ def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_d
     if len(first.members) > 1:
         others = ", ".join(member.name for member in first.members if member.id != first.member_id)
         lines.append(f"Restore the same snapshot for {others} too, with the same --initial-cluster.")
-    if is_in_drill:
+    if is_in_drill or (request.data_dir.parent / "member").is_dir():
         return lines
+    # Recipes move the restored directory. With this flag, a start on its old path makes no empty cluster.
+    existing = "--initial-cluster-state=existing"
     urls = request.initial_advertise_peer_urls
     if "https:" in urls:
         # A complete command would need the member's certificates, which are unknown here.
-        start = shlex.join([f"--name={request.name}", f"--data-dir={request.data_dir}"])
+        start = shlex.join([f"--name={request.name}", f"--data-dir={request.data_dir}", existing])
         return [*lines, f"Start the member with its previous flags, including those for TLS, and {start}"]
     command = [
         "miniraft",
@@ -332,6 +335,7 @@ def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_d
         f"--data-dir={request.data_dir}",
         *([f"--wal-dir={request.wal_dir}"] if request.wal_dir is not None else []),
         f"--initial-cluster={request.initial_cluster}",
+        existing,
         f"--initial-cluster-token={request.initial_cluster_token}",
         f"--initial-advertise-peer-urls={urls}",
         f"--listen-peer-urls={urls}",

@@ -46,6 +46,7 @@ def test_restore_says_how_to_start_the_member(tmp_path):
     assert last.startswith("  miniraft --name=a ")
     assert f"'--data-dir={tmp_path}/my data'" in last
     assert f"--initial-cluster={cluster}" in last
+    assert "--initial-cluster-state=existing" in last, "once the data is moved, it must not start empty"
 
 
 def test_default_data_dir_is_named_after_the_member(tmp_path, monkeypatch):
