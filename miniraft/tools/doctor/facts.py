@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.deployment import Deployment
 from miniraft.common.loss import Loss
 from miniraft.tools.doctor.report import Command, Unchecked
 
@@ -135,6 +136,7 @@ class Facts:
     sides: list[list[Standpoint]] = field(default_factory=list)  # several: the cluster has split
     lost: str = ""  # the value of --lost
     loss: Loss = field(default_factory=Loss)  # what that permits
+    container: Deployment | None = None  # the one in which doctor runs
     peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only for --lost
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
@@ -153,6 +155,23 @@ class Facts:
     def is_miniraft(self) -> bool:
         """Whether all members that answer are miniraft. Otherwise the advice is that for etcd."""
         return bool(self.answering) and all(member.is_miniraft for member in self.answering)
+
+    @property
+    def deployment(self) -> Deployment | None:
+        """The deployment of self-healing members; None if they need etcd's steps, or if that is unknown.
+
+        The members' metrics count for more than the container: --endpoints may name any cluster.
+        """
+        with_metrics = [member for member in self.answering if member.metrics]
+        flags = [member.metrics.value("miniraft_self_heal") for member in with_metrics]  # none up to 0.11.4
+        if 0 in flags or not all(member.is_miniraft for member in with_metrics):
+            return None
+        return self.container or (Deployment.OTHER if flags and all(flags) else None)
+
+    @property
+    def is_in_containers(self) -> bool:
+        """Whether the chart or the Compose file runs the members, so that the user does not."""
+        return self.deployment in (Deployment.COMPOSE, Deployment.STATEFULSET)
 
     @property
     def voters(self) -> list[pb.Member]:

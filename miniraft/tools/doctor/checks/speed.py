@@ -5,10 +5,16 @@ alerts fire when 1% of the syncs take over 500 ms, of the commits over 250 ms, o
 150 ms. Each limit here is the next bound of a bucket. Metrics count from a member's start, so they are read
 twice, to tell last week from now.
 
-A disk or peer is slow if a tenth of the timings between the readings were, and at least five; or a tenth of
-those since the start, and at least ten, unless all new ones were fast and so many that three would have been
-slow at the old rate. If most timings were slow, three are enough; since the start, the member must then have
-run for a minute.
+A disk or peer is slow if one row applies:
+
+    timings                 share that is slow    at least
+    between the readings    a tenth               5
+    between the readings    most                  3
+    since the start         a tenth               10
+    since the start         most                  3, once the member has run for a minute
+
+The last two rows do not apply to one that has recovered. Say a fifth of its timings were slow. Then three of
+fifteen new ones would be slow too, so fifteen that are all fast show a recovery, but five do not.
 """
 
 from __future__ import annotations
@@ -81,16 +87,19 @@ def _slowness(facts: Facts, member: Answering, limit: _Limit, **labels: str) -> 
     return "" if is_fixed else limit.evidence(member, total, "since its start")
 
 
+def _limits_for(member: Answering, limits: tuple[_Limit, ...]) -> list[_Limit]:
+    """Returns the limits that apply to a member. miniraft's writes do not wait for database commits."""
+    return [limit for limit in limits if not (member.is_miniraft and limit[:2] == _COMMITS)]
+
+
 def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[str, ...]:
     """Returns a line of evidence for each limit that 1% of the timings, and at least `least`, exceed.
 
-    The timings are those since the member's start. miniraft's database commits are left out, because its
-    writes do not wait for them.
+    The timings are those since the member's start.
     """
     return tuple(
         limit.evidence(member, timings, "since its start")
-        for limit in limits
-        if not (member.is_miniraft and limit[:2] == _COMMITS)
+        for limit in _limits_for(member, limits)
         if _exceeds(timings := member.metrics.timings(limit.metric, limit.seconds), _RARE, least)
     )
 
@@ -99,15 +108,22 @@ def _beyond(member: Answering, limits: tuple[_Limit, ...], least: int) -> tuple[
 def slow_disks(facts: Facts) -> Results:
     """Reports each disk that is slow, stalls at times, or is only slower than etcd recommends."""
     slow = {
-        member.id: tuple(filter(None, (_slowness(facts, member, limit) for limit in _SLOW)))
+        member.id: tuple(
+            filter(None, (_slowness(facts, member, limit) for limit in _limits_for(member, _SLOW)))
+        )
         for member in facts.answering
     }
     stalls = {member.id: _beyond(member, _ALERTS, _MIN_SINCE_START) for member in facts.answering}
     # Not "give it a --wal-dir": with an empty one, etcd takes itself for a new member.
+    moving = (
+        "stop the member, move its whole data directory to an SSD, and start it with the new --data-dir; one"
+        " member at a time"
+    )
+    if facts.is_in_containers:
+        moving = "give the members volumes on an SSD"
     advice = (
-        "Stop what else keeps that disk or the CPUs busy: waiting for a CPU counts in these times"
-        " too. Or stop the member, move its whole data directory to an SSD, and start it with the new"
-        " --data-dir; one member at a time. A restart also resets these counts."
+        "Stop what else keeps that disk or the CPUs busy: waiting for a CPU counts in these times too."
+        f" Or {moving}. A restart also resets these counts."
     )
     quick = [
         member
@@ -129,10 +145,10 @@ def slow_disks(facts: Facts) -> Results:
             sentence = f"The disk of {slow_member.name} stalls at times, often enough for etcd's own alert."
             yield Finding("disk-stalls", True, sentence, stalls[slow_member.id], urgent, commands)
         elif evidence := _beyond(slow_member, _ASKED, _MIN_FOR_A_NOTE):
-            sentence = (
-                f"The disk of {slow_member.name} has been slower than etcd asks: 10 ms for 99% of the"
-                " syncs, and 25 ms for 99% of the commits."
-            )
+            asked = "10 ms for 99% of the syncs"
+            if not slow_member.is_miniraft:
+                asked += ", and 25 ms for 99% of the commits"
+            sentence = f"The disk of {slow_member.name} has been slower than etcd asks: {asked}."
             yield Finding("slow-disk", False, sentence, evidence, advice)
 
 
@@ -172,10 +188,8 @@ def frequent_elections(facts: Facts) -> Results:
         before, seen = (look.metrics.value(_LEADER_CHANGES) or 0 for look in (member.first, member.last))
         if before and seen - before >= max(2, _ELECTIONS_PER_HOUR * facts.sample_seconds / HOUR_SECONDS):
             just_now.append(member.name)
-        changes, uptime_seconds = (
-            int(seen) - 1,
-            facts.uptime_seconds(member),
-        )  # the first leader is counted too
+        changes = int(seen) - 1  # the first leader is counted too
+        uptime_seconds = facts.uptime_seconds(member)
         if uptime_seconds and changes >= _MIN_ELECTIONS and changes * HOUR_SECONDS > uptime_seconds:
             rates.append(changes * HOUR_SECONDS / uptime_seconds)
             evidence.append(
@@ -202,7 +216,9 @@ def overloaded(facts: Facts) -> Results:
             continue
         waits = member.metrics.timings(_QUEUE.metric, _QUEUE.seconds)
         waits = waits.since(member.first.metrics.timings(_QUEUE.metric, _QUEUE.seconds))
-        evidence = [_QUEUE.evidence(member, waits, "just now")] * _exceeds(waits, _FREQUENT, _MIN_JUST_NOW)
+        evidence = []
+        if _exceeds(waits, _FREQUENT, _MIN_JUST_NOW):
+            evidence.append(_QUEUE.evidence(member, waits, "just now"))
         before, after = (look.metrics.value(_REFUSED) or 0 for look in (member.first, member.last))
         if after > before:
             evidence.append(f"{member.name}: refused {after - before:.0f} requests just now")
@@ -220,6 +236,9 @@ def overloaded(facts: Facts) -> Results:
 @check
 def open_files(facts: Facts) -> Results:
     """Reports a member that is close to its limit of open files and connections."""
+    how = "such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in your shell does not apply to a service"
+    if facts.is_in_containers:
+        how = "which the container runtime sets"
     for member in facts.answering:
         used, allowed = (int(member.metrics.value(f"process_{name}_fds") or 0) for name in ("open", "max"))
         if used >= _MANY_FILES * allowed > 0:
@@ -230,6 +249,5 @@ def open_files(facts: Facts) -> Results:
                 " connections.",
                 (f"it has {used} open, and may have {allowed}",),
                 "Each connection takes one: look for a client that does not close its connections. Or restart"
-                " the member with a higher limit, such as LimitNOFILE=65536 in its systemd unit. 'ulimit' in"
-                " your shell does not apply to a service.",
+                f" the member with a higher limit, {how}.",
             )
