@@ -19,11 +19,13 @@ from cryptography.hazmat.primitives import hashes, serialization
 
 from miniraft.cli.invocation import TOOLS
 from miniraft.client import Client, EtcdError
+from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.storage.store import Bucket
 from miniraft.testing.flags import member_flags
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.processes import launch
+from tests.support.processes import MINIRAFT, launch
 from tests.support.waiting import until
 
 NO_SYNC = "--unsafe-no-fsync"  # so that this machine's disk has no say
@@ -55,7 +57,11 @@ class Link:
         self.holds = lambda _first_bytes: False
         self.breaks = lambda _first_bytes: False
         self._target = ("127.0.0.1", target_port)
-        self._sockets = [socket.create_server(("127.0.0.1", port))]
+        self._port = port
+        self.open()
+
+    def open(self):
+        self._sockets = [socket.create_server(("127.0.0.1", self._port))]
         self._is_closed = False
         _in_thread(self._accept)
 
@@ -316,6 +322,18 @@ def force_new_cluster_out_of_sight(patient):
         member.start()
     patient.wait_serving()
     return forced
+
+
+def change_stored_value(member, old, new):
+    path = member.data / "member" / "snap" / "db"
+    if member.program != MINIRAFT:  # etcd's file has no checksums
+        assert old in path.read_bytes()
+        path.write_bytes(path.read_bytes().replace(old, new))
+        return
+    with contextlib.closing(LmdbStore(path)) as store:
+        ((key, value),) = [(key, value) for key, value in store.scan(Bucket.KEY) if old in value]
+        store.put(Bucket.KEY, key, bytes(value).replace(old, new))
+        store.commit_now()
 
 
 def issue_again(directory, name, ca, *, days_left=300, host=None, usages=None):

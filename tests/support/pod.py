@@ -18,6 +18,7 @@ def address_of(ordinal):
 
 
 def _resolve(host, *more, _parse=socket.getaddrinfo, **named):
+    host = os.fsdecode(host)  # the client passes bytes
     if pod := re.fullmatch(r"db-(\d)\.(\w+\.test)", host):
         if pod[2] == os.environ.get("POD_DOMAIN", "db.test"):
             host = address_of(int(pod[1]))

@@ -16,6 +16,7 @@ from miniraft.cli.flags import DURATION, LIST, Flag, switch
 from miniraft.cli.keys.selection import counted, to_json, wants_json
 from miniraft.cli.options import GLOBAL_FLAGS, Options
 from miniraft.common.advice import Advice, Setting
+from miniraft.common.deployment import Deployment, container_deployment
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,10 +55,23 @@ def doctor(call: Invocation) -> None:
         fields = asdict(report) | {"unchecked": [item._asdict() for item in report.unchecked]}
         call.console.line(to_json({"needs_action": report.needs_action} | fields))
     else:
-        for line in _lines(report, note_on_variables(call.console, call.options)):
+        for line in _lines(report, _notes_on_commands(call)):
             call.console.line(line)
     if report.needs_action:
         raise SilentExit(ExitCode.ERROR)
+
+
+def _notes_on_commands(call: Invocation) -> list[str]:
+    """Returns what a user must know to run the printed commands. `exec` cannot set their variables."""
+    environment = call.console.environment
+    shells = {
+        Deployment.STATEFULSET: f"kubectl exec -it {environment.get('POD_NAME', 'POD')} -- bash",
+        Deployment.COMPOSE: f"docker compose exec {environment.get('ETCD_NAME', 'view')} bash",
+    }
+    notes = note_on_variables(call.console, call.options)
+    if container := container_deployment(environment):
+        notes.append(f"Run miniraft and etcdctl-py in a shell of this container: {shells[container]}")
+    return notes
 
 
 def _read_logs(call: Invocation) -> Report:
@@ -118,6 +132,7 @@ def _settings(call: Invocation) -> DoctorSettings:
         has_network=not call.cluster.in_this_thread,
         sleep=call.cluster.sleep,
         lost=",".join(call.flags["lost"]),
+        container=container_deployment(call.console.environment),
     )
 
 

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from miniraft.client import Client
     from miniraft.client.transport.certificates import File
     from miniraft.client.transport.diagnosis import Cause
+    from miniraft.common.deployment import Deployment
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -70,6 +71,7 @@ class DoctorSettings:
     has_network: bool = True  # False for simulated members: no sockets and no threads
     sleep: Callable[[float], object] = time.sleep
     lost: str = ""  # names or IDs of the members whose data is permanently lost, separated by commas
+    container: Deployment | None = None  # the one in which doctor runs; it chooses the wording of advice
 
 
 def gather(client: Client, endpoints: Sequence[str], settings: DoctorSettings) -> Facts:
@@ -84,7 +86,9 @@ class _Gatherer:
     def __init__(self, client: Client, settings: DoctorSettings) -> None:
         self._client = client.within(settings.timeout_seconds, wait_for_ready=False)
         self._settings = settings
-        self._facts = Facts(sample_seconds=settings.sample_seconds, lost=settings.lost)
+        self._facts = Facts(
+            sample_seconds=settings.sample_seconds, lost=settings.lost, container=settings.container
+        )
         self._context = cache(self._make_context)
         self._metrics_urls: dict[str, str] = {}  # by member id
         self._metrics_problems: dict[str, str] = {}  # by URL

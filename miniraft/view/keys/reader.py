@@ -6,6 +6,7 @@ key prefix that ends in a slash.
 
 from __future__ import annotations
 
+import os
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 from miniraft.cli.keys.selection import Selection
 from miniraft.client import CompactedError, Keys, PermissionDeniedError, prefix
 from miniraft.client.undo.earlier_revisions import kept_revisions
+from miniraft.common.deployment import container_deployment
 from miniraft.tools.du.reading import MAX_REPLAYED_CHANGES, MAX_REPLAYED_FILE_BYTES, survey
 from miniraft.view.keys import shown
 
@@ -227,7 +229,8 @@ class Reader:
 
         cacert, cert, key = (options[name] or None for name in ("cacert", "cert", "key"))
         tls = Tls(cacert, cert, key, not options["insecure-skip-tls-verify"], options.server_name)
-        report = examine(self._client, urls, DoctorSettings(tls, hashes=False), self._lines.remedy)
+        settings = DoctorSettings(tls, hashes=False, container=container_deployment(os.environ))
+        report = examine(self._client, urls, settings, self._lines.remedy)
         return asdict(report) | {
             "unchecked": list(map(str, report.unchecked)),
             "doctor": self._lines.doctor(),

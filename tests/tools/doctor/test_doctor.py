@@ -10,20 +10,19 @@ import signal
 import sys
 import threading
 import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 import pytest
 
 from miniraft.client import NoSpaceError, rpcs
 from miniraft.client import messages as pb
-from miniraft.datadir.keyspace.lmdb_store import LmdbStore
-from miniraft.storage.store import Bucket
 from tests.support.doctor import (
     NO_SYNC,
     FaultyCluster,
     assert_clean,
     assert_recovers,
+    change_stored_value,
     follows,
     force_new_cluster_out_of_sight,
     issue_again,
@@ -411,18 +410,6 @@ def test_compaction_off(single, monkeypatch):
     assert found["evidence"][1].startswith("the last compaction was at revision ")
     single.follow(found)
     assert_clean(single)
-
-
-def change_stored_value(member, old, new):
-    path = member.data / "member" / "snap" / "db"
-    if member.program != MINIRAFT:  # etcd's file has no checksums
-        assert old in path.read_bytes()
-        path.write_bytes(path.read_bytes().replace(old, new))
-        return
-    with closing(LmdbStore(path)) as store:
-        ((key, value),) = [(key, value) for key, value in store.scan(Bucket.KEY) if old in value]
-        store.put(Bucket.KEY, key, bytes(value).replace(old, new))
-        store.commit_now()
 
 
 @follows("hashes-differ", "alarm-corrupt")

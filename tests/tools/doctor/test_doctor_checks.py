@@ -19,6 +19,7 @@ from miniraft.client import messages as pb
 from miniraft.client import rpcs
 from miniraft.client.inspection import Certificate
 from miniraft.client.transport.diagnosis import Cause
+from miniraft.common.deployment import Deployment
 from miniraft.tools.doctor import Command
 from miniraft.tools.doctor.checks import judge
 from miniraft.tools.doctor.command import line_of
@@ -34,6 +35,8 @@ NOW = 1000 * DAY
 SYNCS = "etcd_disk_wal_fsync_duration_seconds"
 ROUND_TRIPS = "etcd_network_peer_round_trip_time_seconds"
 ELECTIONS = "etcd_server_leader_changes_seen_total"
+MINIRAFT = 'miniraft_version{version="1"} 1\n'
+HEALING = f"{MINIRAFT}miniraft_self_heal 1\n"
 
 
 def look(number, metrics="", uptime_seconds=30 * DAY, revision=100, **status):
@@ -87,6 +90,15 @@ def syncs(quick, slow=0, stalled=0, *, tardy=0):
 )
 def test_a_disk_is_judged_by_etcds_limits(before, now, expected):
     assert found(cluster(member(2, before, now))) == expected
+
+
+@pytest.mark.parametrize(("program", "expected"), [("", {"slow-disk": True}), (MINIRAFT, {})])
+def test_slow_commits_delay_only_the_writes_of_etcd(program, expected):
+    def commits(quick, slow):
+        name = "etcd_disk_backend_commit_duration_seconds"
+        return f'{program}{name}_bucket{{le="0.256"}} {quick}\n{name}_count {quick + slow}\n'
+
+    assert found(cluster(member(1, commits(0, 0), commits(5, 5)), count=1)) == expected
 
 
 def waits(quick, slow=0, refused=0):
@@ -290,6 +302,66 @@ def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
         judge(facts)
 
 
+@pytest.mark.parametrize(
+    ("metrics", "container", "said"),
+    [
+        (HEALING, Deployment.STATEFULSET, "kubectl delete pvc/data-n3 pod/n3"),
+        (HEALING, Deployment.COMPOSE, "docker compose stop n3"),
+        (HEALING, None, "start it with an empty data directory"),
+        (MINIRAFT, Deployment.STATEFULSET, "kubectl delete"),  # 0.11.4 lacks the metric
+        (MINIRAFT, None, "member add"),
+        (f"{MINIRAFT}miniraft_self_heal 0", Deployment.STATEFULSET, "member add"),  # another cluster
+        ("", Deployment.COMPOSE, "member add"),  # etcd
+    ],
+)
+def test_a_replacement_is_worded_for_the_members_deployment(metrics, container, said):
+    facts = cluster(member(1, now=metrics), member(2, now=metrics), lost="n3", container=container)
+    del facts.answering[2]
+    report = str(judge(facts))
+    assert said in report
+    assert ("member add" in report) == (said == "member add")
+
+
+def troubled_clusters(container):
+    """Yields facts that together have most findings whose advice depends on the deployment."""
+
+    def healing(count, answering_count, lost="", metrics="", **status):
+        members = [member(n, now=HEALING + metrics, **status) for n in range(1, count + 1)]
+        facts = cluster(*members, count=count, lost=lost, container=container)
+        del facts.answering[answering_count:]
+        return facts
+
+    yield healing(3, 2)
+    yield healing(3, 2, "n3")
+    yield healing(3, 1, leader=0)
+    yield healing(3, 1, "n2,n3", leader=0)
+    yield healing(1, 1, metrics=f"process_open_fds 9\nprocess_max_fds 10\n{syncs(0, 50)}")
+    for lost in ("", "4"):
+        joining = healing(3, 3, lost)
+        joining.members.append(pb.Member(ID=4, isLearner=True))
+        yield joining
+    removed = healing(2, 2)
+    removed.failures.append(Failure("http://n3:2379", Cause("refused", "", advises_start=True), Metrics()))
+    yield removed
+
+
+@pytest.mark.parametrize("container", [Deployment.COMPOSE, Deployment.STATEFULSET])
+def test_a_containers_user_gets_no_steps_for_a_process(container):
+    for facts in troubled_clusters(container):
+        report = judge(facts)
+        assert report.findings
+        by_hand = "systemctl|systemd|--force-new-cluster|member add|--initial-cluster|--data-dir"
+        assert re.findall(by_hand, str(report)) == []
+        assert facts.lost or "kubectl delete" not in str(report)
+
+
+def test_a_pod_need_not_be_stopped_to_be_replaced():
+    members = [member(n, now=HEALING, revision=100 - n // 3) for n in (1, 2, 3)]
+    (finding,) = judge(cluster(*members, container=Deployment.STATEFULSET)).findings
+    assert (finding.name, finding.commands) == ("hashes-differ", ())
+    assert "replace n3: see docs/operating/recovery.md" in finding.advice
+
+
 def test_an_upgrade_names_its_prerequisites():
     assert "needs 3.5.32" in judge(cluster(member(2, version="3.5.16"))).findings[0].advice
 
@@ -301,7 +373,7 @@ def test_a_command_within_the_advice_has_the_users_flags_and_endpoints():
         finding.advice for finding in judge(facts, lambda command: f"{command} --user=ann").findings
     )
     quoted = re.findall("`(.*?)`", advice)
-    assert len(quoted) == 3
+    assert len(quoted) == 4
     assert all(
         "--endpoints=http://n2:2379,http://n1:2379" in command and "--user=ann" in command
         for command in quoted

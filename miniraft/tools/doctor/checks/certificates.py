@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.tools.doctor.checks.common import CAS_NEED_RESTART, DAY_SECONDS, check, duration
+from miniraft.common.advice import Task
+from miniraft.tools.doctor.checks.common import CAS_NEED_RESTART, DAY_SECONDS, check, duration, steps
 from miniraft.tools.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
@@ -37,6 +38,8 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
 
     It repeats every name, because a renewed certificate has only those of the command.
     """
+    if facts.is_in_containers:  # a member's container lacks the CA keys
+        return ()
     if any(seen.role == "authority" or seen.certificate.issuer not in _OUR_CAS for seen in renewed):
         return ()
     hosts: dict[str, list[str]] = {}
@@ -91,7 +94,7 @@ def expiry(facts: Facts) -> Results:
         sentence = "Certificates expire soon, and new connections will then fail."
         if is_invalid:
             sentence = "Certificates are out of date, so new connections fail."
-        advice = _advice("Renew them.", commands)
+        advice = _advice(steps(facts, Task.RENEW_CERTIFICATES, "Renew them."), commands)
         if any(seen.role == "authority" for seen in found):
             has_others = any(seen.role != "authority" for seen in found)
             others = " Renew the other certificates too." if has_others else ""

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
+from miniraft.common.advice import Setting, Steps, Task, Words
+from miniraft.common.deployment import Deployment
 from miniraft.tools.doctor.facts import Facts
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
 
@@ -22,6 +24,8 @@ CAS_NEED_RESTART = (
     "etcd reads --trusted-ca-file and --peer-trusted-ca-file only when it starts: after changing these files,"
     " restart the members one at a time."
 )
+REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
+QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
 
 
 def check(function: Check) -> Check:
@@ -50,6 +54,25 @@ def duration(seconds: float) -> str:
     return counted(int(seconds), "second")
 
 
+def _words(facts: Facts, name: str = "") -> Words:
+    return facts.deployment.words(name) if facts.deployment else Words()
+
+
+def steps(facts: Facts, task: Task, by_hand: str, name: str = "") -> str:
+    """Returns the deployment's steps for a task, or else `by_hand`. `name` is the member to act on."""
+    return _words(facts, name).render_part(Steps(task, by_hand))
+
+
+def setting(facts: Facts, flag: str) -> str:
+    """Returns what the deployment calls a flag of the members."""
+    return _words(facts).render_part(Setting(flag)) or flag
+
+
+def can_stop_members(facts: Facts) -> bool:
+    """Whether the user can keep one member stopped, which --lost requires. A StatefulSet restarts it."""
+    return facts.deployment is not Deployment.STATEFULSET
+
+
 def joining(facts: Facts) -> str:
     """Returns the advice for what follows `member add --learner`: start the member, then promote it."""
     return (
@@ -66,11 +89,19 @@ def url_update(facts: Facts, member_id: int) -> str:
 def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
     """Returns the advice and the commands that remove a member and add it again as a learner.
 
-    Adding a learner cannot cost the majority. Both are empty if the member is not listed.
+    Adding a learner cannot cost the majority. Both are empty if the member is not listed. Self-healing
+    members run those commands by themselves.
     """
     member = next((member for member in facts.members if member_id == member.ID), None)
     if member is None:
         return "", ()
+    if facts.deployment:
+        advice = f"To replace it, {steps(facts, Task.REPLACE_MEMBER, '', member.name)}."
+        if not facts.is_in_containers:
+            removal = facts.quoted("member", "remove", f"{member_id:x}", without=member_id)
+            advice += f" If it cannot return at {', '.join(member.peerURLs)}, run {removal} instead."
+        return f"{advice} See {REPLACE_RECIPE}.", ()
+    first = "To replace it, keep it from restarting."
     remove = facts.command("member", "remove", f"{member_id:x}", without=member_id)
     name = ("--", member.name) if member.name.startswith("-") else (member.name,)
     add = ("member", "add", "--learner", f"--peer-urls={','.join(member.peerURLs)}", *name)
@@ -85,6 +116,7 @@ def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]
     if obstacles:
         later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
         addition = facts.quoted(*add, without=member_id)
-        return f"The command removes it. {later} Then run {addition}, {start}.", remove
+        return f"{first} The command removes it. {later} Then run {addition}, {start}.", remove
     retry = "if one fails with 'unhealthy cluster', repeat it after five seconds"
-    return f"Run the commands; {retry}. Then {start}.", (*remove, *facts.command(*add, without=member_id))
+    advice = f"{first} Run the commands; {retry}. Then {start}."
+    return advice, (*remove, *facts.command(*add, without=member_id))

@@ -11,10 +11,14 @@ from miniraft.cli.command_lines import LONG_TIMEOUT
 from miniraft.common.gotext import humanize_bytes
 from miniraft.tools.doctor.checks.common import (
     DAY_SECONDS,
+    QUORUM_RECIPE,
+    REPLACE_RECIPE,
+    can_stop_members,
     check,
     check_also_of_backups,
     duration,
     listed,
+    setting,
 )
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
 
@@ -129,7 +133,7 @@ def quota(facts: Facts) -> Results:
     advice = (
         f"Run {facts.quoted('du')} first: it names the keys that have filled it, by the history that the next"
         f" step discards. Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys,"
-        f" or raise {flag} on every member."
+        f" or raise {setting(facts, flag)} on every member."
     )
     if learners := [member.name for member in _nearly_full(facts) if member.status.isLearner]:
         advice += f" A learner refuses to defragment: promote {listed(learners)} first."
@@ -175,7 +179,8 @@ def compaction(facts: Facts) -> Results:
         if last is None or quiet_seconds is None or quiet_seconds < DAY_SECONDS or facts.is_backup:
             return
         evidence = f"the last compaction was at revision {compacted}, at least {duration(quiet_seconds)} ago"
-    advice = "Start every member with --auto-compaction-retention=1h, unless Kubernetes or a job compacts."
+    retention = setting(facts, "--auto-compaction-retention")
+    advice = f"Start every member with {retention}=1h, unless Kubernetes or a job compacts."
     commands = () if facts.is_backup or _is_near_quota(facts) else _freeing(facts)
     if commands:
         advice += f" These commands discard all history so far, and free its space. {_DEFRAG_COST}"
@@ -266,9 +271,12 @@ def _position(status: pb.StatusResponse) -> tuple[int, int]:
 
 def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -> Finding[Command]:
     ((usual, count),) = Counter(values.values()).most_common(1)
+    keeping = "stop the others, and run doctor with their names in --lost"
+    if not can_stop_members(facts):
+        keeping = f"follow {QUORUM_RECIPE}"
     advice = (
         "No majority agrees. Save a snapshot of each, and compare them with 'miniraft open'. To keep only one"
-        " member's data, stop the others, and run doctor with their names in --lost."
+        f" member's data, {keeping}."
     )
     commands = tuple(
         Command(("snapshot", "save", f"member-{member.id:x}.db"), (member.url,))
@@ -277,11 +285,14 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
     )
     if facts.voters and 2 * count > len(facts.voters):
         odd = next(member_id for member_id, value in values.items() if value != usual)
-        commands = facts.command("doctor", f"--lost={facts.name_of(odd)}", without=odd)
-        advice = (
-            f"A majority agrees, and {facts.name_of(odd)} differs. If you give up its data, stop it. This"
-            f" command then shows how to replace {facts.name_of(odd)}:"
-        )
+        name = facts.name_of(odd)
+        advice = f"A majority agrees, and {name} differs. If you give up its data,"
+        if can_stop_members(facts):
+            advice += f" stop it. This command then shows how to replace {name}:"
+            commands = facts.command("doctor", f"--lost={name}", without=odd)
+        else:
+            advice += f" replace {name}: see {REPLACE_RECIPE}."
+            commands = ()
     sentence = "The members have different data, so what a client reads depends on whom it asks."
     return Finding("hashes-differ", True, sentence, tuple(evidence), advice, commands)
 

@@ -6,14 +6,19 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
 from miniraft.cli.quorum import count_words
+from miniraft.common.advice import Task
 from miniraft.common.loss import Loss, Observed, Permission, declare
 from miniraft.common.urls import Reach, reach_of
 from miniraft.tools.doctor.checks.common import (
     CAS_NEED_RESTART,
+    QUORUM_RECIPE,
+    REPLACE_RECIPE,
+    can_stop_members,
     check,
     joining,
     listed,
     replacement,
+    steps,
     url_update,
 )
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
@@ -163,17 +168,21 @@ def split(facts: Facts) -> Results:
         revision = max(standpoint.status.header.revision for standpoint in side)
         urls = ", ".join(standpoint.url for standpoint in side)
         evidence.append(f"side {number} answers at {urls}; it is at revision {revision}, and lists {names}")
+    ending = (
+        "stop the other side's members and keep them from restarting. Take --force-new-cluster out of every"
+        " member's flags, and run doctor again."
+    )
+    if facts.deployment:
+        ending = f"replace all members of the other side at once: see {REPLACE_RECIPE}."
     yield Finding(
         "split",
         True,
         f"The cluster has split: there are {len(facts.sides)} leaders, and each takes writes that the others"
         " never get.",
         tuple(evidence),
-        "A member was started with --force-new-cluster, or members were started or restored separately. They"
+        "A member was forced to form a new cluster, or members were started or restored separately. They"
         " will not join again by themselves. Stop the clients, and save each side with these commands. Choose"
-        " the side to keep; 'miniraft open' shows what a file has. Then stop the other side's members and"
-        " keep them from restarting. Take --force-new-cluster out of every member's flags, and run"
-        " doctor again.",
+        f" the side to keep; 'miniraft open' shows what a file has. Then {ending}",
         tuple(
             Command(("snapshot", "save", f"side-{number}.db"), (side[0].url,))
             for number, side in enumerate(facts.sides, 1)
@@ -216,15 +225,26 @@ def no_leader(facts: Facts) -> Results:
     if facts.loss.permission is Permission.RECOVER:
         advice = _forcing(facts)
     elif 2 * len(missing) >= len(facts.voters):
-        declaration = "'miniraft rescue DATA-DIR'"
-        if missing:
-            declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
-        advice = (
-            f"Start {listed(missing or ['the other members'])}. Only if their data is permanently lost,"
-            f" {declaration} shows how to go on without them."
-        )
+        advice = _regaining_quorum(facts, missing)
     yield Finding(
         "no-leader", True, "The cluster has no leader, so it takes no writes.", tuple(evidence), advice
+    )
+
+
+def _regaining_quorum(facts: Facts, missing: list[str]) -> str:
+    """Returns the advice for a cluster that lacks a majority without the voters named in `missing`."""
+    names = listed(missing or ["the other members"])
+    if not can_stop_members(facts):  # a pod that has lost its volume runs, so --lost would be refused
+        return (
+            f"Bring back {names}; `kubectl get pods` and their logs say what they wait for. Only if their"
+            f" data is permanently lost, follow {QUORUM_RECIPE}."
+        )
+    declaration = "'miniraft rescue DATA-DIR'"
+    if missing:
+        declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
+    return (
+        f"Start {names}. Only if their data is permanently lost, or they can never join, make sure that they"
+        f" are stopped: {declaration} then shows how to go on without them."
     )
 
 
@@ -239,12 +259,27 @@ def _forcing(facts: Facts) -> str:
     furthest = max(survivors, key=lambda member: member.status.raftIndex)
     flag = facts.write(Command(("--force-new-cluster",)))
     add = facts.write(Command(("member", "add", "NAME", "--learner", "--peer-urls=URL"), (furthest.url,)))
-    return (
+    by_hand = (
         f"Stop every member but {furthest.name} and move their data directories away, or there will be two"
         f" clusters. Then stop {furthest.name}, copy its data directory, and start it once with"
         f" {flag}, which can lose the last writes. When it serves, restart it without that flag. For each"
         f" further member, run `{add}`, and {joining(facts)}."
     )
+    return f"{steps(facts, Task.FORCE_NEW_CLUSTER, by_hand, furthest.name)} See {QUORUM_RECIPE}."
+
+
+def _bringing_back(facts: Facts, member: pb.Member, on_cause: str) -> str:
+    """Returns the advice for a member that a working cluster misses. `on_cause` is that of its failure."""
+    failures = _failures(facts, member)
+    if any(failure.other_cluster_id for failure in failures):
+        return f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
+    # Whatever the cause seems to be: the name of a stopped container or pod has no address.
+    advice = steps(facts, Task.START_MEMBER, _START, member.name)
+    if not (failures and failures[0].cause.advises_start):
+        advice += f" {on_cause}"
+    if not facts.is_in_containers:  # miniraft serves nobody until the list has its address
+        advice += f" If its peer URL has changed, run {url_update(facts, member.ID)}."
+    return f"{advice} Only if its data is permanently lost, this command shows how to replace it:"
 
 
 @check
@@ -265,23 +300,29 @@ def unreachable_members(facts: Facts) -> Results:
         if not any(member.metrics for member in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
         if _may_remove(facts, member):
-            steps, commands = replacement(facts, member.ID)
-            advice = f"To replace it, keep it from restarting. {steps}"
+            advice, commands = replacement(facts, member.ID)
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
         elif member.ID in facts.loss.member_ids:
             yield Finding("unreachable", True, sentence, evidence, "You have declared it lost.")
         elif not facts.working_urls() or _sign_of_life(facts, member):
+            if failures and failures[0].cause.advises_start and not _sign_of_life(facts, member):
+                advice = steps(facts, Task.START_MEMBER, advice, member.name)
             yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
         else:
-            # Whatever the cause seems to be: the name of a stopped container or pod has no address.
-            start = _START if failures and failures[0].cause.advises_start else f"{_START} {advice}"
-            advice = f"{start} Only if its data is permanently lost, this command shows how to replace it:"
-            if any(failure.other_cluster_id for failure in failures):
-                advice = (
-                    f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
-                )
+            advice = _bringing_back(facts, member, advice)
             commands = facts.command("doctor", f"--lost={member.name}")
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
+
+
+def _adding_again(facts: Facts) -> str:
+    """Returns the advice for a member that may have been removed."""
+    if facts.deployment:
+        return "If a member ran there, start it again: it joins by itself, or its log says what it waits for."
+    add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
+    return (
+        f"If a member ran there and its log says that it was removed, you can add it again: run {add}, give"
+        f" it a new --data-dir, and {joining(facts)}."
+    )
 
 
 @check
@@ -299,17 +340,13 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 advice += f" {CAS_NEED_RESTART}"
             if _may_be_removed(facts, failure):
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
-                add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
-                advice = (
-                    "Correct the endpoint, or leave it out. If a member ran there and its log says that it"
-                    f" was removed, you can add it again: run {add}, give it a new --data-dir, and"
-                    f" {joining(facts)}."
-                )
+                advice = f"Correct the endpoint, or leave it out. {_adding_again(facts)}"
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
             if failure.is_silent and not facts.answering:
                 advice += (
-                    " A member that has started without a majority answers nobody: start the others too."
+                    " A member that has started without a majority answers nobody: start the others too. If"
+                    f" their data is permanently lost, see {QUORUM_RECIPE}."
                 )
             if not (facts.answering or failure.cause.is_permanent):
                 advice += (
@@ -351,15 +388,44 @@ def first_peer_url(facts: Facts) -> Results:
         why = "a connection from this machine to that address is refused"
     else:
         return
+    advice = (
+        "Check its --listen-peer-urls. New flags do not change the list, nor does a forced new cluster: run"
+        f" {url_update(facts, first.ID)}. Give the new member that URL in --initial-cluster too."
+    )
+    if not _has_majority(facts):
+        advice = (
+            "Make it listen there with --listen-peer-urls. If it cannot, first go on without the new member,"
+            " as described below: the list cannot be changed without a leader."
+        )
     yield Finding(
         "peer-url",
         True,
         f"A new member cannot connect to {first.name}, so it cannot join.",
         (f"the member list has {first.name} at {', '.join(first.peerURLs)}", why),
-        f"Check its --listen-peer-urls. New flags do not change the list, nor does --force-new-cluster: run"
-        f" {url_update(facts, first.ID)}, which needs a leader. Give the new member that URL in"
-        " --initial-cluster too.",
+        advice,
     )
+
+
+def _first_start(facts: Facts, member: pb.Member) -> str:
+    """Returns how to start a member that has been added."""
+    if facts.is_in_containers:
+        return (
+            "If that URL is a container's, start the container: it joins by itself, or its log says why not."
+        )
+    advice = (
+        "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
+        " --initial-cluster-state=existing and all members in --initial-cluster, on a new --data-dir."
+    )
+    if not facts.deployment:
+        advice += (
+            " A member that was removed and added again cannot start on its old directory, which has its"
+            " former ID: it exits."
+        )
+    if _has_majority(facts):
+        advice += (
+            f" If the URL is not its --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
+        )
+    return advice
 
 
 @check
@@ -372,27 +438,26 @@ def never_started(facts: Facts) -> Results:
         evidence = [f"its peer URL is {', '.join(member.peerURLs)}", weight]
         if _has_client_port(facts, member):
             evidence.append("that URL has the port on which the other members serve clients, not peers")
-        advice = (
-            "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
-            " --initial-cluster-state=existing and all members in --initial-cluster, on a new "
-            "--data-dir. A member"
-            " that was removed and added again cannot start on its old directory, which has its former ID:"
-            " it exits. If the URL is not its"
-            f" --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
-        )
+        advice = _first_start(facts, member)
         commands = facts.command("doctor", f"--lost={member.ID:x}")
         if _may_remove(facts, member):
-            advice = (
-                "You have declared it lost. If it is still to join, move its old data directory and "
-                "any --wal-dir"
-                " away, and start it with --initial-cluster-state=existing and all members in"
-                " --initial-cluster. Otherwise remove it:"
+            joins = (
+                "move its old data directory and any --wal-dir away, and start it with"
+                " --initial-cluster-state=existing and all members in --initial-cluster"
             )
+            if facts.is_in_containers:
+                joins = "start its container"
+            advice = f"You have declared it lost. If it is still to join, {joins}. Otherwise remove it:"
             commands = facts.command("member", "remove", f"{member.ID:x}")
+        elif member.ID in facts.loss.member_ids:
+            advice = "You have declared it lost."
+            commands = ()
         elif commands:
             advice += " If it has an old directory that you give up, or will never run, this shows the steps:"
         else:
-            advice += " Removing it needs a leader."
+            advice += (
+                " Removing it needs a leader, and so does correcting its URL: first regain one, as below."
+            )
         sentence = f"Member {member.ID:x} was added, but does not seem to have joined."
         yield Finding("never-started", True, sentence, tuple(evidence), advice, commands)
 
@@ -419,13 +484,21 @@ def lagging(facts: Facts) -> Results:
         if not (facts.leader_id and lagging.answered_twice and facts.is_behind(lagging)):
             continue
         if facts.members and all(lagging.id != member.ID for member in facts.members):
+            advice = (
+                "Stop it and keep it from restarting, and do the same with any other former member."
+                " Together they could elect a second leader. Leave it out of the endpoints."
+            )
+            if facts.deployment:
+                advice = (
+                    f"Replace it and any other former member: see {REPLACE_RECIPE}. Together they could"
+                    " elect a second leader. Its data may have writes that the cluster lacks."
+                )
             yield Finding(
                 "former-member",
                 True,
                 f"The member at {lagging.url} is no longer in the cluster, but still runs on old data.",
                 (f"the member list lacks its id, {lagging.id:x}",),
-                "Stop it and keep it from restarting, and do the same with any other former member."
-                " Together they could elect a second leader. Leave it out of the endpoints.",
+                advice,
             )
             continue
         before, now = lagging.first.status.raftAppliedIndex, lagging.status.raftAppliedIndex
@@ -475,9 +548,11 @@ def even_count(facts: Facts) -> Results:
         return
     survives = counted(count // 2 - 1, "failure")
     add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
-    advice = f"Add a member with {add}, to survive one more."
+    advice = steps(
+        facts, Task.ADD_MEMBER, f"To survive one more, add a member: run {add}, and {joining(facts)}."
+    )
     if not _has_majority(facts):
-        advice = f"First bring back a majority. {advice}"
+        advice = "First bring back a majority. Then run doctor again."
     yield Finding(
         "even-count",
         count // 2 == 1,

@@ -1,0 +1,69 @@
+"""`doctor` with the variables of the chart's pod, on members with --statefulset. The test plays kubectl."""
+
+import json
+import re
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.statefulset import StatefulSet
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+
+
+def doctor(pods, *flags):
+    """Returns what doctor prints in db-0."""
+    with pods.client(0) as client:
+        (url,) = client.endpoints
+    variables = {"MINIRAFT_POD_REVISION": "first", "POD_NAME": "db-0", "ETCDCTL_ENDPOINTS": url}
+    variables["ETCDCTL_CACERT"] = str(pods.ca_file)
+    command = [sys.executable, "-m", "tests.support.pod", "doctor", "--sample=0s", *flags]
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+    assert done.stdout, done.stderr
+    assert not re.search("systemctl|--force-new-cluster|member (add|remove)", done.stdout)
+    return done.stdout
+
+
+def advice(pods, name, words, *flags):
+    """Waits for the finding `name` with these words in its advice, and returns that."""
+
+    def find():
+        findings = json.loads(doctor(pods, "-w=json", *flags))["findings"]
+        texts = (finding["advice"] for finding in findings if finding["name"] == name)
+        return next((text for text in texts if words in text), None)
+
+    return until(find, lambda: doctor(pods, *flags))
+
+
+def test_a_member_and_then_a_majority_lose_their_volumes(tmp_path):
+    with StatefulSet(tmp_path) as pods:
+        pods.scale(3)
+        pods.settle()
+        with pods.client(0) as client:
+            client.put("kept", "1")
+        pods.kill(2)
+        advice(pods, "unreachable", "`kubectl logs db-2`")
+        printed = doctor(pods)
+        assert "kubectl exec -it db-0 -- bash" in printed
+        assert "miniraft doctor --lost=db-2" in printed
+        advice(pods, "unreachable", "`kubectl delete pvc/data-db-2 pod/db-2`", "--lost=db-2")
+        pods.start(2)
+        pods.lose_volumes(2)
+        pods.start(2)
+        pods.settle()
+
+        pods.lose_volumes(1, 2)
+        steps = advice(pods, "no-leader", "pods of every member but db-0", "--lost=db-1,db-2")
+        pods.start(1, 2)
+        assert "--lost" not in advice(pods, "no-leader", "recovery.md#"), "it is refused for a pod that runs"
+        force = "`kubectl exec db-0 -- touch /var/lib/miniraft/data/(.*) && kubectl delete pod db-0`"
+        (pods.data(0) / re.search(force, steps)[1]).touch()
+        pods.stop(0)
+        pods.start(0)
+        pods.settle()
+        with pods.client(2) as client:
+            assert client.get("kept").text == "1"
+        assert json.loads(doctor(pods, "-w=json"))["needs_action"] is False
