@@ -5,16 +5,40 @@ import pytest
 
 from miniraft.pb import rpc_pb2 as rpc
 from tests.promises.releases import export, launcher
-from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
-from tests.support.waiting import retry_until
+from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
+from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
 LAST_RELEASES = ("ddc585ad", "9aec3d92", "5ba8d1e0")
+COMMITS_PAST_A_CHANGE = "1239db88"  # 0.11.4, the last release whose commit index does not stop at a change
 
 
 def put(member, key):
     member.call("KV/Put", rpc.PutRequest(key=key), rpc.PutResponse)
+
+
+def promote(contact, member_id):
+    def is_promoted():
+        request = rpc.MemberPromoteRequest(ID=member_id)
+        try:
+            contact.call("Cluster/MemberPromote", request, rpc.MemberPromoteResponse)
+        except grpc.RpcError as error:
+            if "in sync with leader" not in error.details():
+                raise
+            return False
+        return True
+
+    retry_until(is_promoted, "the learner to catch up")
+
+
+def make_leader(member, members):
+    def leads():
+        request = rpc.MoveLeaderRequest(targetID=member.status().header.member_id)
+        wait_for_leader(members).call("Maintenance/MoveLeader", request, rpc.MoveLeaderResponse)
+        return member.is_leader()
+
+    retry_until(leads, f"{member.name} to lead")
 
 
 @pytest.mark.parametrize("release", LAST_RELEASES)
@@ -28,32 +52,17 @@ def test_they_forward_writes_change_the_members_and_elect_each_other(tmp_path, r
             state = "existing" if member is added else "new"
             member.start(initial_cluster(*listed), state, "--strict-reconfig-check=false")
 
-        def is_promoted():
-            try:
-                new.call("Cluster/MemberPromote", promotion, rpc.MemberPromoteResponse)
-            except grpc.RpcError as error:
-                if "in sync with leader" not in error.details():
-                    raise
-                return False
-            return True
-
-        def leads(member):
-            request = rpc.MoveLeaderRequest(targetID=member.status().header.member_id)
-            wait_for_leader(members).call("Maintenance/MoveLeader", request, rpc.MoveLeaderResponse)
-            return member.is_leader()
-
         start(old)
         start(new)
         addition = rpc.MemberAddRequest(peerURLs=[added.peer_url], isLearner=True)
         answer = new.call("Cluster/MemberAdd", addition, rpc.MemberAddResponse)
-        promotion = rpc.MemberPromoteRequest(ID=answer.member.ID)
         old.members()  # it has applied the addition
         start(added)
         added.status()
-        retry_until(is_promoted, "the learner to catch up")  # the answer needs the word of an old member
+        promote(new, answer.member.ID)  # the answer needs the word of an old member
 
         for leader, follower in ((old, new), (new, old)):
-            retry_until(lambda leader=leader: leads(leader), f"{leader.name} to lead")
+            make_leader(leader, members)
             for when in (b"before", b"after"):
                 put(follower, b"%s a restart of %s" % (when, follower.name.encode()))
                 follower.kill()
@@ -61,3 +70,52 @@ def test_they_forward_writes_change_the_members_and_elect_each_other(tmp_path, r
                 follower.status()
         assert [pair.version for pair in new.pairs()] == [1] * 4
         assert not any(text in member.log() for member in members for text in ("old copy", "stale copy"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_leader_old", [True, False], ids=["the old release leads", "today's code leads"])
+def test_the_voters_change_under_writes(tmp_path, is_leader_old):
+    """Three voters become four and then two. The last removal is the leader's own."""
+    with Processes(tmp_path) as processes:
+        leader, follower, leaving, added = [processes.new(f"n{number}") for number in range(1, 5)]
+        members = [leader, follower, leaving]
+        old = launcher(export(COMMITS_PAST_A_CHANGE, tmp_path / "release"))
+        for member in (leader, added) if is_leader_old else (follower, leaving):
+            member.launcher = old
+
+        def start(member, state):
+            member.start(initial_cluster(*members), state, "--strict-reconfig-check=false")
+
+        def wait_for_writes():
+            target = len(writer.acknowledged) + 20
+            until(lambda: len(writer.acknowledged) >= target, "writes to be acknowledged")
+
+        def remove(member):
+            make_leader(leader, members)
+            members.remove(member)
+            writer.members = [follower, added]
+            request = rpc.MemberRemoveRequest(ID=member.status().header.member_id)
+            follower.call("Cluster/MemberRemove", request, rpc.MemberRemoveResponse)
+            wait_for_writes()
+
+        for member in members:
+            start(member, "new")
+        make_leader(leader, members)
+        with Writer(members) as writer:
+            wait_for_writes()
+            addition = rpc.MemberAddRequest(peerURLs=[added.peer_url], isLearner=True)
+            answer = follower.call("Cluster/MemberAdd", addition, rpc.MemberAddResponse)
+            for member in members:
+                member.members()  # it has applied the addition
+            members.append(added)
+            start(added, "existing")
+            added.status()
+            promote(follower, answer.member.ID)
+            wait_for_writes()
+            remove(leaving)
+            remove(leader)
+
+        for member in members:
+            assert sorted(listed.name for listed in member.members()) == [follower.name, added.name]
+            writer.assert_nothing_lost(member)
+        assert not any("Traceback" in member.log() for member in processes.all)
