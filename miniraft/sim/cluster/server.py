@@ -236,6 +236,8 @@ class SimServer:
         `recovered` is this server's log, by which a peer can detect a stale data directory.
         """
         for server in self._reachable_peers():
+            if server.persistence.identity.lineage != self.persistence.identity.lineage:
+                continue  # the handshake fails
             store = server.persistence.store
             with suppress(StoreDamaged):
                 store.check()

@@ -82,7 +82,7 @@ class AimedFaults(Observer):
 
     def rolled_back(self, server: SimServer) -> None:
         """May isolate half of the other members, so that a quorum would need the rolled-back one."""
-        if self._random.random() >= self._options.after_rollback_share:
+        if self._faults.is_healed or self._random.random() >= self._options.after_rollback_share:
             return
         others = [other.member_id for other in self._world.servers if other is not server]
         self._faults.isolate(self._random.sample(others, len(others) // 2), _UNTIL_COPY_VOTES_MS)

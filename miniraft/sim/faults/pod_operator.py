@@ -148,6 +148,10 @@ class PodOperator:
             if pod.server is None or pod.server.member_id not in self._membership.removed:
                 raise Violation(f"{pod.name} is advised to delete data that its cluster needs: {pod.advice}")
             self._pods.empty(pod)
+        elif (
+            pod.server is not None and pod.server.is_left_behind and pod.server.persistence.store.holds_damage
+        ):
+            self._pods.empty(pod)  # it is refused a copy before its healer runs, and exits with that advice
         elif not self._pods.has_outdated_flags:
             return  # the leader knows all desired members, and needs no command
         elif removal := re.search(r"member remove ([0-9a-f]+)", advice):
