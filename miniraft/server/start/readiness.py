@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 from miniraft.common.advice import Advice, Fix
 from miniraft.member.identity import remedies
 from miniraft.member.identity.new_address import find_move
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.raft.quorum import majority
 from miniraft.server.config.settings import DEFAULT_PEER_URLS
 from miniraft.server.network.names import find_match
@@ -17,6 +18,8 @@ from miniraft.server.reporting import log
 from miniraft.server.start.presence import check_presence
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from miniraft.member.identity.new_address import Move
     from miniraft.member.member import Member
     from miniraft.server.config.settings import ServerConfig
@@ -91,30 +94,52 @@ def find_own_move(member: Member, config: ServerConfig) -> Move | None:
     return find_move(member.cluster.members(), member.member_id, urls, config.initial_members)
 
 
-async def warn_of_flags(member: Member, config: ServerConfig, placement: Placement) -> None:
+async def warn_of_flags(node: Node, config: ServerConfig, placement: Placement) -> None:
     """Logs how to proceed if the member list of a ready member contradicts its flags."""
-    own_urls = set(config.initial_advertise_peer_urls)
-    others = {
-        name: urls
+    member, own_urls = node.member, set(config.initial_advertise_peer_urls)
+    others = [
+        MemberInfo(0, name, urls, (), is_learner=False)
         for name, urls in sorted(config.initial_members.items())
         if name not in ("", config.name) and own_urls.isdisjoint(urls)
-    }
-    is_alone = len(member.cluster.members()) == 1
-    # Self-healing adds the others, and a forced start has its own warning.
-    if not (others and is_alone and placement.ignores_flags_at_restart) or config.force_new_cluster:
+    ]
+    if not others or len(member.cluster.members()) > 1 or config.force_new_cluster:
         await warn_of_move(member, config)
-        return
-    update = await _remedy_for_move(member, config)
+    elif placement.ignores_flags_at_restart:
+        _warn_of_left_out(others, await _remedy_for_move(member, config))
+    else:
+        await warn_of_move(member, config)
+        await _warn_of_other_clusters(node, others)
+
+
+def _warn_of_left_out(others: Sequence[MemberInfo], update: str) -> None:
+    """Logs that a cluster of one lacks `others`. `update` corrects its own URL, if that has changed."""
+    names = ", ".join(other.name for other in others)
     first = f"first run '{update}'. Then " if update else ""
     log.event(
         "warn",
-        f"the data directory holds a cluster of one, and --initial-cluster does not add {', '.join(others)}",
+        f"the data directory holds a cluster of one, and --initial-cluster does not add {names}",
         cause="doubtful-setting",
-        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}"
-        "add each in turn, as in "
-        f"{remedies.add_member(*next(iter(others.items())))}. To form an empty cluster instead, stop all "
-        "members, move their data directories away, and start them again",
+        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}add each in "
+        f"turn, as in {remedies.add_member(others[0].name, others[0].peer_urls)}. To form an empty cluster "
+        "instead, stop all members, move their data directories away, and start them again",
     )
+
+
+async def _warn_of_other_clusters(node: Node, others: Sequence[MemberInfo]) -> None:
+    """Logs which of `others` a self-healing cluster of one will not add, because they are not empty."""
+    findings = await check_presence(others, node.transport.tls, wait_for=())
+    names = [
+        other.name
+        for other, finding in findings.items()
+        if finding.description is not None and finding.description.cluster_id != node.member.cluster_id
+    ]
+    if names:
+        log.event(
+            "warn",
+            f"the data directory holds a cluster of one, and another cluster runs at {', '.join(names)}",
+            cause="doubtful-setting",
+            fix=Advice("to give up this member's data and join them, ", remedies.REPLACE_THIS),
+        )
 
 
 async def warn_of_move(member: Member, config: ServerConfig) -> None:
