@@ -132,8 +132,8 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                     f"{one} and {other} know member {format_id(record.member_id)} with different data "
                     "directories: the cluster was formed twice with the same flags",
                     Fix(". "),
-                    "Stop the members of the one that you do not want, and add them to the other with empty "
-                    "data directories",
+                    "Stop the members of the one that you do not want, and replace each in the other: see "
+                    "docs/operating/recovery.md",
                 ),
             )
     return _compare_logs(one, other)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.member.identity import remedies
+from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -44,4 +45,20 @@ def find_move(
         and set(member.peer_urls).isdisjoint(initial_cluster[member.name])
     }
     moved = {member_id: tuple(advertised_urls)} | other_urls
-    return Move(other_urls, [remedies.update_member(*move) for move in moved.items()])
+    return Move(other_urls, _update_commands(members, moved))
+
+
+def _update_commands(members: Sequence[MemberInfo], moved: Mapping[int, Sequence[str]]) -> list[str]:
+    """Returns the `member update` commands that give members the URLs in `moved`, by member id.
+
+    No two members may have the same URL. So if n2 and n3 have swapped theirs, n3 first gets a placeholder.
+    """
+    listed_urls = {member.id: set(member.peer_urls) for member in members if member.id in moved}
+    commands = []
+    for member_id, urls in moved.items():
+        listed_urls.pop(member_id, None)
+        for holder_id in [other_id for other_id, held in listed_urls.items() if not held.isdisjoint(urls)]:
+            commands.append(remedies.update_member(holder_id, [f"unix://moving-{format_id(holder_id)}:0"]))
+            del listed_urls[holder_id]
+        commands.append(remedies.update_member(member_id, urls))
+    return commands

@@ -349,3 +349,12 @@ def test_a_running_peer_objects_to_the_first_start_of_a_wiped_member_only():
 def test_learners_that_have_left_do_not_outnumber_a_voter():
     voter = One(1, (listed(1), listed(2)._replace(is_learner=True)))
     assert voter.meet(One(2, lineage=7)) == (Difference.LINEAGE, False)
+
+
+def test_members_that_have_swapped_their_urls_never_share_one_in_the_member_list():
+    flags = {"n1": ["http://n2:2380"], "n2": ["http://n1:2380"], "n3": ["http://n3:2380"]}
+    assert find_move(RUNNING, 1, flags["n1"], flags).commands == [
+        "etcdctl member update 2 --peer-urls=unix://moving-2:0",
+        "etcdctl member update 1 --peer-urls=http://n2:2380",
+        "etcdctl member update 2 --peer-urls=http://n1:2380",
+    ]
