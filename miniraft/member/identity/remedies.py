@@ -1,4 +1,7 @@
-"""What an operator can do about a member that cannot take part. tests/e2e/test_remedies.py follows each."""
+"""What an operator can do about a member that cannot take part.
+
+tests/e2e/test_printed_remedies.py follows the messages that are made from these parts.
+"""
 
 from __future__ import annotations
 
