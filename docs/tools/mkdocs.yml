@@ -76,5 +76,6 @@ nav:
   - Internals:
       - Read the code: internals/read-the-code.md
       - Architecture: internals/architecture.md
+      - Beyond the Raft paper: internals/beyond-the-paper.md
       - How it is tested: internals/how-it-is-tested.md
       - Contributing: contributing.md

@@ -22,5 +22,5 @@ the generator passed in. Start reading with `message.py` and `raft.py`:
 The paper is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014). The thesis
 is Ongaro's; it describes pre-vote (9.6), leadership transfer (3.10), membership changes (4) and read index
 (6.4). Rules of the paper's figure 2 are quoted where they are implemented. A rule that is in neither the
-paper nor the thesis is marked "Our addition".
+paper nor the thesis is marked "Our addition"; docs/internals/beyond-the-paper.md lists them.
 """
