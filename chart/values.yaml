@@ -95,7 +95,9 @@ resources:
 podLabels: {}
 podAnnotations: {}
 priorityClassName: ""
-affinity: {}  # empty: members prefer different nodes
+# soft: members prefer different nodes. hard: they require them, so a pod stays Pending while no node is free.
+podAntiAffinityPreset: soft
+affinity: {}  # replaces the preference of `soft`; the requirement of `hard` is added to it
 # How long a member whose pod is deleted may wait while the majority needs it: a week. At least 60.
 terminationGracePeriodSeconds: 604800
 

@@ -163,8 +163,10 @@ securityContext:
 {{- $jobs := (first .).Values.jobs | default dict -}}
 metadata:
   labels: {{- merge (include "miniraft.selector" . | fromYaml) ($jobs.podLabels | default dict) | include "miniraft.texts" | nindent 4 }}
-  {{- with $jobs.podAnnotations }}
-  annotations: {{- include "miniraft.texts" . | nindent 4 }}
+  {{- if eq (last .) "view" }}
+  annotations: {{- include "miniraft.evictable" $jobs.podAnnotations | nindent 4 }}
+  {{- else if $jobs.podAnnotations }}
+  annotations: {{- include "miniraft.texts" $jobs.podAnnotations | nindent 4 }}
   {{- end }}
 spec:
   {{- include "miniraft.pod" (first .) | nindent 2 }}
@@ -221,6 +223,29 @@ resources: {{- (.Values.jobs).resources | default $resources | toYaml | nindent 
   secret: {secretName: {{ include "miniraft.clientSecret" . | quote }}, defaultMode: 288}  # 0440
 - name: tmp
   emptyDir: {}
+{{- end }}
+
+{{/* Adds to a pod's annotations that the cluster autoscaler may delete its emptyDir, which holds no data. */}}
+{{- define "miniraft.evictable" -}}
+{{- $own := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "tmp" }}
+{{- mergeOverwrite $own (. | default dict) | include "miniraft.texts" }}
+{{- end }}
+
+{{/* The members' affinity. A user's replaces the preference for different nodes, but not the requirement. */}}
+{{- define "miniraft.affinity" -}}
+{{- $members := dict "matchLabels" (include "miniraft.selector" (list . "member") | fromYaml) }}
+{{- $byNode := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members }}
+{{- $byZone := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $members }}
+{{- $preferred := list (dict "weight" 100 "podAffinityTerm" $byNode) (dict "weight" 50 "podAffinityTerm" $byZone) }}
+{{- $default := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $preferred) }}
+{{- $affinity := .Values.affinity | default $default | deepCopy }}
+{{- if eq (.Values.podAntiAffinityPreset | default "soft") "hard" }}
+  {{- $apart := $affinity.podAntiAffinity | default dict }}
+  {{- $required := $apart.requiredDuringSchedulingIgnoredDuringExecution | default list }}
+  {{- $_ := set $apart "requiredDuringSchedulingIgnoredDuringExecution" (append $required $byNode) }}
+  {{- $_ = set $affinity "podAntiAffinity" $apart }}
+{{- end }}
+{{- toYaml $affinity }}
 {{- end }}
 
 {{/* The claim of a member's volume */}}

@@ -21,9 +21,7 @@ spec:
   template:
     metadata:
       labels: {{- merge (fromYaml $selector) (.Values.podLabels | default dict) | include "miniraft.texts" | nindent 8 }}
-      {{- with .Values.podAnnotations }}
-      annotations: {{- include "miniraft.texts" . | nindent 8 }}
-      {{- end }}
+      annotations: {{- include "miniraft.evictable" .Values.podAnnotations | nindent 8 }}
     spec:
       {{- include "miniraft.pod" . | nindent 6 }}
       serviceAccountName: {{ quote $name }}
@@ -32,20 +30,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
-      affinity:
-        {{- with .Values.affinity }}
-        {{- toYaml . | nindent 8 }}
-        {{- else }}
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- range $key, $weight := dict "kubernetes.io/hostname" 100 "topology.kubernetes.io/zone" 50 }}
-            - weight: {{ $weight }}
-              podAffinityTerm:
-                topologyKey: {{ $key }}
-                labelSelector:
-                  matchLabels: {{- $selector | nindent 20 }}
-            {{- end }}
-        {{- end }}
+      affinity: {{- include "miniraft.affinity" . | nindent 8 }}
       containers:
         - name: miniraft
           {{- include "miniraft.container" . | nindent 10 }}

@@ -408,7 +408,7 @@ def test_a_pod_on_a_node_that_is_gone(store):
     namespace.kubectl("cordon", namespace.name)
     assert "timed out" in namespace.run("kubectl", "delete", "pod", "store-1", "--timeout=10s").stderr
 
-    follow_manual(store, "--force")
+    follow_manual(store, "the node of store-1 is lost")
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 

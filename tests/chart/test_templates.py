@@ -30,6 +30,7 @@ EVERYTHING = {
         "serviceAccountName": "cloud",
     },
 }
+EVICTABLE = {"cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes": "tmp"}
 OWN_SECRETS = "--set=tls.memberSecret=a,tls.clientSecret=b"
 
 
@@ -126,12 +127,42 @@ def test_all_pods_take_their_settings(helm):
         assert [pod[key] for pod in found] == 4 * [EVERYTHING[key]]
     del objects["StatefulSet/store"]
     for job in templates(objects):
-        assert (job["metadata"]["labels"]["mesh"], job["metadata"]["annotations"]) == (
-            "false",
-            {"inject": "false"},
-        )
+        labels = job["metadata"]["labels"]
+        evictable = EVICTABLE if labels["app.kubernetes.io/component"] == "view" else {}
+        assert (labels["mesh"], job["metadata"]["annotations"]) == ("false", evictable | {"inject": "false"})
         assert job["spec"]["serviceAccountName"] == "cloud"
         assert job["spec"]["containers"][0]["resources"] == EVERYTHING["jobs"]["resources"]
+
+
+def _member_pod(helm, **values):
+    return render(helm, OWN_SECRETS, **values)["StatefulSet/store"]["spec"]["template"]
+
+
+def test_members_prefer_different_nodes_unless_they_require_them(helm):
+    preferred, required = (
+        f"{kind}DuringSchedulingIgnoredDuringExecution" for kind in ("preferred", "required")
+    )
+    pod = _member_pod(helm)
+    soft = pod["spec"]["affinity"]["podAntiAffinity"]
+    apart = {
+        "topologyKey": "kubernetes.io/hostname",
+        "labelSelector": {"matchLabels": pod["metadata"]["labels"]},
+    }
+    assert list(soft) == [preferred]
+    assert soft[preferred][0] == {"weight": 100, "podAffinityTerm": apart}
+    hard = _member_pod(helm, podAntiAffinityPreset="hard")["spec"]["affinity"]
+    assert hard == {"podAntiAffinity": soft | {required: [apart]}}
+
+    own = {"nodeAffinity": {"own": 1}, "podAntiAffinity": {required: [{"topologyKey": "rack"}]}}
+    assert _member_pod(helm, affinity=own)["spec"]["affinity"] == own
+    both = _member_pod(helm, affinity=own, podAntiAffinityPreset="hard")["spec"]["affinity"]
+    assert both == own | {"podAntiAffinity": {required: [{"topologyKey": "rack"}, apart]}}
+
+
+def test_the_autoscaler_may_delete_each_empty_dir_of_a_member(helm):
+    pod = _member_pod(helm)
+    (temporary,) = (volume["name"] for volume in pod["spec"]["volumes"] if "emptyDir" in volume)
+    assert pod["metadata"]["annotations"] == dict.fromkeys(EVICTABLE, temporary)
 
 
 def test_what_a_parent_of_bitnamis_charts_sets_holds_here_too(helm):
@@ -191,7 +222,7 @@ def test_values_mean_what_was_typed(helm):
     assert "--auto-compaction-retention=24" in member["args"]
     assert member["env"][-2:] == [{"name": "A", "value": "2000000"}, {"name": "B", "value": "false"}]
     assert template["metadata"]["labels"]["tier"] == "1"
-    assert template["metadata"]["annotations"] == {"scrape": "true"}
+    assert template["metadata"]["annotations"] == EVICTABLE | {"scrape": "true"}
     assert (pod["nodeSelector"], pod["tolerations"]) == ({"ssd": "true"}, [{"key": "a", "value": "1"}])
     assert pod["imagePullSecrets"] == [{"name": "registry"}]
     assert service["metadata"]["annotations"] == {"idle": "3600"}
