@@ -161,6 +161,25 @@ def a_member_has_formed_a_cluster_of_its_own(patient, heals):
     patient.wait_for()
 
 
+@row(5, "unreachable")
+def the_data_of_two_of_five_is_lost(patient, heals):
+    *staying, first, second = patient.members
+    lose_data(first, second)
+    patient.wait_for("unreachable", "no-spare")
+    lost = patient.examine("--lost=n4", timeout_seconds=3)["lost"]
+    if heals:
+        told(lost, "start it with an empty data directory")
+        first.start()
+        second.start()
+    else:
+        told(lost, "Adding it is refused until n5 can vote, or is removed too")
+        patient.follow(lost)
+        printed = patient.follow(patient.examine("--lost=n5", at=urls(*staying), timeout_seconds=3)["lost"])
+        join_and_promote(patient, second, printed)
+        join_and_promote(patient, first, patient.run_line(quoted(lost, "member add")))
+    patient.wait_for()
+
+
 @row(3, "no-leader")
 def a_majority_is_down(patient, _heals):
     for member in patient.members[1:]:
