@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum, auto
+from shlex import quote
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Task, Words
@@ -28,9 +29,9 @@ class Deployment(Enum):
         It needs no `member remove`, and a StatefulSet's user sets the chart's values instead of flags.
         """
         if self is Deployment.STATEFULSET:
-            return _for_pod(name)
+            return _for_pod(quote(name))
         if self is Deployment.COMPOSE:
-            return _for_compose(name)
+            return _for_compose(quote(name))
         return _for_process(name)
 
 
@@ -57,7 +58,7 @@ def _for_process(name: str) -> Words:
 
 
 def _for_compose(name: str) -> Words:
-    force = f"`docker compose exec {name} touch data/{FORCE_FILE} && docker compose restart {name}`"
+    force = f"`docker compose exec {name} touch data/{quote(FORCE_FILE)} && docker compose restart {name}`"
     delete = (
         f"`docker compose stop {name} && docker compose run --rm --no-deps {name} rm -rf data && "
         f"docker compose start {name}`"
@@ -79,7 +80,8 @@ def _for_compose(name: str) -> Words:
 
 def _for_pod(name: str) -> Words:
     delete = f"`kubectl delete pvc/data-{name} pod/{name}`"
-    force = f"`kubectl exec {name} -- touch /var/lib/miniraft/data/{FORCE_FILE} && kubectl delete pod {name}`"
+    touch = f"kubectl exec {name} -- touch /var/lib/miniraft/data/{quote(FORCE_FILE)}"
+    force = f"`{touch} && kubectl delete pod {name}`"
     lost_node = "for a pod on a lost node, see docs/operating/helm.md"
     return Words(
         {
