@@ -5,6 +5,7 @@ import contextlib
 import gc
 import io
 import re
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
@@ -12,8 +13,11 @@ import pytest
 from etcdctl_py.cli import run
 from miniraft.cli.console import Console
 from miniraft.client import ClosedError, EtcdError, LeaseExpiredError, UnavailableError, prefix
+from miniraft.client.rpcs import LOCK
+from miniraft.pb.lock_pb2 import LockRequest
 from miniraft.sim.checkers.raft_checker import RaftChecker
 from miniraft.testing import SimulatedEtcd, simulate
+from tests.support.waiting import until
 
 
 @pytest.fixture(params=[1, 3])
@@ -109,6 +113,7 @@ def test_an_endless_wait_fails_early_and_a_limited_one_takes_its_time(wait, monk
     monkeypatch.setattr(
         "miniraft.sim.programs.virtual_thread.MAX_WAIT_SECONDS", 1000
     )  # so that a bug is quick
+    monkeypatch.setattr("threading.active_count", lambda: 1)  # other tests may have left threads
     with SimulatedEtcd() as etcd:
         now = etcd.connect()[1].now
         etcd.client.put("cached", "value", ttl=365 * 86_400)
@@ -119,6 +124,32 @@ def test_an_endless_wait_fails_early_and_a_limited_one_takes_its_time(wait, monk
         with contextlib.suppress(TimeoutError):
             wait(etcd.client, 200)
         assert 200 <= now() - began_at < 210
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("waits_in_thread", [True, False])
+def test_a_wait_outlasts_another_thread(waits_in_thread):
+    with SimulatedEtcd() as etcd, etcd.client.watch("key") as watch, ThreadPoolExecutor(1) as pool:
+        now = etcd.connect()[1].now
+
+        def write():
+            until(lambda: now() > 150, "the time after which a wait can be stuck")
+            for number in range(50):  # each while the other thread runs the cluster
+                etcd.client.put("other", str(number))
+            return etcd.client.put("key", "value")
+
+        there, here = (watch.next, write) if waits_in_thread else (write, watch.next)
+        running = pool.submit(there)
+        assert here().revision == running.result().revision
+
+
+def test_a_request_waits_for_its_long_timeout():
+    with SimulatedEtcd() as etcd, etcd.client.lock("lock"):
+        now = etcd.connect()[1].now
+        request = LockRequest(name=b"lock", lease=etcd.client.leases.grant(10**6))
+        with pytest.raises(EtcdError):
+            etcd.make_client(timeout=200).call(LOCK, request)
+        assert now() >= 200
 
 
 def test_a_wait_without_a_timeout_outlasts_each_lease():

@@ -99,6 +99,7 @@ class Lease(Handle[Mode]):
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until the lease is lost or closed, at most `timeout` seconds; returns whether it is."""
+        self._note_wait(timeout)
         return await self._wait_lost(timeout)
 
     @sync_or_async

@@ -93,11 +93,13 @@ class Place(Handle[Mode]):
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until the lock or leadership is lost or released; returns False after `timeout` seconds."""
+        self._note_wait(timeout)
         return await self._ticket._wait_lost(timeout)
 
     async def _open(self) -> None:
         if self._ticket._state in IN_USE:  # a second lease would replace the first, which would never end
             raise ValueError(f"{self.name!r} is already in use: make a new one for each thread or task")
+        self._note_wait(self._timeout)
         try:
             await self._acquire()
         except BaseException:

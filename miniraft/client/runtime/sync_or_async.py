@@ -8,6 +8,7 @@ checkers which: `Lock[Sync]`, or just `Lock`, comes from a `Client`, `Lock[Async
 from __future__ import annotations
 
 import functools
+import math
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 if TYPE_CHECKING:
@@ -44,6 +45,12 @@ class Part(Generic[Mode]):
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
+
+    def _note_wait(self, timeout: float | None) -> None:
+        """Tells the runtime of `SimulatedEtcd` if the caller waits without a limit, which may be forever."""
+        note_endless_wait = getattr(self._connection.runtime, "note_endless_wait", None)
+        if note_endless_wait is not None and timeout in (None, math.inf):
+            note_endless_wait()
 
 
 class Handle(Part[Mode]):
@@ -114,6 +121,7 @@ class Feed(Handle[Mode], Generic[Mode, Item]):
     @sync_or_async
     async def next(self, timeout: float | None = None) -> Item | None:
         """Waits for the next item; None when there are no more. Raises TimeoutError."""
+        self._note_wait(timeout)
         return await self._next(timeout)
 
     @sync_or_async
@@ -127,7 +135,7 @@ class Feed(Handle[Mode], Generic[Mode, Item]):
         return self
 
     def __next__(self: Feed[Sync, Item]) -> Item:
-        item: Item | None = self._connection.runtime.run(self._next(None))
+        item: Item | None = self.next()
         if item is None:
             raise StopIteration
         return item

@@ -219,6 +219,7 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
         To read your own writes: `mirror.wait_for(client.put("config/level", "3").revision)`.
         A restore that takes the copy back ends the waits for revisions from before it.
         """
+        self._note_wait(timeout)
         connection = self._connection.limited(timeout)
         era = revision.era if isinstance(revision, Revision) else None
         while True:

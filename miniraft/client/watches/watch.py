@@ -346,6 +346,7 @@ class Watch(ResumingFeed[Mode, Event]):
 
         Raises TimeoutError after `timeout` seconds, CompactedError, PermissionDeniedError.
         """
+        self._note_wait(timeout)
         return await self._read(timeout)
 
     async def _read(self, timeout: float | None) -> tuple[Event, ...]:

@@ -13,7 +13,7 @@ from miniraft.client import AsyncClient, Client
 from miniraft.sim.options import CALM
 from miniraft.sim.programs.client_network import ClientNetwork
 from miniraft.sim.programs.stuck_waits import StuckWaits
-from miniraft.sim.programs.virtual_thread import VirtualThread
+from miniraft.sim.programs.virtual_thread import Turns, VirtualThread
 from miniraft.sim.programs.virtual_time import VirtualLoop, VirtualTasks, in_event_loop
 from miniraft.sim.simulation import Simulation
 from miniraft.sim.world import to_us
@@ -150,6 +150,7 @@ class SimulatedEtcd:
     def __init__(self, nodes: int = 1, *, seed: int = 1) -> None:
         self._simulation = Simulation(seed, replace(CALM, nodes=nodes))
         self._stuck_waits = StuckWaits(self._simulation)
+        self._turns = Turns()
         self._simulation.start()
         self.endpoints = _endpoints(self._simulation)
         self.client = self.make_client()
@@ -168,14 +169,14 @@ class SimulatedEtcd:
     def connect(self) -> tuple[Transport, Runtime]:
         """Returns the transport and runtime that replace network and clock for a client or etcdctl-py."""
         world, random = self._simulation.world, Random(f"{self._simulation.seed} client")
-        return ClientNetwork(world, random), VirtualThread(
-            world.scheduler, random, stuck_waits=self._stuck_waits
-        )
+        runtime = VirtualThread(world.scheduler, random, stuck_waits=self._stuck_waits, turns=self._turns)
+        return ClientNetwork(world, random), runtime
 
     def close(self) -> None:
         """Stops the cluster and discards its data."""
         self.client.close()
-        self._simulation.end()
+        with self._turns:
+            self._simulation.end()
 
 
 def _endpoints(simulation: Simulation) -> list[str]:

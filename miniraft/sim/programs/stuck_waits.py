@@ -2,13 +2,13 @@
 
 Virtual time is not free, because every member handles ten ticks a second, so such a call has to fail early.
 While the only thread waits in a cluster without faults, just two things can end its wait: its own timeout,
-and a lease, which expires or is found to be revoked within its TTL.
+and a lease, which expires or is found to be revoked within its TTL. Any other thread could end it too.
 """
 
 from __future__ import annotations
 
-import math
-from typing import TYPE_CHECKING, Any
+import threading
+from typing import TYPE_CHECKING
 
 from miniraft.member.commands import RequestKind
 from miniraft.member.proposals import decode_proposal
@@ -18,8 +18,6 @@ from miniraft.sim.programs.virtual_thread import MAX_WAIT_SECONDS
 from miniraft.sim.world import to_us
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
-
     from miniraft.raft.entry import Entry
     from miniraft.sim.simulation import Simulation
 
@@ -42,25 +40,13 @@ class StuckWaits:
                 if ttl <= MAX_WAIT_SECONDS:  # no call would see a longer one run out
                     self._longest_ttl_seconds = max(self._longest_ttl_seconds, ttl)
 
-    def check(self, call: Coroutine[Any, Any, Any], began_at_us: int) -> None:
-        """Raises TimeoutError if nothing is left that could end a waiting call."""
+    def check(self, began_at_us: int) -> None:
+        """Raises TimeoutError if nothing is left that could end a wait that has no timeout."""
         patience_seconds = _MARGIN_SECONDS + self._longest_ttl_seconds
-        if self._scheduler.now_us - began_at_us > to_us(patience_seconds) and not _has_timeout(call):
+        is_overdue = self._scheduler.now_us - began_at_us > to_us(patience_seconds)
+        if is_overdue and threading.active_count() == 1:
             raise TimeoutError(
                 f"this call would wait forever: it has waited for {patience_seconds} virtual seconds, longer "
                 "than any lease of up to a day, and no other code runs meanwhile. Cause the event before you "
                 "wait for it, or pass a timeout"
             )
-
-
-def _has_timeout(call: Any) -> bool:
-    """Whether the caller has limited the wait.
-
-    The client tells its runtime only of the next timer, which may be that of a probe or a retry. The
-    caller's limit is the outermost variable `timeout` among the coroutines that the call awaits.
-    """
-    while frame := getattr(call, "cr_frame", None):
-        if "timeout" in frame.f_locals:
-            return frame.f_locals["timeout"] not in (None, math.inf)
-        call = call.cr_await
-    return False

@@ -1,10 +1,11 @@
 """The runtime of a blocking `Client` in virtual time.
 
-There is one thread, and time passes only while it waits.
+Time passes only while a thread waits. If several do, they take turns to run the cluster.
 """
 
 from __future__ import annotations
 
+import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -23,6 +24,21 @@ Result = TypeVar("Result")
 MAX_WAIT_SECONDS = 24 * 60 * 60  # of one call, whatever its timeout
 
 
+class Turns:
+    """A lock around each step of a simulation, which a thread that waits in a loop cannot keep to itself."""
+
+    def __init__(self) -> None:
+        self._next = threading.RLock()  # held by the thread whose turn is next
+        self._current = threading.RLock()
+
+    def __enter__(self) -> None:
+        with self._next:
+            self._current.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self._current.release()
+
+
 class VirtualThread:
     """Runs the cluster and the client's background tasks while the client waits."""
 
@@ -34,31 +50,44 @@ class VirtualThread:
         random: Random,
         wait: Callable[[], None] | None = None,
         stuck_waits: StuckWaits | None = None,
+        turns: Turns | None = None,
     ) -> None:
         """Sets up the runtime on a scheduler's clock.
 
-        `wait` advances virtual time; by default, to the next scheduled event.
+        `wait` advances virtual time; by default, to the next scheduled event. The runtimes on one scheduler
+        must share their `turns`.
         """
         self._scheduler = scheduler
         self._wait = wait or scheduler.run_next
         self._stuck_waits = stuck_waits
+        self._turns = turns or Turns()
+        self._is_wait_endless = False
         self.random = random.random
+
+    def note_endless_wait(self) -> None:
+        """Records that the call which is running waits without a timeout."""
+        self._is_wait_endless = True
 
     def run(self, work: Coroutine[Any, Any, Result]) -> Result:
         """Advances time until a coroutine returns. Raises TimeoutError if it is stuck, or after a day."""
         began_at_us = self._scheduler.now_us
         latest_us = began_at_us + to_us(MAX_WAIT_SECONDS)
         ended: list[tuple[Result, BaseException | None]] = []
-        task = Task(work, lambda result, error: ended.append((result, error)))
+        with self._turns:
+            self._is_wait_endless = False
+            task = Task(work, lambda result, error: ended.append((result, error)))
+            is_endless = self._is_wait_endless  # a call says so before it first waits
         try:
             while not ended:
                 if self._scheduler.now_us > latest_us:
                     raise TimeoutError(f"timed out after {MAX_WAIT_SECONDS} virtual seconds")
-                if self._stuck_waits is not None:
-                    self._stuck_waits.check(work, began_at_us)
-                self._wait()
+                if is_endless and self._stuck_waits is not None:
+                    self._stuck_waits.check(began_at_us)
+                with self._turns:
+                    self._wait()
         finally:
-            task.cancel()
+            with self._turns:
+                task.cancel()
         result, error = ended[0]
         if error is not None:
             raise error
