@@ -82,7 +82,6 @@ def _for_pod(name: str) -> Words:
     delete = f"`kubectl delete pvc/data-{name} pod/{name}`"
     touch = f"kubectl exec {name} -- touch /var/lib/miniraft/data/{quote(FORCE_FILE)}"
     force = f"`{touch} && kubectl delete pod {name}`"
-    lost_node = "for a pod on a lost node, see docs/operating/helm.md"
     return Words(
         {
             "--auto-compaction-retention": "autoCompactionRetention",
@@ -94,13 +93,15 @@ def _for_pod(name: str) -> Words:
         },
         {
             Task.START_MEMBER: f"Kubernetes starts it again, and it catches up by itself. If it stays down, "
-            f"`kubectl describe pod {name}` and `kubectl logs {name}` say why; {lost_node}.",
+            f"`kubectl describe pod {name}` and `kubectl logs {name}` say why. For a pod on a lost node, see "
+            "docs/operating/helm.md#replace-a-lost-node.",
             Task.ADD_MEMBER: "Check that all pods run, and set `replicas` to an odd number.",
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{_ADDED_AGAIN}",
             Task.RECOVER_MAJORITY: _SEE_RECOVERY,
-            Task.FORCE_NEW_CLUSTER: f"Delete the volume claims and pods of every member but {name}, or there "
-            f"will be two clusters; {lost_node}. Then run {force}, which can lose the last writes. The "
-            "others join by themselves.",
-            Task.RENEW_CERTIFICATES: "Renew them: see 'Certificates' in docs/operating/helm.md.",
+            Task.FORCE_NEW_CLUSTER: "Make sure that the lost members stay down, or there may be two "
+            f"clusters. Then run {force}, which can lose the last writes. Once it serves your data, delete "
+            f"the volume claims and pods of every member but {name}: they join by themselves. For pods on "
+            "lost nodes, see docs/operating/helm.md#quorum-loss.",
+            Task.RENEW_CERTIFICATES: "Renew them: see docs/operating/helm.md#certificates.",
         },
     )

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import sys
 
@@ -50,8 +51,7 @@ def test_a_member_and_then_a_majority_lose_their_volumes(tmp_path):
         assert "kubectl exec -it db-0 -- bash" in printed
         assert "miniraft doctor --lost=db-2" in printed
         advice(pods, "unreachable", "`kubectl delete pvc/data-db-2 pod/db-2`", "--lost=db-2")
-        pods.start(2)
-        pods.lose_volumes(2)
+        shutil.rmtree(pods.data(2))
         pods.start(2)
         pods.settle()
 
