@@ -68,7 +68,13 @@ class Replay:
     def discard(self, watcher: Watcher) -> None:
         """Removes a watcher, if present."""
         self._backlog.discard(watcher)
+        self._discard_new(watcher)
+
+    def _discard_new(self, watcher: Watcher) -> None:
+        """Removes a watcher from the new ones. Lookups are kept only for those."""
         self._new.discard(watcher)
+        if not self._new:
+            self._lookups.clear()
 
     def replace_keyspace(self, keyspace: Keyspace) -> None:
         """Continues on another keyspace, and drops what was read from the old one."""
@@ -187,12 +193,12 @@ class Replay:
         self._backlog.discard(watcher)
         message = hub.message(watcher, hub.revision, events) if events else None
         if message is not None and not watcher.stream.accepts(message.size_bytes):
-            self._new.discard(watcher)
+            self._discard_new(watcher)
             hub.join_slow(watcher)
             return len(events) // history.WATCHERS_PER_EVENT
         watcher.next_revision = last_revision + 1
         if last_revision >= self._keyspace.revision:
-            self._new.discard(watcher)
+            self._discard_new(watcher)
             hub.join_synced(watcher)
         else:
             self._backlog.add(watcher)

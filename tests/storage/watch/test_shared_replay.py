@@ -385,6 +385,25 @@ def test_a_crowd_shares_its_lookups_and_keeps_none_afterwards(aged, prefixes):
     assert not hub._replay._lookups._kept
 
 
+@pytest.mark.parametrize("end", ["scan", "cancellation"])
+def test_no_lookup_is_kept_if_the_last_new_watchers_leave_without_one(end):
+    keyspace, hub = new_hub()
+    client = Client(hub)
+    put(keyspace, b"key")
+    for _ in range(STEP):
+        client.watch(b"key", start_revision=1)
+    crowd = hub._replay
+    crowd._look_up_new()
+    assert crowd._new
+    assert crowd._lookups._kept
+    if end == "scan":
+        list(crowd._take_turn())
+    else:
+        client.stream.close()
+    assert not crowd._new
+    assert not crowd._lookups._kept
+
+
 def test_a_lookup_is_not_shared_after_a_write(aged):
     keyspace, hub, client = aged
     put(keyspace, b"a")
