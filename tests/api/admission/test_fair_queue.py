@@ -122,3 +122,27 @@ def test_a_ticket_that_is_given_up_leaves_nothing_behind():
     served.add("gone", 1, flow).leave()
     served.queue.tidy()
     assert not flow.is_listed
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_length_and_cost_count_exactly_the_tickets_that_wait(seed):
+    random, queue, flows, waiting = Random(seed), FairQueue(10), [Flow() for _ in range(3)], []
+
+    def serve(ticket):
+        waiting.remove(ticket)
+        ticket.leave()  # changes nothing once it is served
+        return 4
+
+    for _ in range(300):
+        action = random.choice(("add", "add", "add", "cancel", "serve")) if waiting else "add"
+        if action == "add":
+            waiting.append(
+                queue.add(random.choice(flows), line=random.randrange(2), cost=random.randint(1, 99))
+            )
+        elif action == "cancel":
+            ticket = waiting.pop(random.randrange(len(waiting)))
+            ticket.remove_callback()
+            ticket.leave()
+        else:
+            queue.serve_next(serve, lambda: True)
+        assert (queue.length, queue.cost) == (len(waiting), sum(ticket.cost for ticket in waiting))
