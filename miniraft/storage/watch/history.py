@@ -26,18 +26,22 @@ if TYPE_CHECKING:
     from miniraft.storage.steps import Steps
     from miniraft.storage.watch.stream import Watcher
 
-MAX_REVISIONS: Final = 1000  # in one step, and so in one message, as in etcd
-# That one step indexes or advances. For thousands of quiet watches, which no limit on events would bound.
+# One step reads this many revisions, so one message has no more, as in etcd.
+MAX_REVISIONS: Final = 1000
+# One step indexes or advances this many watchers. A limit on events would not bound thousands of quiet ones.
 MAX_WATCHERS: Final = 256
-# Changes. For many watches of one busy range, which are better off with a shared scan.
+# A lookup gives up beyond this many changes. Many watches of one busy range are better off sharing a scan.
 _MAX_LOOKED_UP = 128
-# Of lookups that others may share. For a crowd that watches a few prefixes, in any order.
+# Lookups are kept up to this size, so that a crowd that watches a few prefixes shares them in any order.
 _MAX_KEPT_BYTES = 16 << 20
 
-# Costs, compared with scanning one event. Each keeps the steps short under one kind of load.
-WATCHERS_PER_EVENT: Final = 16  # that an event is assigned to: many ranges overlap
-_KEYS_PER_EVENT = 4  # that a lookup examines: wide ranges have few changes
-_EVENTS_PER_READ = 4  # of a change that a lookup has found: these are scattered over the file
+# The unit of cost is scanning one event. Each of these ratios keeps the steps short under one kind of load.
+# Assigning an event to this many watchers costs one unit. That matters where many ranges overlap.
+WATCHERS_PER_EVENT: Final = 16
+# Examining this many keys in a lookup costs one unit. That matters for wide ranges with few changes.
+_KEYS_PER_EVENT = 4
+# Reading a change that a lookup has found costs this many units, because those are scattered over the file.
+_EVENTS_PER_READ = 4
 
 _EVENT_OVERHEAD_BYTES = 32
 _REFERENCE_BYTES = 8

@@ -29,17 +29,19 @@ if TYPE_CHECKING:
     from miniraft.storage.watch.hub import WatchHub
     from miniraft.storage.watch.stream import Watcher, WatchEvent
 
-# Watchers in one scan. For the thousands that resume together after a restart.
+# This many watchers can share one scan. Thousands resume together after a restart.
 _MAX_SHARING = 4096
-# Of a scan, for each step of reading. For a crowd with many events, beside which a single watch would
-# otherwise wait for seconds. The watchers that get nothing have their turns later.
+# A scan may send for this many steps for each step that it has read. Without a limit, a single watch would
+# wait for seconds beside a crowd with many events. The watchers that get nothing have their turns later.
 _SENDING_STEPS = 20
-# For new wide watches that arrive all the time, each a few revisions behind: a turn serves several of them.
+# A step has time for this many short scans. So one turn serves several new wide watches, which may arrive
+# all the time, each a few revisions behind.
 _SHORT_SCANS_PER_STEP = 8
 _SHORT_SCAN_REVISIONS = history.MAX_REVISIONS // _SHORT_SCANS_PER_STEP
-# So many turns always include one of the furthest watcher, whose scan a crowd shares.
+# This many turns always include one of the furthest watcher, whose scan a crowd shares.
 _REMEMBERED_TURNS = 3
-# The cost of a lookup that finds nothing, compared with scanning one event. For thousands of quiet keys.
+# A lookup that finds nothing costs as much as scanning this many events. Counting that keeps a step short
+# when thousands of quiet keys are watched.
 _EVENTS_PER_LOOKUP = 16
 
 _SYNCED: Final = WatcherState.SYNCED
@@ -171,8 +173,13 @@ class Replay:
             due[0].stream.end_too_large(due[0], self._keyspace.max_response_bytes)
 
     def _send_reading(self, reading: Reading) -> Steps[None]:
+        """Advances the watchers that shared a scan, and pauses whenever a step is full.
+
+        Watchers with the first one's events, or with none, are always advanced. Those of other ranges get at
+        most as many events as the scan's steps could have read, and the rest wait for their own turns.
+        """
         step_events = self._keyspace.thresholds.step_events
-        spare_events = reading.step_count * step_events  # for other ranges, so that they delay no turn
+        spare_events = reading.step_count * step_events
         watcher_count = event_count = 0  # in this step
         for watcher, found in reading.found.items():
             if found and found is not reading.found[reading.first]:
