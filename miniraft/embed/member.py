@@ -11,13 +11,13 @@ import signal
 import socket
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import uvloop
 
 from miniraft.common import system
+from miniraft.common.system import pause_thread
 from miniraft.embed.directory import SOCKET_NAME, TOOLS_SOCKET_NAME, MemberDirectory, Phase
 from miniraft.embed.locks import FileLock
 from miniraft.embed.members import listening_address
@@ -169,11 +169,11 @@ class _Watchdog:
     def run(self) -> None:
         while not (reason := self._reason_to_end()):
             self._rotate_log()
-            time.sleep(_POLL_SECONDS)
+            pause_thread(_POLL_SECONDS)
         log.event("info", reason)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
         signal.raise_signal(signal.SIGTERM)
-        time.sleep(STOP_TIMEOUT_SECONDS)
+        pause_thread(STOP_TIMEOUT_SECONDS)
         os._exit(1)
 
     def end_if_directory_is_lost(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ssl
+from asyncio.tasks import sleep
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -183,7 +184,7 @@ class Embedded(SelfHeal):
 
     async def _keep_reporting(self) -> None:
         while True:
-            await asyncio.sleep(_REPORT_SECONDS)
+            await sleep(_REPORT_SECONDS)
             text = "" if self._is_well() else await self._find_trouble()
             self.report(Phase.STARTED, "" if self._is_well() else text)
 

@@ -17,6 +17,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.common.system import pause_thread
 from miniraft.common.version import RELEASE
 from miniraft.embed.directory import IS_STARTING, EmbedError, Phase, Status
 from miniraft.embed.entry import check_address, check_code, check_same_member
@@ -99,7 +100,7 @@ class Supervisor:
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS + 1
         with contextlib.suppress(OSError):  # the directory is gone, so the member ends too
             while self._is_member_ending() and time.monotonic() < deadline:
-                time.sleep(_WAITING_POLL_SECONDS)
+                pause_thread(_WAITING_POLL_SECONDS)
             self._pass_log_on()
         self._logging.release()
 
@@ -162,7 +163,7 @@ class Supervisor:
             except FileNotFoundError:
                 if directory.private.exists():  # otherwise it was deleted just now, and is made again
                     raise
-            time.sleep(_WAITING_POLL_SECONDS)
+            pause_thread(_WAITING_POLL_SECONDS)
         raise EmbedError(
             f"the member in {directory.root} has not started within {START_TIMEOUT_SECONDS:g} s: see "
             f"{directory.log_file}, and whether it or a process that enters is paused"

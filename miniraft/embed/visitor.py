@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from miniraft.client import Client, EtcdError
 from miniraft.client.transport.endpoints import Endpoints
 from miniraft.common import system
+from miniraft.common.system import pause_thread
 from miniraft.embed.directory import EmbedError, MemberDirectory
 from miniraft.embed.locks import is_free
 
@@ -41,7 +42,7 @@ def check_ready(folder: str | os.PathLike[str], *, can_lose: int = 0, wait: floa
         except EmbedError:
             if time.monotonic() >= deadline:
                 raise
-        time.sleep(_POLL_SECONDS)
+        pause_thread(_POLL_SECONDS)
 
 
 def _check_once(directory: str | os.PathLike[str], can_lose: int) -> int:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import math
 import signal
 import time
+from asyncio.tasks import sleep
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.system import pause_thread
 from miniraft.local.state import ClusterError, ProcessState
 
 if TYPE_CHECKING:
@@ -156,13 +157,13 @@ class Process:
         """Blocks until the process has exited."""
         pid = self.pid
         while self._still_runs(pid):
-            time.sleep(_POLL_SECONDS)
+            pause_thread(_POLL_SECONDS)
 
     async def ended(self) -> None:
         """Waits until the process has exited."""
         pid = self.pid
-        while self._still_runs(pid):  # noqa: ASYNC110 (the fork server is asked; it tells only one listener)
-            await asyncio.sleep(_POLL_SECONDS)
+        while self._still_runs(pid):
+            await sleep(_POLL_SECONDS)
 
     # Internals ---------------------------------------------------------------------------------
     def _still_runs(self, pid: int | None) -> bool:

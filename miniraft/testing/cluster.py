@@ -15,6 +15,7 @@ from miniraft.certs import client_certificate
 from miniraft.client import Client, CompactedError, prefix
 from miniraft.client.rpcs import Rpc
 from miniraft.client.runtime.threads import Threads
+from miniraft.common.system import pause_thread
 from miniraft.errors import EtcdError
 from miniraft.local import partitions
 from miniraft.local.cluster import LocalCluster
@@ -396,7 +397,7 @@ class EtcdCluster:
             self._running().poll()
             for name in self._names_in(ProcessState.EXITED):
                 raise ServerError(self._why_exited(name))
-            time.sleep(_POLL_SECONDS)
+            pause_thread(_POLL_SECONDS)
         raise ServerError(f"timed out after {_WAIT_TIMEOUT_SECONDS:g} s waiting for {what}")
 
     def _why_exited(self, name: str) -> str:

@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import time
 from types import SimpleNamespace
 
 import pytest
@@ -18,7 +17,7 @@ SLEEPS = "echo ready; exec sleep 600"
 
 @pytest.fixture
 def clock(monkeypatch):
-    clock = SimpleNamespace(now=1000.0, sleep=time.sleep)
+    clock = SimpleNamespace(now=1000.0)
     clock.time = clock.monotonic = lambda: clock.now
     monkeypatch.setattr(processes, "time", clock)
     return clock

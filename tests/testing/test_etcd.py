@@ -4,6 +4,7 @@ import json
 import threading
 import tracemalloc
 import urllib.request
+from unittest import mock
 
 import pytest
 
@@ -127,3 +128,16 @@ def test_a_stopped_server_frees_its_values_without_a_garbage_collection():
         finally:
             tracemalloc.stop()
     assert held_bytes < 5_000_000
+
+
+def test_a_mocked_sleep_is_not_called():
+    """The linter keeps all our code from calling it; this shows that our libraries do not either."""
+    with (
+        mock.patch("asyncio.sleep", side_effect=AssertionError) as in_loop,
+        mock.patch("time.sleep", side_effect=AssertionError) as in_thread,
+        Etcd() as etcd,
+    ):
+        etcd.client.put("key", "value")
+        etcd.restart()
+        assert etcd.client.get("key").text == "value"
+    assert (in_loop.call_count, in_thread.call_count) == (0, 0)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+from asyncio.tasks import sleep
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -175,7 +176,7 @@ class Grpcio(PoolingTransport):
             if state is _STATE.READY:
                 return channel
             if state is not _STATE.TRANSIENT_FAILURE:
-                await asyncio.sleep(_STATE_POLL_SECONDS)
+                await sleep(_STATE_POLL_SECONDS)
                 continue
             text, is_permanent = await asyncio.shield(self._diagnosis(endpoint, channel))
             # The diagnosis may have found that the member can be reached through the proxy.

@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import threading
 from itertools import chain
-from time import perf_counter, sleep
+from time import perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
+from miniraft.common.system import pause_thread
 from miniraft.datadir.keyspace.packing import Packer, storing
 from miniraft.storage.store import Bucket, Commit
 
@@ -121,7 +122,7 @@ class LmdbCommit(Commit):
         """
         while self._layers:
             del self._layers[-1]
-            sleep(_PAUSE_SECONDS)
+            pause_thread(_PAUSE_SECONDS)
 
     def abandon(self) -> None:
         """Aborts the transaction unless it was written. Waits for a running `write`.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import tempfile
-import time
 from contextlib import contextmanager, suppress
 from itertools import chain, islice, pairwise
 from operator import lt
@@ -17,6 +16,7 @@ from google_crc32c import extend
 from google_crc32c import value as crc32c
 
 from miniraft.common.program import install_command
+from miniraft.common.system import pause_thread
 from miniraft.datadir.disk import FILE_MODE, make_directory, sync_directory
 from miniraft.datadir.space import OutOfSpaceError, is_address_space_limited, is_disk_full, no_address_space
 from miniraft.storage.store import BUCKET_NAMES, MAX_KEY_BYTES, Bucket, StoreDamaged
@@ -155,7 +155,7 @@ def _open_environment(path: Path, **options: Any) -> Any:
         except lmdb.Error as error:
             if "already open" not in str(error):
                 raise
-        time.sleep(_OPEN_PAUSE_SECONDS)
+        pause_thread(_OPEN_PAUSE_SECONDS)
     raise OSError(errno.EBUSY, "the keyspace is open already in this process", str(path))
 
 

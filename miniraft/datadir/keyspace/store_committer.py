@@ -10,6 +10,7 @@ A commit that finds no space is tried again later. Its changes stay in memory, a
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -212,7 +213,7 @@ class StoreCommitter:
         """Waits until all writes made so far are on disk. Raises OSError, including OutOfSpaceError."""
         await self._wait_until_idle()
         while self.store.pending_operations() and not self._begin() and self.shortage is None:
-            await asyncio.sleep(_RETRY_SECONDS)  # a change is incomplete, or the file is in exclusive use
+            await sleep(_RETRY_SECONDS)  # a change is incomplete, or the file is in exclusive use
             await self._wait_until_idle()
         await self._wait_until_idle()
         self.schedule()
@@ -314,7 +315,7 @@ class StoreCommitter:
                 return
             paid_parts = owed_parts
             paused_at = perf_counter()
-            await asyncio.sleep(_RECLAIMING_PAUSE_SECONDS)
+            await sleep(_RECLAIMING_PAUSE_SECONDS)
             paused_seconds = max(perf_counter() - paused_at, _RECLAIMING_PAUSE_SECONDS)
             budget_seconds = min(paused_seconds, _MAX_RECLAIMING_SECONDS)
 

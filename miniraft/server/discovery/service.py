@@ -10,6 +10,7 @@ ones are rejected.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -68,7 +69,7 @@ async def join_cluster(config: ServerConfig) -> str:
                     reason=str(error),
                     backoff=f"{backoff_seconds:g}s",
                 )
-            await asyncio.sleep(backoff_seconds)
+            await sleep(backoff_seconds)
             backoff_seconds = min(2 * backoff_seconds, _MAX_BACKOFF_SECONDS)
     finally:
         client.close()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import time
+from asyncio.tasks import sleep
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, TypeVar
 
@@ -105,7 +106,7 @@ class Maintenance:
         while member.keyspace.finished_compaction < revision and self._committer.shortage is None:
             if self._is_closing:
                 raise OSError("the member is stopping")
-            await asyncio.sleep(_POLL_SECONDS)
+            await sleep(_POLL_SECONDS)
 
     async def _hash_store(self) -> int:
         began = time.monotonic()

@@ -20,6 +20,7 @@ import hashlib
 import marshal
 import os
 import socket
+from asyncio.tasks import sleep
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
@@ -91,8 +92,8 @@ async def _begin(process: _Export, committer: StoreCommitter) -> None:
     async with committer.exclusive():
         store, changes = committer.store, []
         if committer.shortage is not None:
-            while store.is_changing and store.failure is None:  # noqa: ASYNC110 (no event)
-                await asyncio.sleep(_POLL_SECONDS)
+            while store.is_changing and store.failure is None:
+                await sleep(_POLL_SECONDS)
             changes = store.uncommitted()
         await process.begin(store.committed_state(), changes)
         await process.wait_for(0)

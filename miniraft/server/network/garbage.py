@@ -11,10 +11,9 @@ from __future__ import annotations
 import gc
 import sys
 import threading
-import time
 from typing import Final
 
-from miniraft.common.system import trim_heap
+from miniraft.common.system import pause_thread, trim_heap
 
 CONNECTION_BYTES: Final = 64 * 1024  # about what a connection holds, with TLS
 _THRESHOLDS: Final = (50_000, 20, 100)
@@ -28,7 +27,7 @@ def keep_heap_trimmed() -> None:
 
     def trim() -> None:
         while True:
-            time.sleep(_TRIM_SECONDS)
+            pause_thread(_TRIM_SECONDS)
             trim_heap()
 
     threading.Thread(target=trim, name="heap", daemon=True).start()

@@ -11,11 +11,13 @@ import asyncio
 import socket
 import threading
 import time
+from asyncio.tasks import sleep
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.certs.hosts import is_address
+from miniraft.common.system import pause_thread
 from miniraft.common.urls import parse_url
 from miniraft.server.reporting import log
 
@@ -199,7 +201,7 @@ def wait_for_match(urls: Collection[str], candidates: Sequence[Collection[str]])
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := match_urls(urls, candidates)).unresolved and time.monotonic() < deadline:
         _log_wait(match, deadline)
-        time.sleep(_LATE_NAME_PAUSE_SECONDS)
+        pause_thread(_LATE_NAME_PAUSE_SECONDS)
     return match
 
 
@@ -211,7 +213,7 @@ async def await_match(urls: Collection[str], candidates: Sequence[Collection[str
     deadline = time.monotonic() + LATE_NAME_SECONDS
     while (match := await find_match(urls, candidates)).unresolved and time.monotonic() < deadline:
         _log_wait(match, deadline)
-        await asyncio.sleep(_LATE_NAME_PAUSE_SECONDS)
+        await sleep(_LATE_NAME_PAUSE_SECONDS)
     return match
 
 

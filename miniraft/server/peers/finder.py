@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from asyncio.tasks import sleep
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -111,7 +112,7 @@ class Finder:
         return connection
 
     async def _search(self, contact: Contact, address: str) -> None:
-        await asyncio.sleep(_HEAD_START_SECONDS)
+        await sleep(_HEAD_START_SECONDS)
         if address in self._resolved:
             return
         try:
@@ -144,7 +145,7 @@ class Finder:
         An address that was given up does not even refuse connections, so the attempt would have to time out.
         """
         while can_move(url):
-            await asyncio.sleep(_RESOLVE_AGAIN_SECONDS)
+            await sleep(_RESOLVE_AGAIN_SECONDS)
             addresses = dict(await addresses_of(parse_url(url.rstrip("/")).host))
             if addresses and self._resolved.isdisjoint(addresses):
                 _expire(limit)

@@ -23,6 +23,7 @@ import asyncio
 import contextlib
 import random
 import time
+from asyncio.tasks import sleep
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -360,7 +361,7 @@ class PeerLink:
 
     async def _request_echoes(self, stream: OpenStream, interval_seconds: float) -> None:
         while True:
-            await asyncio.sleep(interval_seconds)
+            await sleep(interval_seconds)
             self._request_echo(stream)
 
     def _request_echo(self, stream: OpenStream) -> None:
@@ -378,7 +379,7 @@ class PeerLink:
         # Random, so that members that lost each other at the same moment do not retry in lockstep.
         delay_seconds = self._backoff_seconds * random.uniform(0.5, 1)
         self._backoff_seconds = min(2 * self._backoff_seconds, _MAX_BACKOFF_SECONDS)
-        await asyncio.sleep(_MIN_PAUSE_SECONDS)
+        await sleep(_MIN_PAUSE_SECONDS)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(delay_seconds):
                 await self._wake.wait()
@@ -395,13 +396,13 @@ class PeerLink:
                 self._extend_connect_timeout()
                 self._bulk.attach(control)
                 self.flush()
-                await asyncio.sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
+                await sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
                 self._reporter.bulk_failed(route.url, error)
             else:
                 self._bulk.stream = None
                 is_reopened = True
                 self._report_unreachable()
-                await asyncio.sleep(_MIN_PAUSE_SECONDS)
+                await sleep(_MIN_PAUSE_SECONDS)
 
     async def _run_bulk_stream(self, route: Route, protocol: PeerProtocol, *, is_reopened: bool) -> None:
         """Opens the bulk stream, and returns when it has ended.

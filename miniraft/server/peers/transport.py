@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from asyncio.tasks import sleep
 from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.counters import PeerStatistics
@@ -334,7 +335,7 @@ class PeerTransport:
         try:
             is_sent = await self._try_transfer(message, path)
             if not is_sent:
-                await asyncio.sleep(_PAUSE_AFTER_FAILED_SNAPSHOT_SECONDS)
+                await sleep(_PAUSE_AFTER_FAILED_SNAPSHOT_SECONDS)
         finally:
             statistics.snapshots_sending -= 1
             # In a thread, because removing a large file takes time.

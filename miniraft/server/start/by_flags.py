@@ -13,8 +13,8 @@ Peers that are down now can object later, by the same rule: `member/identity/rec
 
 from __future__ import annotations
 
-import asyncio
 import time
+from asyncio.tasks import sleep
 from dataclasses import replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
@@ -216,7 +216,7 @@ async def _find_cluster(
                 answers=list(answers.values()),
             )
         timeout_ms = min(2 * timeout_ms, _MAX_DESCRIBE_TIMEOUT_MS)
-        await asyncio.sleep(_JOIN_PAUSE_SECONDS)
+        await sleep(_JOIN_PAUSE_SECONDS)
     raise BootstrapError(
         Advice(
             Cause("cannot-join"),

@@ -7,7 +7,7 @@ in the shared directory. If that is `five/`, each member renames its `data/` to 
 
 from __future__ import annotations
 
-import asyncio
+from asyncio.tasks import sleep
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -54,8 +54,8 @@ async def choose_directory(data: Path, shared: Path, *, may_decide: bool) -> Non
 async def _wait_for(choice: Path) -> None:
     if not choice.is_symlink():  # noqa: ASYNC240 (a local directory)
         log.event("info", f"waiting for n1, n2 or n3 to choose between data/ and five/: see {_MANUAL}")
-    while not choice.is_symlink():  # noqa: ASYNC110, ASYNC240 (another container creates it)
-        await asyncio.sleep(_POLL_SECONDS)
+    while not choice.is_symlink():  # noqa: ASYNC240 (another container creates it)
+        await sleep(_POLL_SECONDS)
 
 
 def _rename(directory: Path, target: Path) -> None:

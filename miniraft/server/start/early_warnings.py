@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 import time
+from asyncio.tasks import sleep
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -58,7 +58,7 @@ class EarlyWarnings:
             keyspace = member.keyspace
             now = Keyspace(keyspace.revision, keyspace.compact_revision, member.status().db_size_in_use_bytes)
             self.check_history(now, member.limits.effective_quota_bytes, time.monotonic())
-            await asyncio.sleep(_CHECK_SECONDS)
+            await sleep(_CHECK_SECONDS)
             self.read_certificates()
             self.check_certificates(time.time())
 

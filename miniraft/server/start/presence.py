@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from asyncio.tasks import sleep
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -79,7 +80,7 @@ async def check_presence(
             message = f"waiting up to {WAIT_SECONDS:g} s to learn whether {member.name or url} is running"
             log.event("info", message, reason=finding.evidence)
         while finding.presence in wait_for and time.monotonic() < deadline:
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await sleep(_PAUSE_SECONDS)
             latest = await _ask(member, url, tls, _LATER_TIMEOUT_MS)
             # Lost packets disprove nothing: a paused process drops them too, once its backlog is full.
             if latest.presence is not Presence.UNREACHABLE:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from asyncio.tasks import sleep
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING
@@ -167,7 +168,7 @@ class _CopyRequest(PeerEvents):
                     fix="start the other members; if none has an intact keyspace, restore the cluster "
                     "from a snapshot: 'etcdutl-py snapshot restore'",
                 )
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await sleep(_PAUSE_SECONDS)
 
     async def _ask(self, transport: PeerTransport, member_id: int, question: bytes) -> str:
         """Asks one member for a copy; returns an error, which only counts if none was received."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from asyncio.tasks import sleep
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -59,7 +60,7 @@ class RolloutGuard:
         Kubernetes would wait for this pod to become ready, which it cannot without the others.
         """
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
             if self.service is None or not self.service.member.raft.leader:
                 with suppress(KubernetesError):  # the healer reports it
                     rollout = await self._read_rollout()
@@ -119,7 +120,7 @@ class RolloutGuard:
                     f"To stop it despite the outage: `kubectl delete pod {self._name} --grace-period=1`",
                 )
             await self._replace_stuck(rollout, pods)
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
 
     async def _first_rollout(self) -> Rollout | None:
         until = time.monotonic() + _API_PATIENCE_SECONDS
@@ -129,7 +130,7 @@ class RolloutGuard:
             except NotAllowedError:  # as after an uninstall
                 break
             except KubernetesError:
-                await asyncio.sleep(_LOOK_SECONDS)
+                await sleep(_LOOK_SECONDS)
         return None
 
     async def _is_deleted(self) -> bool:

@@ -6,6 +6,7 @@ The file is usually a mounted Kubernetes Secret.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from typing import TYPE_CHECKING
 
 from miniraft.common.system import read_named_file
@@ -51,12 +52,12 @@ class RootPassword:
                 self._report("info", error.message)
             if node.service.authorization.enabled:
                 return
-            await asyncio.sleep(_RETRY_SECONDS)
+            await sleep(_RETRY_SECONDS)
 
     async def follow(self) -> None:
         """Polls the file and sets root's password whenever it has changed, until it is cancelled."""
         while True:
-            await asyncio.sleep(_LOOK_SECONDS)
+            await sleep(_LOOK_SECONDS)
             try:
                 await self._apply(await asyncio.to_thread(self._read))
             except (ValueError, EtcdError) as error:

@@ -10,6 +10,7 @@ import asyncio
 import math
 import os
 import time
+from asyncio.tasks import sleep
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -227,7 +228,7 @@ class SelfHeal(Placement, Surroundings):
         while (member.is_learner or not member.is_caught_up) and self._former.copies():
             if member.raft.leader:
                 await self._free_disk_space(SPARE_BYTES + node.transport.missed_snapshot_bytes)
-            await asyncio.sleep(_DISK_CHECK_SECONDS)
+            await sleep(_DISK_CHECK_SECONDS)
 
     async def _free_disk_space(self, needed_bytes: int) -> None:
         """Deletes former data until `needed_bytes` are free, and logs each deletion.

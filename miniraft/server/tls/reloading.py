@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from asyncio.tasks import sleep
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -30,7 +31,7 @@ class ReloadingContext:
         """Periodically loads changed files, if they are valid. Runs until cancelled."""
         rejected: _Signature = ()
         while True:
-            await asyncio.sleep(interval_seconds)
+            await sleep(interval_seconds)
             signature = self._signature()
             if signature in ((), self._loaded, rejected):
                 continue

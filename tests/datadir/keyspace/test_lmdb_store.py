@@ -435,11 +435,11 @@ def test_an_lmdb_that_may_not_do_what_the_store_needs_is_refused(tmp_path, monke
 
 def test_a_file_that_counts_as_open_is_waited_for_and_never_called_damaged(tmp_path, monkeypatch):
     first, pauses = LmdbStore(tmp_path / "db"), []
-    monkeypatch.setattr(lmdb_file.time, "sleep", pauses.append)
+    monkeypatch.setattr(lmdb_file, "pause_thread", pauses.append)
     with pytest.raises(OSError, match="open already") as refused:
         LmdbStore(tmp_path / "db")
     assert not isinstance(refused.value, StoreDamaged)
-    monkeypatch.setattr(lmdb_file.time, "sleep", lambda _: first.close())  # as another thread would
+    monkeypatch.setattr(lmdb_file, "pause_thread", lambda _: first.close())  # as another thread would
     LmdbStore(tmp_path / "db").close()
 
 
