@@ -168,6 +168,10 @@ def help_text(module, *words):
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
     command = re.sub(r"^for .*?; do (.*); done$", r"\1", command.strip())
+    if command.startswith("kubectl") and " && " in command:
+        for part in command.split(" && "):
+            check_flags(part)
+        return
     evaluated = re.match(r'eval "\$\((.*?)\)"', command)
     without_variable = re.sub(r"^[A-Z_]+=\S* ", "", evaluated[1] if evaluated else command)
     program, *words = shlex.split(without_variable, comments=True)
