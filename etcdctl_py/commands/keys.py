@@ -139,7 +139,7 @@ def get(call: Invocation) -> None:
     values = call.output.formatter(_show_values) if flags["print-value-only"] else None
     show = values or call.output.formatter(show_pairs, show_range_fields)
     show(call.send(rpcs.RANGE, request))
-    if not call.arguments and call.console.stderr.isatty():
+    if not call.arguments and call.console.stderr.isatty() and not call.console.is_read_by_script:
         switches = ["from-key" if flags["from-key"] else "prefix"]
         switches += [name for name in ("keys-only", "count-only") if flags[name]]
         call.console.error_line(f'Note: etcdctl needs a key here: get "" --{" --".join(switches)}')

@@ -140,11 +140,23 @@ class Context(NamedTuple):
         try:
             return flags.parse(words)
         except FlagError as error:
+            self._check_command(flags, words)
             advice = self._flag_advice(error.unknown, words)
             if error.may_be_argument and not advice and not isinstance(self.command, Group):
                 advice = ["If a key or value begins with a dash, write -- before it, after all flags."]
             notes = (f"Run '{self.path} --help' for its flags.", *advice)
             raise CommandError(str(error), notes=notes) from None
+
+    def _check_command(self, flags: FlagSet, words: list[str]) -> None:
+        """Raises CommandError if a group is followed by an unknown command, whose flags may be right."""
+        index = flags.first_argument(words) if isinstance(self.command, Group) else None
+        if index is None:
+            return
+        try:
+            flags.parse(words[:index])
+        except FlagError:
+            return  # in `--prefx get key`, the wrong flag has taken the command as its value
+        raise unknown_command(self, words[index]) from None
 
     def _flag_advice(self, unknown: str, words: list[str]) -> list[str]:
         from miniraft.cli.mistakes import former_commands, former_flag
@@ -184,7 +196,7 @@ def unknown_command(context: Context, name: str) -> CommandError:
     former = former_commands(context.path, [name])
     notes = [f"Run '{context.path} --help' for usage.", *former]
     if isinstance(group, Group) and not former:
-        similar = [other for other in group.list_commands() if other.startswith(name)]
+        similar = [each for each in group.list_commands() if each.startswith(name) or name.startswith(each)]
         if not similar and (found := most_similar(name, group.list_commands(), cutoff=0.6)):
             similar = [found]
         notes += [f"Did you mean {' or '.join(similar)}?"] if similar else []
@@ -209,6 +221,7 @@ class Call:
         self.arguments = arguments
         self.before_dash = before_dash  # number of arguments before `--`; None without `--`
         self.console = console
+        console.output_format = self.flags.get("write-out", "")
 
     def run(self) -> None:
         """Runs the command. Raises CommandError, and SilentExit."""

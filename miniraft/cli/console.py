@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from miniraft.common.progress import Progress
 
 _NOTICE_AFTER_SECONDS = 1.0
+_FORMATS_FOR_SCRIPTS = ("json", "fields", "protobuf")
 
 
 def to_bytes(text: str) -> bytes:
@@ -54,6 +55,7 @@ class Console:
         self.stderr = stderr
         self.environment = environment
         self.connect = connect
+        self.output_format = ""  # the value of --write-out, once it is known
 
     def write(self, value: bytes) -> None:
         """Writes bytes to standard output unchanged."""
@@ -84,6 +86,11 @@ class Console:
         """Whether these are the process's own streams, which a child inherits."""
         return sys.stdout is not None and self.stdout is sys.stdout.buffer
 
+    @property
+    def is_read_by_script(self) -> bool:
+        """Whether the output format is one for scripts. On a terminal they read standard error with it."""
+        return self.output_format in _FORMATS_FOR_SCRIPTS
+
     def progress(self, label: str, *, has_bar: bool = False) -> Progress:
         """Returns a `Progress` that reports long work on this console's standard error.
 
@@ -92,12 +99,14 @@ class Console:
         from miniraft.common.progress import Progress
 
         is_terminal = self.uses_process_streams and self.stderr.isatty()
+        if is_terminal and self.is_read_by_script:
+            return Progress(label, lambda _line: None)
         return Progress(label, None if is_terminal else self.error_line, has_bar=has_bar)
 
     @contextmanager
     def notice_when_slow(self, text: str) -> Iterator[None]:
         """Shows `text` on a terminal once the `with` block has run for a second, and erases it at the end."""
-        if not (self.uses_process_streams and self.stderr.isatty()):
+        if self.is_read_by_script or not (self.uses_process_streams and self.stderr.isatty()):
             yield
             return
         shown = []

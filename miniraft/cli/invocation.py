@@ -47,6 +47,7 @@ class Invocation(Call):
     def __init__(self, *call: Any) -> None:
         super().__init__(*call)
         self.options = gather(self.given, self.console)
+        self.console.output_format = self.options["write-out"]  # a variable may set it
 
     def run(self) -> None:
         """Runs the command, and closes its connection afterwards. Raises CommandError, and SilentExit."""

@@ -99,3 +99,18 @@ def test_a_dash_that_changes_the_meaning_is_reported_and_deletes_nothing(member)
     assert "typographic dash" in read.error_text
     assert run_ours("del", "a", "\u2013prefix", environment=member).code == 128
     assert run_ours("del", "a", "\u2013prefix", "--range", environment=member).out == b"2\n"
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("delete --prefix k", 'unknown command "delete"'),
+        ("delete --prefix k", "Did you mean del?"),
+        ("-w json members add b --peer-urls=http://b:2380", "Did you mean member?"),
+        ("member new b --peer-urls=http://b:2380", 'unknown command "new" for "etcdctl-py member"'),
+        ("rm --recursive k", "Use: etcdctl-py del"),
+        ("--prefx get k", "unknown flag: --prefx"),
+    ],
+)
+def test_the_first_wrong_word_is_reported(line, said):
+    assert said in error_of(line)

@@ -14,7 +14,7 @@ from miniraft.cli.flags import PREFIX, TEXT, Flag, switch
 from miniraft.cli.keys import kubernetes, values
 from miniraft.cli.keys.roots import find_roots
 from miniraft.client import Keys, key, prefix
-from miniraft.common.progress import AtIntervals, Progress
+from miniraft.common.progress import AtIntervals
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -151,7 +151,7 @@ def progress_if_long(call: Invocation, label: str) -> Iterator[OnProgress]:
 
     It takes the work that is done, and the total.
     """
-    with Progress(label, None if call.console.uses_process_streams else call.console.error_line) as progress:
+    with call.console.progress(label) as progress:
         yield AtIntervals(0, progress, _QUIET_SECONDS)
 
 
