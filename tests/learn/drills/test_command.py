@@ -234,3 +234,18 @@ def test_an_interrupted_start_ends_the_drill_and_can_be_repeated(tmp_path):
     assert "is not ready" in run_drill("check", "--data-dir", directory).stderr
     with started("backup", tmp_path):
         assert sorted(path.name for path in directory.iterdir()) == [".drill", "cp1"]
+
+
+def test_the_next_drill_starts_from_a_directory_of_the_last(tmp_path):
+    with started("backup", tmp_path) as last:
+        control.stop_kubelet(last.directory)
+        script = f"""
+            cd /etc/kubernetes/manifests
+            said=$(miniraft drill start restore --base-port {free_ports(20)[0]})
+            echo "$said"
+            eval "$(echo "$said" | command sed -n 's/^To begin: //p')"
+            ls cp1/opt/backup
+            """
+        said = last.shell(script)
+    assert "working directory was deleted" in said
+    assert said.endswith("\netcd.db\n")

@@ -82,15 +82,38 @@ def start(name: str, data_dir: str | None, base_port: int | None, cause: str | N
 
     for number in (signal.SIGTERM, signal.SIGHUP):  # so that a half-prepared drill is stopped
         signal.signal(number, signal.default_int_handler)
-    site = begin(name, sites.find_directory(data_dir), base_port, show_step, cause)
+    directory = sites.find_directory(data_dir)
+    is_displaced = _loses_working_directory(directory)
+    first_line = _first_line(directory, is_displaced=is_displaced)
+    if is_displaced and directory.is_dir():
+        os.chdir(directory)
+    site = begin(name, directory, base_port, show_step, cause)
     click.echo()
     _show_task(site)
-    directory = shlex.quote(as_typed(site.directory))
-    where = "" if site.directory == sites.find_directory(None) else f" --data-dir {directory}"
-    go_there = "" if directory == "." else f"; cd {directory}"
-    click.echo(f'\nTo begin:  eval "$({_program()} drill env{where})"{go_there}')
+    if is_displaced:
+        click.echo("\nYour shell's working directory was deleted with the last drill.")
+    click.echo(f"\nTo begin:  {first_line}")
     click.echo("To judge:  miniraft drill check")
     click.echo("Its other commands are hint, status, logs, restart, solution, task and stop.")
+
+
+def _loses_working_directory(directory: Path) -> bool:
+    """Whether a start in `directory` deletes the working directory, or an earlier one has done so."""
+    try:
+        return directory in Path.cwd().parents
+    except FileNotFoundError:
+        return True
+
+
+def _first_line(directory: Path, *, is_displaced: bool) -> str:
+    """Returns the shell line that leads into a drill. A shell in a deleted directory must leave it first."""
+    if is_displaced:
+        path = shlex.quote(str(directory))
+        return f'cd {path}; eval "$({_program(is_absolute=True)} drill env --data-dir .)"'
+    path = shlex.quote(as_typed(directory))
+    where = "" if directory == sites.find_directory(None) else f" --data-dir {path}"
+    go_there = "" if path == "." else f"; cd {path}"
+    return f'eval "$({_program()} drill env{where})"{go_there}'
 
 
 def _subcommand(function: Callable[..., None]) -> click.Command:
@@ -296,11 +319,11 @@ def _wrapped(text: str) -> str:
     return textwrap.fill(joined, width, break_long_words=False, break_on_hyphens=False).replace("\0", " ")
 
 
-def _program() -> str:
-    """Returns how to call miniraft in the user's shell."""
+def _program(*, is_absolute: bool = False) -> str:
+    """Returns how to call miniraft in the user's shell; with `is_absolute`, from any directory."""
     if shutil.which("miniraft"):
         return "miniraft"
-    script = Path(sys.argv[0])
+    script = Path(sys.argv[0]).absolute() if is_absolute else Path(sys.argv[0])
     return (
         shlex.quote(str(script))
         if script.name == "miniraft"

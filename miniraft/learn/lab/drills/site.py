@@ -253,7 +253,10 @@ def find_directory(given: str | None) -> Path:
     """Returns the drill's directory: `given`, or the drill around the working directory, or the default."""
     if given:
         return Path(given).resolve()
-    here = Path.cwd()
+    try:
+        here = Path.cwd()
+    except FileNotFoundError:
+        raise ClusterError("the working directory has been deleted; cd to the drill's directory") from None
     return next(
         (parent for parent in (here, *here.parents) if (parent / PRIVATE).is_dir()), here / DEFAULT_DIRECTORY
     ).resolve()
