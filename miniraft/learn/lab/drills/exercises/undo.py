@@ -46,8 +46,8 @@ class Undo(Drill):
         return [
             f"A restore would lose the latest keys. Begin with `miniraft history {_SECRETS} --prefix`, "
             "with the endpoint and certificates from the manifest.",
-            "The member's log has every write since the snapshot. In another terminal, run "
-            f"`miniraft open {FILE} --log cp1/var/lib/etcd`.",
+            "The member's log has every write since the snapshot. Serve both in the background: "
+            f"`miniraft open {FILE} --log cp1/var/lib/etcd &`. When you are done, `kill %%` ends it.",
             "Repeat the history with `--from 127.0.0.1:2389`. It prints a `revert` command, whose "
             "--only-deleted spares the keys that were created since.",
         ]
