@@ -70,7 +70,8 @@ def run_crictl(site: Site, node: EtcdNode, words: list[str]) -> int:
         case ["stop" | "rm" as verb, *ids] if ids:
             found = [_find(_pods(site, node), id_prefix) for id_prefix in ids]
             running = [node.container(run.program) for run in found if run.is_running]
-            if running and verb == "rm" and not flags.follow:  # here, -f is --force
+            is_forced = flags.follow  # one parser serves all verbs, and -f is --force for rm
+            if running and verb == "rm" and not is_forced:
                 raise ClusterError("the container is running; stop it first, or use rm -f")
             control.ask(site, restart=running)
             print(*ids, sep="\n")
@@ -189,7 +190,8 @@ def _print_log(site: Site, node: EtcdNode, id_prefix: str, flags: Namespace) -> 
     found = _find(_pods(site, node), id_prefix)
     if not found.id.startswith(id_prefix):
         sys.stderr.write(f"crictl: {id_prefix} has been removed; this is the log of attempt {found.number}\n")
-    file = run_file(node, found.program, found.pod_id, found.number - flags.previous)
+    run_number = found.number - 1 if flags.previous else found.number
+    file = run_file(node, found.program, found.pod_id, run_number)
     if not file.exists():
         raise ClusterError(f"there is no log {node.as_in_manifest(file)}; see: ls /var/log/pods")
 
