@@ -111,7 +111,9 @@ def test_a_lease_that_the_user_may_not_renew_ends_alone(program, tmp_path):
         before, forbidden, after = leases = [ann.lease(300).__enter__() for _ in range(3)]
         root.put("secret", "", lease=forbidden)
         for lease in leases:  # makes them due
-            lease._renewal = lease._renewal._replace(sent_at=lease._renewal.sent_at - 100)
+            lease._renewed_period = lease._renewed_period._replace(
+                sent_at=lease._renewed_period.sent_at - 100
+            )
         forbidden._renewer.wake()
         until(lambda: forbidden.lost and min(before.remaining, after.remaining) > 200, lambda: str(leases))
         assert "permission denied" in forbidden.trouble

@@ -97,7 +97,7 @@ def result_classes():
         module = importlib.import_module(f"miniraft.client.{name}")
         for kind in vars(module).values():
             is_own = isinstance(kind, type) and issubclass(kind, tuple) and kind.__module__ == module.__name__
-            if is_own and kind.__name__ != "LeaseTerm" and not kind.__name__.startswith("_"):
+            if is_own and kind.__name__ != "LeasePeriod" and not kind.__name__.startswith("_"):
                 yield kind
 
 

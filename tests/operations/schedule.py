@@ -189,9 +189,11 @@ class Operator:
             self.wait_for_readers()
         # Until now, a lock could live on a renewal from an old member.
         locks = [lock for application in self.applications for lock in application.locks]
-        terms = [(lock, lock._ticket._term) for lock in locks]
+        periods = [(lock, lock._ticket._valid_period) for lock in locks]
         self.wait_for(
-            lambda: [lock.key for lock, term in terms if lock._ticket._term == term and not lock.lost]
+            lambda: [
+                lock.key for lock, period in periods if lock._ticket._valid_period == period and not lock.lost
+            ]
         )
 
     # ----------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from miniraft.client.leases.lease import Lease, LeaseTerm
+from miniraft.client.leases.lease import Lease, LeasePeriod
 from miniraft.client.leases.renewer import Renewer
 from miniraft.client.leases.states import Occurrence
 from miniraft.client.leases.upkeep import is_due
@@ -47,7 +47,7 @@ def renewals(client: Client, first: pb.LeaseKeepAliveResponse) -> Generator[pb.L
             had_trouble = bool(trouble)
             connection.runtime.run(lease.answered.wait(_TROUBLE_POLL_SECONDS))
         if not lease.is_gone:
-            is_late = connection.runtime.now() >= lease._term.ends_at
+            is_late = connection.runtime.now() >= lease._valid_period.ends_at
             raise TimeoutError(lease.trouble) if is_late else EtcdError(Code.UNKNOWN, lease.trouble)
     finally:
         lease._release()
@@ -60,13 +60,13 @@ class _AdoptedLease(Lease[Sync]):
         self.answered = connection.flag()
         self.is_gone = False
         self._cluster_id = first.header.cluster_id
-        self._renewal = LeaseTerm(connection.runtime.now(), first.TTL)
+        self._renewed_period = LeasePeriod(connection.runtime.now(), first.TTL)
         for event in (Occurrence.OPEN, Occurrence.GRANT, Occurrence.ENTER):
             self._states.report(event)
 
     def _renewed(self, sent_at: float, answer: pb.LeaseKeepAliveResponse) -> None:
         self.is_gone = answer.TTL <= 0
-        if not self.is_gone and is_due(self._renewal, sent_at):  # an earlier one only opens the stream
+        if not self.is_gone and is_due(self._renewed_period, sent_at):  # an earlier one only opens the stream
             self.answers.append(answer)
         super()._renewed(sent_at, answer)
         self.answered.set()

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _RENEWALS_PER_TTL = 3
 
 
-class LeaseTerm(NamedTuple):
+class LeasePeriod(NamedTuple):
     """The time for which a lease is certain to be alive, in seconds on the client's clock.
 
     The client counts the TTL from when it sent the request, the server from when it received it. So a lease
@@ -57,7 +57,7 @@ class Lease(Handle[Mode]):
         self.id: int = lease_id  # unless given, assigned by the server on opening
         self.ttl: int = whole_seconds(ttl)  # seconds; servers have a minimum, usually 2
         self._states = LeaseStates()
-        self._renewal = LeaseTerm(0.0, 0.0)  # the last one that was answered
+        self._renewed_period = LeasePeriod(0.0, 0.0)  # of the last renewal that was answered
         self._renewer: Renewer | None = None
         self._over = connection.flag()  # wakes what waits for the end; only `_state` tells whether it came
         self._process_id = os.getpid()
@@ -67,7 +67,7 @@ class Lease(Handle[Mode]):
         )
 
     def __int__(self) -> int:
-        if not self._term.ttl:  # the id would be 0: keys put with it would never expire
+        if not self._valid_period.ttl:  # the id would be 0: keys put with it would never expire
             raise ValueError(
                 "the lease is not open: use `with client.lease(...) as lease`, or leases.grant()"
             )
@@ -79,7 +79,7 @@ class Lease(Handle[Mode]):
     @property
     def remaining(self) -> float:
         """The seconds for which the lease is certain to last, even without a renewal; 0 if it is lost."""
-        return 0.0 if self.lost else max(self._term.ends_at - self._connection.runtime.now(), 0.0)
+        return 0.0 if self.lost else max(self._valid_period.ends_at - self._connection.runtime.now(), 0.0)
 
     @property
     def lost(self) -> bool:
@@ -108,8 +108,9 @@ class Lease(Handle[Mode]):
         await self._close()
 
     @property
-    def _term(self) -> LeaseTerm:
-        return self._renewal
+    def _valid_period(self) -> LeasePeriod:
+        """The period in which the holder may rely on it. A lock's ends earlier if its key was not checked."""
+        return self._renewed_period
 
     @property
     def _obstacle(self) -> str:
@@ -123,7 +124,7 @@ class Lease(Handle[Mode]):
         if self._connection.closed.is_set():
             return self._states.report(Occurrence.RENEWAL_END, "the client was closed")
         state = self._states.state
-        if state in RENEWED and self._connection.runtime.now() >= self._term.ends_at:
+        if state in RENEWED and self._connection.runtime.now() >= self._valid_period.ends_at:
             return self._states.report(Occurrence.TERM_END, self._obstacle)
         return state
 
@@ -179,20 +180,20 @@ class Lease(Handle[Mode]):
         while True:
             sent_at = now()
             granted = await connection.call(LEASE_GRANT, request, repeatable=not request.ID)
-            term = LeaseTerm(sent_at, granted.TTL)
-            # Attempts at members that did not answer count against the term, and may have used it up.
-            while term.ttl > 0 and now() >= term.renew_at:
+            period = LeasePeriod(sent_at, granted.TTL)
+            # Attempts at members that did not answer count against the period, and may have used it up.
+            while period.ttl > 0 and now() >= period.renew_at:
                 sent_at = now()
                 renewed = await connection.call(LEASE_KEEP_ALIVE, pb.LeaseKeepAliveRequest(ID=granted.ID))
-                term = LeaseTerm(sent_at, renewed.TTL)
-                if now() < term.ends_at:
+                period = LeasePeriod(sent_at, renewed.TTL)
+                if now() < period.ends_at:
                     break
-            if term.ttl > 0:
+            if period.ttl > 0:
                 break
         self.id = granted.ID
         self.ttl = granted.TTL
         self._cluster_id = granted.header.cluster_id
-        self._renewal = term
+        self._renewed_period = period
         if self._state is State.RELEASED or self._states.report(Occurrence.GRANT) is State.RELEASED:
             self._connection.finish_later(self._revoke)  # it was closed before it had an id
         self._check_alive()
@@ -207,7 +208,7 @@ class Lease(Handle[Mode]):
             self._is_stranger = True
             self._end(Occurrence.RENEWAL_END, "another cluster answers at these addresses")
         elif self._state in RENEWED:
-            self._renewal = LeaseTerm(sent_at, answer.TTL)
+            self._renewed_period = LeasePeriod(sent_at, answer.TTL)
         else:
             self._end(Occurrence.RENEWAL_END)
 
@@ -219,7 +220,7 @@ class Lease(Handle[Mode]):
         if self._state not in IN_USE:
             return False
         self._end(Occurrence.RELEASE)
-        return bool(self._term.ttl) and not self._is_stranger
+        return bool(self._valid_period.ttl) and not self._is_stranger
 
     async def _close(self) -> None:
         try:

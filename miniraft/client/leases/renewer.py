@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _POLL_SECONDS: Final = 0.05  # while answers are outstanding: one thread reads all streams in turn
 _CLOSING_SECONDS: Final = 0.2
-_MAX_UNANSWERED: Final = 128  # on one stream: a term counts from the sending, not from the answer
+_MAX_UNANSWERED: Final = 128  # on one stream: a period counts from the sending, not from the answer
 
 
 class _KeepAliveStream:
@@ -115,23 +115,28 @@ class Renewer(Upkeep["Lease[Any]"]):
 
     def _renewal_time(self, lease: Lease[Any]) -> float:
         """The first renewal comes early, to open the stream before a shutdown can prevent that."""
-        term = lease._renewal
-        if self._is_new and term.renew_at - term.sent_at <= MAX_IDLE_SECONDS:
-            return term.sent_at + STREAM_DELAY_SECONDS
-        return term.renew_at
+        period = lease._renewed_period
+        if self._is_new and period.renew_at - period.sent_at <= MAX_IDLE_SECONDS:
+            return period.sent_at + STREAM_DELAY_SECONDS
+        return period.renew_at
 
     def _plan(self) -> None:
         """Finds the leases that are due, and when to look again."""
-        leases = sorted(self._look(), key=lambda lease: lease._renewal.ends_at)
+        leases = sorted(self._look(), key=lambda lease: lease._renewed_period.ends_at)
         now = self._connection.runtime.now()
         if not self._due:
             self._silent_since = now
             self._max_unanswered = _MAX_UNANSWERED
         urgent = {lease for lease in leases if now + TIMER_SLACK_SECONDS >= self._renewal_time(lease)}
         if urgent or self._due:
-            self._due = {lease: None for lease in leases if lease in urgent or is_due(lease._renewal, now)}
-        times = (lease._term.ends_at if lease in self._due else self._renewal_time(lease) for lease in leases)
-        self._wake_at = min(times, default=math.inf)
+            self._due = {
+                lease: None for lease in leases if lease in urgent or is_due(lease._renewed_period, now)
+            }
+        self._wake_at = min(map(self._next_look_at, leases), default=math.inf)
+
+    def _next_look_at(self, lease: Lease[Any]) -> float:
+        """A lease that is being renewed needs another look only when it expires."""
+        return lease._valid_period.ends_at if lease in self._due else self._renewal_time(lease)
 
     async def _renew(self) -> None:
         """Sends what is due, and waits a moment for an answer."""
@@ -192,7 +197,7 @@ class Renewer(Upkeep["Lease[Any]"]):
             self._members = BackgroundRequest(connection, asking, "member list")
         self._keep_only(stream)
         self._due.pop(lease, None)
-        self._wake_at = min(self._wake_at, lease._renewal.renew_at)
+        self._wake_at = min(self._wake_at, lease._renewed_period.renew_at)
         self._silent_since = connection.runtime.now()
         self._needs_stream = self._is_new = False
         self._retry = None

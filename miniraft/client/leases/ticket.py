@@ -17,7 +17,7 @@ from miniraft.client.keyspace import (
     transaction,
 )
 from miniraft.client.leases.key_checker import KeyChecker
-from miniraft.client.leases.lease import Lease, LeaseTerm
+from miniraft.client.leases.lease import Lease, LeasePeriod
 from miniraft.client.leases.states import RENEWED, Occurrence
 from miniraft.client.watches.watch import Watch
 from miniraft.errors import EtcdError
@@ -39,7 +39,7 @@ class Ticket(Lease[Any]):
         self.created = 0  # the revision at which the key was put
         self.was_first = False
         self.has_waited = False
-        self.proof = LeaseTerm(math.inf, ttl)  # from when the key was last known to exist
+        self.proof = LeasePeriod(math.inf, ttl)  # from when the key was last known to exist
         self.proof_revision = 0  # the key existed at this revision
         self._checker: KeyChecker | None = None
         self._name = name
@@ -60,12 +60,12 @@ class Ticket(Lease[Any]):
         answer = await connection.perform(put_once, repeatable=True)
         self.created = answer.revision if answer else answer.results[0].create_revision
         # Nothing is held before `wait_until_first` has read the key, which is later than this.
-        self.proof = LeaseTerm(connection.runtime.now(), self.ttl)
+        self.proof = LeasePeriod(connection.runtime.now(), self.ttl)
 
     def seen(self, asked_at: float, revision: int) -> None:
         """Records that the key existed at `revision`, according to a request that was sent at `asked_at`."""
         if self._state in RENEWED:
-            self.proof = LeaseTerm(max(asked_at, self.proof.sent_at), self.ttl)
+            self.proof = LeasePeriod(max(asked_at, self.proof.sent_at), self.ttl)
             self.proof_revision = revision
         else:
             self._end(Occurrence.RENEWAL_END)
@@ -114,8 +114,8 @@ class Ticket(Lease[Any]):
                 connection.finish_later(self._revoke)
 
     @property
-    def _term(self) -> LeaseTerm:
-        return min(self._renewal, self.proof)
+    def _valid_period(self) -> LeasePeriod:
+        return min(self._renewed_period, self.proof)
 
     @property
     def _obstacle(self) -> str:

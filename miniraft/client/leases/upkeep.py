@@ -10,7 +10,7 @@ from miniraft.client.runtime.workers import BackgroundLog, Worker
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
-    from miniraft.client.leases.lease import Lease, LeaseTerm
+    from miniraft.client.leases.lease import Lease, LeasePeriod
 
 Kept = TypeVar("Kept", bound="Lease[Any]")
 
@@ -21,9 +21,9 @@ _MIN_PATIENCE_SECONDS: Final = 0.5
 _MAX_PATIENCE_SECONDS: Final = 2.0
 
 
-def is_due(term: LeaseTerm, now: float) -> bool:
-    """Whether a round that begins now extends a term. Being a little early gathers leases into few rounds."""
-    return now >= term.renew_at - term.ttl / _STEPS_PER_TTL
+def is_due(period: LeasePeriod, now: float) -> bool:
+    """Whether a round that begins now extends a period. Being a bit early gathers leases into few rounds."""
+    return now >= period.renew_at - period.ttl / _STEPS_PER_TTL
 
 
 class Upkeep(Worker[Kept]):
@@ -39,7 +39,7 @@ class Upkeep(Worker[Kept]):
         now = self._connection.runtime.now()
         for lease in super()._look():
             # The first test is much faster, which matters with a thousand leases.
-            if (now < lease._term.ends_at and not lease._over.is_set()) or lease._state in RENEWED:
+            if (now < lease._valid_period.ends_at and not lease._over.is_set()) or lease._state in RENEWED:
                 alive.append(lease)
             else:
                 lease._end(Occurrence.RENEWAL_END)

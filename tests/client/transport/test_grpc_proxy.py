@@ -88,8 +88,8 @@ def test_a_lock_is_renewed_and_excludes_others(client):
     with client.lock("lock", ttl=15) as lock:
         with pytest.raises(TimeoutError):
             client.lock("lock", timeout=0).acquire()
-        first = lock._ticket._term
-        until(lambda: lock._ticket._term != first or lock.lost, "a renewal")
+        first = lock._ticket._valid_period
+        until(lambda: lock._ticket._valid_period != first or lock.lost, "a renewal")
         lock.check()
     assert not client.get_range(prefix("lock/"))
 
