@@ -98,13 +98,18 @@ def _applies(member: Member) -> Iterable[Metric]:
 
 def _identity(member: Member) -> Iterable[Metric]:
     agreed = ".".join(member.cluster.version.split(".")[:2])
-    for name, help_text, value in (
-        ("server_version", "The server version, as a label.", SERVER_VERSION),
-        ("server_python_version", "The Python version, as a label.", platform.python_version()),
-        ("server_id", "The member's id in hex, as a label.", f"{member.member_id:x}"),
-        ("cluster_version", "The cluster version, as a label.", agreed),
+    for name, label, help_text, value in (
+        ("etcd_server_version", "server_version", "The server version, as a label.", SERVER_VERSION),
+        (
+            "etcd_server_python_version",
+            "server_python_version",
+            "The Python version, as a label.",
+            platform.python_version(),
+        ),
+        ("etcd_server_id", "server_id", "The member's id in hex, as a label.", f"{member.member_id:x}"),
+        ("etcd_cluster_version", "cluster_version", "The cluster version, as a label.", agreed),
     ):
-        yield gauge(f"etcd_{name}", help_text, [({name: value}, 1)] if value else [])
+        yield gauge(name, help_text, [({label: value}, 1)] if value else [])
     yield gauge("miniraft_version", "miniraft's own version, as a label.", [({"version": RELEASE}, 1)])
     yield gauge(
         "etcd_debugging_server_alarms",

@@ -176,31 +176,51 @@ def _client_requests(apis: Sequence[Context]) -> list[tuple[Labels, float]]:
 
 
 # Members --------------------------------------------------------------------------------------
-# Name without the prefix `etcd_network_`, help, the peer's label, attribute of PeerStatistics
+# Name, help, the peer's label, attribute of PeerStatistics
 _COUNTERS = (
-    ("peer_sent_bytes_total", "Bytes sent to peers.", "To", "sent_bytes"),
-    ("peer_sent_failures_total", "Sends to peers that failed.", "To", "sent_failures"),
-    ("peer_received_bytes_total", "Bytes received from peers.", "From", "received_bytes"),
-    ("peer_received_failures_total", "Receives from peers that failed.", "From", "received_failures"),
-    ("snapshot_send_success", "Snapshots sent to peers.", "To", "snapshots_sent"),
-    ("snapshot_send_failures", "Snapshots that could not be sent.", "To", "snapshots_send_failed"),
-    ("snapshot_receive_success", "Snapshots received.", "From", "snapshots_received"),
+    ("etcd_network_peer_sent_bytes_total", "Bytes sent to peers.", "To", "sent_bytes"),
+    ("etcd_network_peer_sent_failures_total", "Sends to peers that failed.", "To", "sent_failures"),
+    ("etcd_network_peer_received_bytes_total", "Bytes received from peers.", "From", "received_bytes"),
     (
-        "snapshot_receive_failures",
+        "etcd_network_peer_received_failures_total",
+        "Receives from peers that failed.",
+        "From",
+        "received_failures",
+    ),
+    ("etcd_network_snapshot_send_success", "Snapshots sent to peers.", "To", "snapshots_sent"),
+    (
+        "etcd_network_snapshot_send_failures",
+        "Snapshots that could not be sent.",
+        "To",
+        "snapshots_send_failed",
+    ),
+    ("etcd_network_snapshot_receive_success", "Snapshots received.", "From", "snapshots_received"),
+    (
+        "etcd_network_snapshot_receive_failures",
         "Snapshots that could not be received.",
         "From",
         "snapshots_receive_failed",
     ),
 )
 _GAUGES = (
-    ("snapshot_send_inflights_total", "Snapshots being sent.", "To", "snapshots_sending"),
-    ("snapshot_receive_inflights_total", "Snapshots being received.", "From", "snapshots_receiving"),
+    ("etcd_network_snapshot_send_inflights_total", "Snapshots being sent.", "To", "snapshots_sending"),
+    (
+        "etcd_network_snapshot_receive_inflights_total",
+        "Snapshots being received.",
+        "From",
+        "snapshots_receiving",
+    ),
 )
 _TIMES = (
-    ("peer_round_trip_time_seconds", "Round-trip time to peers.", "To", "round_trip_seconds"),
-    ("snapshot_send_total_duration_seconds", "Time to send a snapshot.", "To", "snapshot_send_seconds"),
+    ("etcd_network_peer_round_trip_time_seconds", "Round-trip time to peers.", "To", "round_trip_seconds"),
     (
-        "snapshot_receive_total_duration_seconds",
+        "etcd_network_snapshot_send_total_duration_seconds",
+        "Time to send a snapshot.",
+        "To",
+        "snapshot_send_seconds",
+    ),
+    (
+        "etcd_network_snapshot_receive_total_duration_seconds",
         "Time to receive a snapshot.",
         "From",
         "snapshot_receive_seconds",
@@ -214,12 +234,10 @@ def peer_families(own_id: str, peers: Mapping[int, PeerStatistics]) -> Iterable[
     for make, table in ((counter, _COUNTERS), (gauge, _GAUGES)):
         for name, help_text, label, attribute in table:
             values = [({label: peer}, getattr(statistics, attribute)) for peer, statistics in named]
-            yield make(f"etcd_network_{name}", help_text, values)
+            yield make(name, help_text, values)
     for name, help_text, label, attribute in _TIMES:
         times = [({label: peer}, getattr(statistics, attribute)) for peer, statistics in named]
-        yield histogram(
-            f"etcd_network_{name}", help_text, [labelled for labelled in times if labelled[1].count]
-        )
+        yield histogram(name, help_text, [labelled for labelled in times if labelled[1].count])
     pairs = [({"Local": own_id, "Remote": peer}, statistics) for peer, statistics in named]
     yield gauge(
         "etcd_network_active_peers",

@@ -70,23 +70,47 @@ def _disk(member: Member, metrics: Metrics) -> Iterable[Metric]:
         received.add(peer.snapshot_receive_seconds)
         synced.add(peer.snapshot_sync_seconds)
     for name, help_text, seconds in (
-        ("disk_wal_fsync", "Time to sync the log.", storage.log_sync_seconds),
-        ("disk_wal_write", "Time to write to the log.", storage.log_write_seconds),
-        ("disk_backend_commit", "Time to commit the keyspace to disk.", storage.commit_seconds),
-        ("disk_backend_defrag", "Time to defragment the keyspace.", storage.defragment_seconds),
-        ("disk_backend_snapshot", "Time to copy the keyspace for a snapshot.", storage.copy_seconds),
-        ("snap_fsync", "Time to sync a snapshot record.", storage.snapshot_sync_seconds),
+        ("etcd_disk_wal_fsync_duration_seconds", "Time to sync the log.", storage.log_sync_seconds),
+        ("etcd_disk_wal_write_duration_seconds", "Time to write to the log.", storage.log_write_seconds),
         (
-            "debugging_snap_save_total",
+            "etcd_disk_backend_commit_duration_seconds",
+            "Time to commit the keyspace to disk.",
+            storage.commit_seconds,
+        ),
+        (
+            "etcd_disk_backend_defrag_duration_seconds",
+            "Time to defragment the keyspace.",
+            storage.defragment_seconds,
+        ),
+        (
+            "etcd_disk_backend_snapshot_duration_seconds",
+            "Time to copy the keyspace for a snapshot.",
+            storage.copy_seconds,
+        ),
+        (
+            "etcd_snap_fsync_duration_seconds",
+            "Time to sync a snapshot record.",
+            storage.snapshot_sync_seconds,
+        ),
+        (
+            "etcd_debugging_snap_save_total_duration_seconds",
             "Time to write and sync a snapshot record.",
             storage.snapshot_save_seconds,
         ),
-        ("snap_db_fsync", "Time to sync a snapshot of the leader.", synced),
-        ("snap_db_save_total", "Time to receive a snapshot of the leader and sync it.", received),
-        ("mvcc_hash", "Time to hash the whole store.", storage.hash_seconds),
-        ("mvcc_hash_rev", "Time to hash the keyspace at a revision.", member.metrics.hash_seconds),
+        ("etcd_snap_db_fsync_duration_seconds", "Time to sync a snapshot of the leader.", synced),
+        (
+            "etcd_snap_db_save_total_duration_seconds",
+            "Time to receive a snapshot of the leader and sync it.",
+            received,
+        ),
+        ("etcd_mvcc_hash_duration_seconds", "Time to hash the whole store.", storage.hash_seconds),
+        (
+            "etcd_mvcc_hash_rev_duration_seconds",
+            "Time to hash the keyspace at a revision.",
+            member.metrics.hash_seconds,
+        ),
     ):
-        yield histogram(f"etcd_{name}_duration_seconds", help_text, seconds)
+        yield histogram(name, help_text, seconds)
 
 
 def _operations(member: Member) -> Iterable[Metric]:
