@@ -36,7 +36,7 @@ class ViewCutter:
     def attach(self) -> None:
         """Makes the source offer cuts, and bring the cuts of each member that it reaches up to date."""
         self._source.offer.cut = self.cut
-        self._source.tracker.is_outdated = self._catch_up
+        self._source.tracker.update_member = self._catch_up
 
     async def cut(self, links: Links, *, stays: bool = True) -> None:
         """Cuts exactly these links, and waits briefly until the members' states confirm it.

@@ -67,6 +67,23 @@ def test_the_lines_of_an_election_are_wrapped_and_shown_whole(height):
     assert words.count(text) == words.count("the voter has") == 6
 
 
+def test_members_that_often_fall_silent_do_not_push_out_an_election():
+    said = [("n1", "does not answer", "problem"), ("n2", "elected leader of term 3", "election")]
+    for name in ("n2", "n3") * 20:
+        said += [(name, "does not answer", "problem"), (name, "answers again", "event")]
+    said += [("n3", "does not answer", "problem"), ("n1", "answers again", "event")]
+    events = tuple(ViewEvent(moment(seconds), *words) for seconds, words in enumerate(said))
+    lines = render(VIEW._replace(events=events), 80, 24, colour=False)
+    shown = [re.sub(r"\d\d:\S+\d", "T", line) for line in lines if re.match(r"\d\d:", line)]
+    assert shown == [
+        "T n1   does not answer",
+        "T n2   elected leader of term 3",
+        "T n2   answers again (fell silent 20 times since T)",
+        "T n3   does not answer (fell silent 21 times since T)",
+        "T n1   answers again",
+    ]
+
+
 def test_the_page_url_is_shown():
     assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
     named = VIEW._replace(page_url="http://127.0.0.1:2378/")

@@ -70,6 +70,11 @@ class MemberView(NamedTuple):
         return "leader" if self.answer.leader_id == self.answer.member_id else "follower"
 
 
+# The texts of the events about whether the viewer reaches a member
+FELL_SILENT = "does not answer"
+ANSWERS_AGAIN = "answers again"
+
+
 class ViewEvent(NamedTuple):
     """Something that happened, in a short sentence."""
 

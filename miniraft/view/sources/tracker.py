@@ -14,6 +14,7 @@ from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2, rpc_pb2
+from miniraft.view.model.state import ANSWERS_AGAIN, FELL_SILENT
 from miniraft.view.model.track import from_status
 from miniraft.view.sources.caller import NEEDS_LOGIN, LoginDelayed
 
@@ -82,7 +83,7 @@ class Tracker:
     def __init__(self, source: Source, caller: Caller, remedy: str) -> None:
         self.targets: dict[str, Target] = {}
         # Called with a member's name, URL and state. Returns True if it changed the member after that state.
-        self.is_outdated: Callable[[str, str, observer_pb2.State], Awaitable[bool]] | None = None
+        self.update_member: Callable[[str, str, observer_pb2.State], Awaitable[bool]] | None = None
         self._source = source
         self._model = source.model
         self._caller = caller
@@ -163,7 +164,7 @@ class Tracker:
             while message is not None:
                 response = observer_pb2.ObserveResponse.FromString(message)
                 name = self._identify(target, response.state)
-                if self.is_outdated and await self.is_outdated(name, target.url, response.state):
+                if self.update_member and await self.update_member(name, target.url, response.state):
                     return  # what the stream holds is from before the change
                 self._take(target, response, is_first=is_first)
                 is_first, message = False, await self._receive(target, stream)
@@ -228,7 +229,7 @@ class Tracker:
         target.failures = 0
         target.refuser = ""
         if is_back and not self._model.expected_at(target.url):
-            self._source.say(target.name, "answers again")
+            self._source.say(target.name, ANSWERS_AGAIN)
 
     def _lose(self, target: Target, failure: RpcFailure) -> None:
         was_live, target.is_live, target.failure = target.is_live, False, failure
@@ -244,7 +245,7 @@ class Tracker:
         elif self._model.expected_at(target.url):
             pass  # the source knows what became of its process
         elif answered:
-            self._source.say(answered, "does not answer", "problem")
+            self._source.say(answered, FELL_SILENT, "problem")
         elif not target.name and target.is_settled:
             name = self._model.name_of(target.member_id)
             advice = "; if it has another address from here, add that to --endpoints" if name else ""

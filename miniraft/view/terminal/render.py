@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import wcwidth
 
 from miniraft.common.terminal import printable
-from miniraft.view.model.state import partition_words, quorum_words, refusal_words
+from miniraft.view.model.state import ANSWERS_AGAIN, FELL_SILENT, partition_words, quorum_words, refusal_words
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -83,7 +83,7 @@ def render(
     free_rows = max(0, height - len(head) - len(foot))
     earlier_writes = set([event for event in view.events if event.kind == "write"][:-_MAX_WRITES])
     events: list[str] = []
-    for event in reversed(view.events):
+    for event in reversed(_merge_silences(view.events)):
         parts = [] if event in earlier_writes else _event_lines(event, width, paint)
         if len(events) + len(parts) > free_rows:
             events = events or parts[:free_rows]
@@ -165,6 +165,29 @@ def _table(view: ClusterView, width: float = inf) -> list[str]:
             for row, cells in zip(rows, table, strict=True)
         ]
     return [row.rstrip() for row in rows]
+
+
+def _merge_silences(events: Sequence[ViewEvent]) -> list[ViewEvent]:
+    """Keeps only a member's last "does not answer" or "answers again" between two events of elections.
+
+    On a busy machine they alternate for minutes, and would push the last election off the screen.
+    """
+    kept: dict[int, ViewEvent] = {}  # by position
+    repeats: dict[str, list[int]] = {}  # the positions of each member's, since the last event of an election
+    for position, event in enumerate(events):
+        kept[position] = event
+        if event.kind == "election":
+            repeats.clear()
+        elif event.text in (FELL_SILENT, ANSWERS_AGAIN):
+            positions = repeats.setdefault(event.member, [])
+            positions.append(position)
+            if len(positions) > 1:
+                del kept[positions[-2]]
+                count = len(positions) // 2 if event.text == ANSWERS_AGAIN else (len(positions) + 1) // 2
+                times = "once" if count == 1 else f"{count} times"
+                since = local_time(events[positions[0]].time)
+                kept[position] = event._replace(text=f"{event.text} (fell silent {times} since {since})")
+    return list(kept.values())
 
 
 def _event_lines(event: ViewEvent, width: int, paint: _Paint) -> list[str]:
