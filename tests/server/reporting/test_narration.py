@@ -135,8 +135,8 @@ def test_a_voter_logs_its_votes_and_reasons_for_refusal():
         LeaderChanged(3, 2, 0),
     ) == [
         "gave its vote to m2 for term 3",
-        "refused its vote to m3 for term 3: it voted for another member in this term",
-        "refused its pre-vote to m3 for term 4: the candidate's log lacks entries that the voter has",
+        "refused its vote to m3 for term 3: it has already voted in this term",
+        "refused its pre-vote to m3 for term 4: the candidate's log is less up to date than the voter's",
         "follows m2, leader of term 3",
     ]
 
