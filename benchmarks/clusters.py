@@ -98,6 +98,7 @@ class Cluster:
             self.ports = [ports._replace(json=ports.grpc) for ports in self.ports]
         self.advertised_ports = [ports.peer for ports in self.ports]  # a relay may take their place
         self.processes: list[subprocess.Popen[str]] = []
+        self.login: dict[str, str] | None = None  # if set, each JSON call first logs in with this request
 
     def __enter__(self) -> Self:
         return self
@@ -155,6 +156,8 @@ class Cluster:
         self, member: int, path: str, body: dict[str, Any], timeout_seconds: float = 5.0, token: str = ""
     ) -> dict[str, Any]:
         """Calls a member's JSON API. Raises OSError on failure."""
+        if body is not self.login:
+            token = token or self.token_at(member)
         request = urllib.request.Request(
             f"http://127.0.0.1:{self.ports[member].json}{path}",
             data=json.dumps(body).encode(),
@@ -163,6 +166,10 @@ class Cluster:
         with urllib.request.urlopen(request, timeout=timeout_seconds) as response:
             answer: dict[str, Any] = json.load(response)
         return answer
+
+    def token_at(self, member: int) -> str:
+        """Logs in at a member and returns the token; "" without `login`. Raises OSError."""
+        return str(self.post(member, "/v3/auth/authenticate", self.login)["token"]) if self.login else ""
 
     def put(self, member: int, key: bytes, value: bytes, timeout_seconds: float = 5.0) -> int:
         """Puts one key; returns the revision. Raises OSError if the put was not acknowledged."""

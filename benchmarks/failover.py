@@ -95,13 +95,15 @@ async def measure(cluster: Cluster, delay_ms: int, kills: int, killed_followers:
     )
 
 
-def print_recovery(clusters: list[Cluster]) -> None:
+def print_recovery(clusters: list[Cluster], *, with_auth: bool) -> None:
     """Starts the clusters, restarts a member of each in turn, and prints the medians."""
     results: dict[str, list[recovery.Recovery]] = {cluster.name: [] for cluster in clusters}
     for cluster in clusters:
         print_progress(f"{cluster.name}: writing {recovery.REVISIONS:,} revisions")
         cluster.start()
         recovery.write_history(cluster)
+        if with_auth:
+            recovery.enable_authentication(cluster)
     for number, cluster in product(range(_RESTARTS), clusters):
         print_progress(f"{cluster.name}: restart {number + 1} of {_RESTARTS}")
         results[cluster.name].append(recovery.recover(cluster))
@@ -126,6 +128,7 @@ def main() -> None:
     parser.add_argument(
         "--bare-majority", action="store_true", help="kill as many followers too as can be lost"
     )
+    parser.add_argument("--auth", action="store_true", help="measure the recovery with authentication")
     parser.add_argument("--no-etcd", action="store_true", help="measure only miniraft")
     options = parser.parse_args()
     interrupt_on_signals()
@@ -143,7 +146,8 @@ def main() -> None:
                         asyncio.run(measure(cluster, delay_ms, options.kills, killed_followers)), flush=True
                     )
         with ExitStack() as stack:
-            print_recovery([stack.enter_context(make()) for make in systems(etcd, certificate).values()])
+            clusters = [stack.enter_context(make()) for make in systems(etcd, certificate).values()]
+            print_recovery(clusters, with_auth=options.auth)
 
 
 if __name__ == "__main__":

@@ -42,6 +42,7 @@ class _Client:
     """A TLS connection to one member."""
 
     def __init__(self, cluster: Cluster, member: int) -> None:
+        self._metadata = {"token": cluster.token_at(member)} if cluster.login else {}
         context = ssl.create_default_context(cafile=cluster.certificate.with_name("ca.crt"))
         context.set_alpn_protocols(["h2"])
         self._port = cluster.ports[member].tls
@@ -72,7 +73,7 @@ class _Client:
             self._connection.receive()
 
     def call_all(self, method: str, requests: Iterable[Message]) -> None:
-        block = header_block(self._port, f"/etcdserverpb.{method}")
+        block = header_block(self._port, f"/etcdserverpb.{method}", self._metadata)
         for request in requests:
             self._connection.call(block, framed(request.SerializeToString()), 0)
             self._calls += 1
@@ -80,7 +81,9 @@ class _Client:
         self.run_until(lambda: not self._calls)
 
     def _open(self, method: str, handler: Callable[[bytes], None]) -> Callable[[Message], None]:
-        stream = self._connection.call(header_block(self._port, f"/etcdserverpb.{method}"), b"", 0, more=True)
+        stream = self._connection.call(
+            header_block(self._port, f"/etcdserverpb.{method}", self._metadata), b"", 0, more=True
+        )
         self._handlers[stream] = handler
         return lambda request: self._connection.send(stream, framed(request.SerializeToString()))
 
@@ -108,6 +111,17 @@ class _Client:
         self._is_created |= response.created
         if response.events:
             self.with_event.add(response.watch_id)
+
+
+def enable_authentication(cluster: Cluster) -> None:
+    """Adds the user root and turns authentication on. All clients then log in."""
+    leader = cluster.leader()
+    root = {"name": "root", "password": "benchmark"}
+    cluster.post(leader, "/v3/auth/user/add", root)
+    cluster.post(leader, "/v3/auth/role/add", {"name": "root"})
+    cluster.post(leader, "/v3/auth/user/grant", {"user": "root", "role": "root"})
+    cluster.post(leader, "/v3/auth/enable", {})
+    cluster.login = root
 
 
 def write_history(cluster: Cluster, revisions: int = REVISIONS) -> None:

@@ -17,3 +17,5 @@ def test_every_watch_and_lease_recovers(tmp_path, monkeypatch):
         assert recovery.recover(cluster, watch_count=300, lease_count=20).lost_leases == 0
         assert cluster.revision() == revision + 3 > 3000
         assert len({*process_ids, *cluster.process_ids()}) == 4
+        recovery.enable_authentication(cluster)
+        assert recovery.recover(cluster, watch_count=30, lease_count=2).lost_leases == 0
