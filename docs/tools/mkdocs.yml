@@ -57,9 +57,11 @@ nav:
       - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
       - Upgrading miniraft: operating/upgrade.md
+      - Upgrading from 0.8.0 or earlier: operating/upgrade-from-0.8.md
   - Reference:
       - Glossary: reference/glossary.md
       - Error messages: reference/errors.md
+      - Log messages: reference/log-messages.md
       - The JSON API: reference/json-api.md
       - Limits: reference/limits.md
       - Differences from etcd: reference/differences.md

@@ -28,7 +28,7 @@ from miniraft.learn.cluster.command import extended
 from miniraft.learn.lab.extension import Kubernetes
 from miniraft.server.config.settings import FLAGS, SECTIONS
 from miniraft.server.config.usage import shown_default
-from miniraft.server.config.values import FEATURE_GATES
+from miniraft.server.config.values import FEATURE_GATES, IGNORED_GATES
 from miniraft.testing import Etcd
 from miniraft.tools.doctor.logs.table import MESSAGES
 from miniraft.tools.migrate.etcdutl.commands import ROOT as ETCDUTL
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from miniraft.cli.command import Command
     from miniraft.cli.flags import Flag
 
-LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "operating" / "does-not-start.md"
+LOG_MESSAGES_PAGE = Path(__file__).parents[1] / "reference" / "log-messages.md"
 COMMAND_PAGES = Path(__file__).parents[1] / "reference" / "commands"
 GLOSSARY_PAGE = Path(__file__).parents[1] / "reference" / "glossary.md"
 _DEFINITIONS = Path(__file__).parents[2] / "miniraft" / "view" / "page" / "definitions.js"
@@ -144,9 +144,9 @@ def server_flags() -> Iterator[str]:
         yield from table(("Flag", "Default", "Meaning"), rows)
     yield "## Feature gates\n"
     yield "Set them with `--feature-gates=Name=true,Name=false`.\n"
-    yield from table(
-        ("Gate", "Default"), ((code(name), "on" if on else "off") for name, on in FEATURE_GATES.items())
-    )
+    effects = {name: f"No effect: {reason}." for name, reason in IGNORED_GATES.items()}
+    gates = ((code(name), "on" if on else "off", effects.get(name, "")) for name, on in FEATURE_GATES.items())
+    yield from table(("Gate", "Default", "Note"), gates)
 
 
 def _flag_rows(flags: Iterable[Flag]) -> Iterator[tuple[str, ...]]:
