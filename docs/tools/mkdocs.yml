@@ -57,7 +57,7 @@ nav:
       - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
       - Upgrading miniraft: operating/upgrade.md
-      - Upgrading from 0.8.0 or earlier: operating/upgrade-from-0.8.md
+      - Upgrading from 0.8.0 or earlier: operating/upgrade-old-releases.md
   - Reference:
       - Glossary: reference/glossary.md
       - Error messages: reference/errors.md

@@ -9,7 +9,7 @@ from tests.chart.namespace import CHART
 
 HELM, RECOVERY, FROM_BITNAMI, UPGRADE = (
     (CHART.parent / "docs" / "operating" / f"{name}.md").read_text()
-    for name in ("helm", "recovery", "from-bitnami", "upgrade-from-0.8")
+    for name in ("helm", "recovery", "from-bitnami", "upgrade-old-releases")
 )
 
 
