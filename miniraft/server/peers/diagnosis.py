@@ -132,8 +132,9 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
     return Advice(
         Cause("certificate-refused"),
-        f"{url} has a valid certificate but ended the handshake: most likely it does not accept this "
-        f"member's certificate ({presented}), which must allow client authentication",
+        f"{url} has a valid certificate but ended the handshake: unless it has just restarted, it most "
+        f"likely does not accept this member's certificate ({presented}), which must allow client "
+        "authentication",
         Setting("--peer-trusted-ca-file", "; its {} must contain the CA that issued it"),
         Setting("--peer-crl-file", ", and its {} must not list it"),
     )
