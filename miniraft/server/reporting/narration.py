@@ -8,13 +8,20 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Advice, Cause, Fix, Setting
+from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
 from miniraft.member.membership.member_list import voters_of
 from miniraft.raft.narration import Narrator
-from miniraft.raft.observation import ElectionStarted, LeaderChanged, SteppedDown, VoteCast, VoteReceived
+from miniraft.raft.observation import (
+    ElectionStarted,
+    LeaderChanged,
+    RecoveryStarted,
+    SteppedDown,
+    VoteCast,
+    VoteReceived,
+)
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import ConfigChangeKind, Role
 from miniraft.server.reporting import log
@@ -31,6 +38,10 @@ if TYPE_CHECKING:
     from miniraft.raft.observation import Observation
 
 _DEFRAG = "etcdctl defrag --cluster --command-timeout=30m"  # etcdctl would give up after five seconds
+_STALE_SOLE_VOTER = Advice(
+    "if this is still the only voter, put back its current directory. Or go on without the newer writes: ",
+    Steps(Task.FORCE_NEW_CLUSTER, "start it once with --force-new-cluster"),
+)
 _QUOTA_STEPS = (90, 80)  # percent
 _HYSTERESIS = 5  # percent below a step before it is reported again
 
@@ -54,6 +65,8 @@ class Reporter:
         before = None
         for observation in observations:
             level, message, fields = self.narrator.describe(observation, now_ms)
+            if isinstance(observation, RecoveryStarted) and observation.is_sole_voter:
+                fields["fix"] = _STALE_SOLE_VOTER
             if _is_detail(observation, before, service.member.member_id, is_sole_voter=is_sole_voter):
                 level = "debug"
             log.event(level, message, brief=message, logger="raft", member=own_name, **fields)
