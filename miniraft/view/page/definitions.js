@@ -10,12 +10,12 @@ export const DEFINITIONS = [
   {
     name: "Applied",
     forms: "applied",
-    text: "A committed entry is applied when a member has carried it out on its own copy of the keys.",
+    text: "A committed entry is applied when a member has carried it out on its own copy of the keys. All members do so in the order of the log.",
   },
   {
     name: "Bookkeeping",
     forms: "bookkeeping",
-    text: "Entries that change none of your keys. A new leader begins its term with an empty one, and members record their addresses and the list of members.",
+    text: "Entries that change none of your keys. A new leader begins its term with an empty one, so that it can commit those of earlier terms. Members also record their addresses and the list of members.",
   },
   {
     name: "Can lose",
@@ -25,12 +25,12 @@ export const DEFINITIONS = [
   {
     name: "Candidate",
     forms: "candidates?",
-    text: "A member that has begun a new term and asks the others to vote for it.",
+    text: "A member that has begun a new term, has voted for itself, and asks the others for their votes.",
   },
   {
     name: "Committed",
     forms: "(?:un)?committed|commit",
-    text: "An entry is committed once the leader knows that a majority has it on disk. From then on no leader can undo it. Until then it may be overwritten.",
+    text: "The leader commits an entry of its own term once a majority has it on disk, and all earlier entries with it. No leader can undo a committed entry. Any other may be overwritten, even one that a majority has.",
   },
   {
     name: "Compaction",
@@ -45,7 +45,7 @@ export const DEFINITIONS = [
   {
     name: "Election",
     forms: "elections?|elects?|elected",
-    text: "How the members choose a leader: one asks the others for their votes, and leads if a majority agrees.",
+    text: "How the members choose a leader: one asks the others for their votes, and leads if it gets those of a majority, counting its own.",
   },
   {
     name: "Election timer",
@@ -85,7 +85,7 @@ export const DEFINITIONS = [
   {
     name: "Leader",
     forms: "leader|leads",
-    text: "The one member that puts all writes in order and sends them to the others. The members elect it.",
+    text: "The member that puts all writes in order and sends them to the others. The members elect at most one in each term.",
   },
   {
     name: "Learner",
@@ -155,7 +155,7 @@ export const DEFINITIONS = [
   {
     name: "Replication",
     forms: "replication|replicates?",
-    text: "The leader sends each new entry to the followers, which add it to their own logs.",
+    text: "The leader sends each new entry to the followers, which add it to their own logs. A follower drops entries that conflict with the leader's.",
   },
   {
     name: "Revision",
@@ -185,7 +185,7 @@ export const DEFINITIONS = [
   {
     name: "Vote",
     forms: "votes?",
-    text: "A member has one vote in each term. It gives it only to a candidate whose log is at least as up to date as its own.",
+    text: "A member has one vote in each term. It gives it only to a candidate whose log is at least as up to date as its own: the last entry has a higher term, or the same term and at least the same index.",
   },
   {
     name: "Voter",

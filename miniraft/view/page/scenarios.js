@@ -95,7 +95,7 @@ export const scenarios = [
         say: (c) => `Write through ${c.leader}.`,
         run: (c) => [put("colour", "red", c.leader)],
         expect: "No answer within five seconds.",
-        why: "An entry is committed once a majority has it on disk, and there is no majority.",
+        why: "No entry is committed unless a majority has it on disk, and there is no majority.",
         seen: refused,
       },
       {
@@ -151,7 +151,7 @@ export const scenarios = [
         run: (c) => [resume(c.leader)],
         expect: "It still acts as leader of the old term, until it learns of the higher term and steps down.",
         why: "Every message has its sender's term. Two members may both act as leader, but never in the same term, and "
-          + "only the one with the higher term can commit entries.",
+          + "only the one with the higher term can commit new writes.",
         seen: (moment, c) => of(moment, c.leader).role === "follower" && of(moment, c.leader).term > c.term
           && of(moment, c.leader).leader && `${c.leader} follows ${of(moment, c.leader).leader}`,
       },
@@ -203,7 +203,7 @@ export const scenarios = [
         run: (c) => [restart(c.leader)],
         shows: "events",
         expect: "The events show that it dropped an uncommitted entry, which conflicted with the leader's log.",
-        why: "If logs differ, the leader's log is right. Only uncommitted entries can differ.",
+        why: "If logs differ, the leader's log is right. Only uncommitted entries can conflict with it.",
         seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entr"))?.text,
       },
     ],

@@ -136,8 +136,8 @@ export const SCREENS = [
   {
     title: "A majority is enough",
     idea:
-      "The leader does not wait for everyone. A write is committed, which means final, once a majority has it: " +
-      "more than half of all members. Of three, that is two.",
+      "The leader does not wait for everyone. A write of its own term is committed, which means final, once a " +
+      "majority has it: more than half of all members. Of three, that is two.",
     begins: { size: 3, down: 1 },
     marks: [...COPIES, "behind", "follows", "entry", "lost", "way", "seats"],
     keys: KEYS,
