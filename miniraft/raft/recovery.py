@@ -33,6 +33,7 @@ Why that is safe, as long as every majority has a member that forgot nothing:
 - **Removed members** are not among "all voters", so nothing may rest on them. Whoever has applied a removal
   has all entries before it, and those after it need the remaining voters (`replication.advance_commit`).
   So does the election of a candidate whose log has the removal (`election._missing_remaining_votes`).
+  If only the removed member still has the removal, the others need its vote, do not get it, and wait.
 - **Learners** count for nothing anyway. They recover in the same way, because they may be promoted.
 """
 

@@ -230,6 +230,24 @@ def test_a_sole_voter_does_not_lead_because_its_witness_may_be_out_of_date_too()
     assert RecoveryStarted(2, 2, is_sole_voter=True) in cluster.hosts[1].observations
 
 
+def test_the_others_wait_while_only_the_removed_member_has_its_removal():
+    """A limit in reliability.md: an election would lose the write."""
+    cluster = started(1, 2, 3)
+    stale = back_up(cluster, 2)
+    cluster.hosts[1].auto_sync = False
+    cluster.propose(1, "acknowledged")
+    cluster.change(1, ConfigChangeKind.REMOVE, 3)
+    current = back_up(cluster, 2)
+    restart(cluster, 1, is_told=False)
+    cluster.hosts[1].auto_sync = True
+    restart(cluster, 2, stale)
+    cluster.tick(ELECTIONS)
+    assert (cluster.leader(), data(cluster, 3)) == (0, ["old", "acknowledged"])
+    restart(cluster, 2, current, is_told=False)
+    cluster.tick(ELECTIONS)
+    assert data(cluster, 1) == ["old", "acknowledged"]
+
+
 def test_a_leader_that_has_inherited_a_change_serves_nothing_by_the_former_voters():
     raft = lead(member([*entries_of(1), Entry(1, 2, 1, b"4 4")], term=1))
     for follower in (2, 3):

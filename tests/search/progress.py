@@ -85,7 +85,7 @@ def check(cluster, state):
     choices = voters_in_force(cluster, state, history.answered_changes)
     whole = tuple(member_id for member_id in cluster.ids if member_id not in history.forgetful)
     groups = _bare_majorities(whole, choices)
-    is_settled = not any(cluster.views[state.members[member_id]].changes for member_id in cluster.ids)
+    is_settled = _is_settled(cluster, state)
     if history.forgetful and (groups or (is_settled and min(map(len, choices)) > 1)):
         groups = [*groups, history.configs[-1][1].members if is_settled else cluster.ids]
     for group in groups:
@@ -96,6 +96,17 @@ def check(cluster, state):
         if not cluster.elections[key]:
             names = names_of(group)
             raise Violation(f"no progress: {names} elect no leader that all of them follow with a vote")
+
+
+def _is_settled(cluster, state):
+    """Whether no change is pending, and one of the current members still knows of the last one.
+
+    After a rollback, a removal may be left only on the removed member: see reliability.md.
+    """
+    views = {member_id: cluster.views[state.members[member_id]] for member_id in cluster.ids}
+    index, config = cluster.histories[state.history].configs[-1]
+    is_known = any(views[member_id].applied >= index for member_id in config.members)
+    return is_known and not any(view.changes for view in views.values())
 
 
 def _disturbances(cluster, state, group):
