@@ -343,6 +343,13 @@ def _wait_if_refused(held: Holding, sightings: Sightings) -> Place | None:
     is_refused = is_removed or any(_has_gone_on(held, seen) for seen in clusters)
     if not is_refused or any(_counts_on(held, seen) for seen in clusters):
         return None
+    if not clusters and not held.is_removed:
+        # Members that a forced cluster has refused must not elect a leader while that one restarts.
+        fix = (
+            "start the other members. If they were forced into a new cluster whose data you have given up, "
+            "restart this member and the other former ones instead: they continue with their own data"
+        )
+        return Place(Start.WAIT, reason="a peer has refused this member as removed, and is gone", fix=fix)
     reason = "the others have gone on without this data directory, but none of them answers with a leader"
     return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
 

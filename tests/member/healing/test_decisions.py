@@ -166,6 +166,12 @@ def test_a_removed_member_runs_again_only_for_a_peer_that_may_need_its_vote(sigh
     assert place_for_held("db-2", desired(3), sightings, REFUSED).start is start
 
 
+def test_a_member_that_waits_for_a_forced_cluster_that_is_gone_says_how_to_keep_its_data():
+    place = place_for_held("db-2", desired(3), {"db-0": EMPTY, "db-1": LOADING}, REFUSED)
+    assert place.start is Start.WAIT
+    assert "restart this member and the other former ones" in place.fix
+
+
 def test_a_second_directory_that_peers_refuse_waits_for_their_leader():
     held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 9, is_established=False))
     sightings = {"db-0": cluster(voters(3), has_leader=False)}
