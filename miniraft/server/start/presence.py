@@ -109,7 +109,7 @@ async def _ask(member: MemberInfo, url: str, tls: TlsOptions, timeout_ms: int) -
     # A member reports its cluster once it has loaded its data. If it is not bootstrapped then, it has none.
     if answer.is_empty or answer.cluster_id or answer.member_name != member.name:
         return Finding(Presence.GONE, f"the member at {url} has no data of this cluster")
-    return Finding(Presence.STARTING, f"it is starting at {url}")
+    return Finding(Presence.STARTING, f"it is starting at {url}, or waits to join")
 
 
 async def _accepts_connections(url: str) -> bool:
