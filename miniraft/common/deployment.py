@@ -51,8 +51,8 @@ def _for_process(name: str) -> Words:
             "only the others had are lost. Start the others with empty data directories",
             Task.FORCE_NEW_CLUSTER: f"Stop every member but {name} and move their data directories away, or "
             f"there will be two clusters. Then stop {name}, copy its data directory, create the file "
-            f"{FORCE_FILE} in the original, and start it, which can lose the last writes. Start the others "
-            "with empty data directories: they join by themselves.",
+            f"{FORCE_FILE} in the original, and start it; writes that only the others have are lost. "
+            "Start the others with empty data directories: they join by themselves.",
         }
     )
 
@@ -70,9 +70,9 @@ def _for_compose(name: str) -> Words:
             Task.ADD_MEMBER: "Start the missing member with `docker compose start NAME`: it joins by itself.",
             Task.REPLACE_MEMBER: f"delete its data with {delete}{_ADDED_AGAIN}",
             Task.RECOVER_MAJORITY: _SEE_RECOVERY,
-            Task.FORCE_NEW_CLUSTER: f"Remove the containers and volumes of every member but {name}, or there "
-            f"will be two clusters. Then run {force}, which can lose the last writes. Start the others "
-            "again: they join by themselves.",
+            Task.FORCE_NEW_CLUSTER: "Save a snapshot of any other member that still serves. Remove the "
+            f"containers and volumes of every member but {name}, or there will be two clusters; writes that "
+            f"only they have are lost. Then run {force}. Start the others again: they join by themselves.",
             Task.RENEW_CERTIFICATES: "Run `docker compose run --rm certs miniraft-compose certs --renew`.",
         }
     )
@@ -99,9 +99,10 @@ def _for_pod(name: str) -> Words:
             Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{_ADDED_AGAIN}",
             Task.RECOVER_MAJORITY: _SEE_RECOVERY,
             Task.FORCE_NEW_CLUSTER: "Make sure that the lost members stay down, or there may be two "
-            f"clusters. Then run {force}, which can lose the last writes. Once it serves your data, delete "
-            f"the volume claims and pods of every member but {name}: they join by themselves. For pods on "
-            "lost nodes, see docs/operating/helm.md#quorum-loss.",
+            "clusters. If another member still runs, delete its volume claim and pod, or the start is "
+            f"refused. Then run {force}; writes that only the others have are lost. Once it serves your "
+            f"data, delete the volume claims and pods of every member but {name}: they join by themselves. "
+            "For pods on lost nodes, see docs/operating/helm.md#quorum-loss.",
             Task.RENEW_CERTIFICATES: "Renew them: see docs/operating/helm.md#certificates.",
         },
     )

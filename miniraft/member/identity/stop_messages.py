@@ -19,7 +19,9 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 _TO_JOIN = "To join them, if you do not need the writes that only this member has, "
-_KEEP_OWN_DATA = ". To keep this member's data instead, treat the others as lost. " + remedies.FORCE_THIS
+_KEEP_OWN_DATA = (
+    ". To keep this member's data instead, back up the others and treat them as lost. " + remedies.FORCE_THIS
+)
 CANNOT_RECORD = Advice(
     Cause("disk-error"),
     "its data directory is a stale copy, and it cannot record that in member/identity",
