@@ -108,7 +108,9 @@ class PodOperator:
     def _may_be_forced(self, server: PodServer) -> bool:
         is_member = server.member_id in self._membership.newest.members
         is_intact = not (server.is_damaged or server.persistence.store.holds_damage or server.may_be_rejected)
-        return is_member and is_intact and self._simulation.raft.has_newest_data(server)
+        disk = server.persistence.disk
+        can_write = not (disk.is_full or disk.fails_to_sync)
+        return is_member and is_intact and can_write and self._simulation.raft.has_newest_data(server)
 
     def _empty_most(self, others: Sequence[Pod]) -> None:
         """Empties volumes until the rest is no majority in any member list that one of them may have."""
