@@ -122,6 +122,7 @@ class Sighting(NamedTuple):
     has_leader: bool = False
     applied_index: int = 0
     members: tuple[MemberInfo, ...] = ()
+    removed_ids: frozenset[int] = frozenset()  # a peer up to release 0.11.4 names none
 
 
 class Holding(NamedTuple):
@@ -184,8 +185,8 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
 
     Absence from a member list is no proof of that. Say entry 41 has added this member, which has voted and
     applied entry 30. A peer at entry 40 does not list it, just as after a removal. So the member must have
-    applied its addition, or know of its removal. One that does neither runs, and its peers refuse it if it
-    was removed.
+    applied its addition, or have proof of its removal: its own log, a peer's refusal, or its id among those
+    that the peer has removed. The last is for a member whose list has none of the current members.
     """
     return seen.has_leader and _has_gone_on(held, seen)
 
@@ -195,8 +196,8 @@ def _has_gone_on(held: Holding, seen: Sighting) -> bool:
         return held.may_give_way
     listed = _listing(held, seen)
     if listed is None:
-        can_tell = held.is_listed or held.is_removed or held.is_reported_removed
-        return can_tell and seen.applied_index >= held.applied_index
+        has_proof = held.is_removed or held.is_reported_removed or held.member_id in seen.removed_ids
+        return (held.is_listed or has_proof) and seen.applied_index >= held.applied_index
     return listed.directory_id not in (0, held.directory.id) and not held.directory.is_established
 
 

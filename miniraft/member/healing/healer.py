@@ -365,6 +365,7 @@ class Healer:
         if decisions.find_disowning(held, sightings) is not None:
             return True
         voters = [listed.name for listed in member.cluster.members() if not listed.is_learner]
+        empty = sorted(name for name, seen in sightings.items() if seen.is_empty)
         # A peer without a leader may be the one that was left behind.
         led = {name: seen for name, seen in sightings.items() if seen.has_leader}
         if (left_behind := decisions.wait_if_left_behind(held, led)) is not None:
@@ -376,7 +377,7 @@ class Healer:
                 fix = "start all five members with docker-compose.five.yml, then shrink the cluster again"
             still_voters = "is still a voter" if len(surplus) == 1 else "are still voters"
             self._report(f"there is no leader, and {', '.join(surplus)} {still_voters}", fix)
-        elif empty := sorted(name for name, seen in sightings.items() if seen.is_empty):
+        elif empty and not any(seen.cluster_id == held.cluster_id for seen in led.values()):
             reason = f"there is no leader to add the empty members: {', '.join(empty)}"
             self._report(reason, decisions.LOST_MAJORITY)
         return False

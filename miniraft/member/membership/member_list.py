@@ -27,7 +27,7 @@ from miniraft.raft.state import NO_MEMBER, ConfigChangeKind, ConfigState
 from miniraft.storage.store import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
     from miniraft.pb.log_pb2 import PublishMember
     from miniraft.storage.store import Store
@@ -100,6 +100,10 @@ class Cluster:
     def is_removed(self, member_id: int) -> bool:
         """Whether the member with this id has been removed from the cluster."""
         return member_id in self._removed
+
+    def removed_ids(self) -> Collection[int]:
+        """Returns the ids of all members that have been removed."""
+        return self._removed
 
     def check(self, change: ConfigChange) -> None:
         """Raises EtcdError if the change is invalid for the current membership.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 _METADATA_KEY = b"miniraft-introduction-bin"
 _MAX_RECORDS = 32  # so that a refusal fits into the limit on headers
 _MAX_NAME_LENGTH = 100
+_MAX_REMOVED_IDS = 1000  # a member whose id is left out learns of its removal from the handshake
 
 
 def encode(introduction: Introduction, receiver_id: int) -> peer_pb2.Introduction:
@@ -101,6 +103,7 @@ def describe(member: Member, introduction: peer_pb2.Introduction | None) -> peer
         term=member.raft.term,
         applied_index=member.applied_snapshot.index,
         introduction=introduction,
+        removed_ids=islice(member.cluster.removed_ids(), _MAX_REMOVED_IDS),
     )
     for known in member.cluster.members():
         reply.members.add(

@@ -319,6 +319,7 @@ class SelfHeal(Placement, Surroundings):
                 has_leader=answer.leader_id != 0,
                 applied_index=answer.applied_index,
                 members=introductions.members_in(answer),
+                removed_ids=frozenset(answer.removed_ids),
             )
         trouble = await self._why_down(name)
         if self._is_time_to_warn(f"{name} {trouble}", _PATIENCE_SECONDS):

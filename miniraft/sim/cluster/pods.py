@@ -292,6 +292,7 @@ class Pod(Surroundings):
             has_leader=member.raft.leader != 0,
             applied_index=member.applied_snapshot.index,
             members=tuple(member.cluster.members()),
+            removed_ids=frozenset(member.cluster.removed_ids()),
         )
 
     # Surroundings -----------------------------------------------------------------------------

@@ -125,6 +125,13 @@ def test_a_joining_member_needs_proof_of_its_removal(applied_index, known, start
     assert place_for_held("db-2", desired(3), {"db-0": cluster(voters(2))}, held).start is start
 
 
+@pytest.mark.parametrize(("removed_id", "start"), [(12, Start.SET_ASIDE), (13, Start.RESUME)])
+def test_a_peer_that_names_a_joining_member_as_removed_is_proof(removed_id, start):
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False), applied_index=6)
+    seen = cluster(voters(2))._replace(removed_ids=frozenset([removed_id]))
+    assert place_for_held("db-2", desired(3), {"db-0": seen}, held).start is start
+
+
 def test_a_joining_member_resumes_with_the_newest_member_list():
     held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False))
     lagging, newest = cluster(voters(2), applied_index=40), cluster(voters(3), applied_index=41)

@@ -58,7 +58,12 @@ def test_a_description_has_the_member_list_and_the_introduction(leader):
     member = SimpleNamespace(
         cluster_id=1,
         member_id=2,
-        cluster=SimpleNamespace(member=lambda _: listed, members=lambda: [listed], version="3.7.0"),
+        cluster=SimpleNamespace(
+            member=lambda _: listed,
+            members=lambda: [listed],
+            removed_ids=lambda: range(5000),
+            version="3.7.0",
+        ),
         applied_snapshot=SimpleNamespace(index=9),
         raft=SimpleNamespace(leader=leader, term=3),
     )
@@ -66,5 +71,6 @@ def test_a_description_has_the_member_list_and_the_introduction(leader):
     description = introductions.describe(member, introductions.encode(sent, 0))
     assert (description.bootstrapped, description.term, description.applied_index) == (True, 3, 9)
     assert introductions.members_in(description) == (listed,)
+    assert list(description.removed_ids) == list(range(1000))
     expected = sent._replace(has_leader=bool(leader), records=records_of([listed]))
     assert introductions.in_description(description) == expected

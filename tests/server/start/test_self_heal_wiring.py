@@ -6,8 +6,10 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from miniraft.client import Client, rpcs
 from miniraft.member.healing import healer
 from miniraft.pb.peer_pb2 import DescribeRequest
+from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberRemoveRequest
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import RunningServer
 from miniraft.server.start.by_flags import ByFlags
@@ -93,6 +95,16 @@ def test_a_running_member_names_its_desired_members(start_member, on_loop):
     desired = server.placement.desired_members = f"m1={server.peer_urls[0]}"
     reply = on_loop(describe(server))
     assert (reply.wanted_members, reply.is_empty) == (desired, False)
+
+
+def test_a_probe_learns_the_ids_of_removed_members(start_member, on_loop, monkeypatch):
+    monkeypatch.setattr(healer, "LISTEN_MS", 0)
+    server = start_member(self_heal=True)
+    with Client(server.client_urls, timeout=PATIENCE_SECONDS) as client:
+        addition = MemberAddRequest(peerURLs=[f"http://127.0.0.1:{free_port()}"], isLearner=True)
+        member_id = client.call(rpcs.MEMBER_ADD, addition).member.ID
+        client.call(rpcs.MEMBER_REMOVE, MemberRemoveRequest(ID=member_id))
+    assert on_loop(server.placement._look_at("m1", server.peer_urls)).removed_ids == {member_id}
 
 
 def test_the_force_file_changes_the_configuration_of_the_run(start_member, on_loop, tmp_path, logged):
