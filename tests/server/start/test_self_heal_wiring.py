@@ -100,10 +100,15 @@ def test_a_running_member_names_its_desired_members(start_member, on_loop):
 def test_a_probe_learns_the_ids_of_removed_members(start_member, on_loop, monkeypatch):
     monkeypatch.setattr(healer, "LISTEN_MS", 0)
     server = start_member(self_heal=True)
-    with Client(server.client_urls, timeout=PATIENCE_SECONDS) as client:
-        addition = MemberAddRequest(peerURLs=[f"http://127.0.0.1:{free_port()}"], isLearner=True)
-        member_id = client.call(rpcs.MEMBER_ADD, addition).member.ID
-        client.call(rpcs.MEMBER_REMOVE, MemberRemoveRequest(ID=member_id))
+
+    def add_and_remove():
+        with Client(server.client_urls, timeout=PATIENCE_SECONDS) as client:
+            addition = MemberAddRequest(peerURLs=[f"http://127.0.0.1:{free_port()}"], isLearner=True)
+            member_id = client.call(rpcs.MEMBER_ADD, addition).member.ID
+            client.call(rpcs.MEMBER_REMOVE, MemberRemoveRequest(ID=member_id))
+        return member_id
+
+    member_id = on_loop(asyncio.to_thread(add_and_remove))
     assert on_loop(server.placement._look_at("m1", server.peer_urls)).removed_ids == {member_id}
 
 
