@@ -326,7 +326,8 @@ class StatefulSet(Servers):
 
         If scaling down has cost the majority, it first scales up, as an operator would. Raises Violation.
         """
-        if not self.size or not self._has_majority(self._intact(only_desired=True)):
+        stale = {server.member_id for server in self.world.all_servers.values() if server.is_behind}
+        if not self.size or not self._has_majority(self._intact(only_desired=True) - stale):
             self.scale(len(self.pods) if self.world.options.statefulset else self.size)
         self._converge()
         if self.world.options.statefulset and not self.is_stuck:
