@@ -405,10 +405,9 @@ def test_a_pod_on_a_node_that_is_gone(store):
     namespace.kubectl("delete", "pod", "store-1")
     namespace.until(lambda: store.pods().get("store-1", {}).get("spec", {}).get("nodeName"), "a node")
     assert store.pods()["store-1"]["spec"]["nodeName"] == namespace.name
-    namespace.kubectl("cordon", namespace.name)
     assert "timed out" in namespace.run("kubectl", "delete", "pod", "store-1", "--timeout=10s").stderr
 
-    follow_manual(store, "the node of store-1 is lost")
+    follow_manual(store, "store-1 is lost", **{"node-2": namespace.name})
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 
