@@ -15,12 +15,15 @@ const MEANINGS = {
   "heartbeat reply": "The follower still follows. A leader that hears from no majority steps down.",
   append: "Entries for the follower's log. It takes them only if it has the previous entry, with the same term.",
   "append reply": "The follower's log is on its disk, and matches the leader's up to this index.",
-  "append rejection": "The follower lacks the previous entry, or has one of another term there, so the leader has to begin earlier.",
+  "append rejection":
+    "The follower lacks the previous entry, or has one of another term there, so the leader has to begin earlier.",
   "commit notice": "The leader has committed the entries up to this index, so the follower may apply them.",
   "pre-vote": "Would you vote for me in this term? Nobody's term changes yet.",
-  "pre-vote reply": "Yes only if the voter hears no leader, and the candidate's log is at least as up to date as its own.",
+  "pre-vote reply":
+    "Yes only if the voter hears no leader, and the candidate's log is at least as up to date as its own.",
   vote: "Vote for me in this term. My log ends with this entry.",
-  "vote reply": "A member has one vote in each term, and only for a candidate whose log is at least as up to date as its own.",
+  "vote reply":
+    "A member has one vote in each term, and only for a candidate whose log is at least as up to date as its own.",
   "timeout now": "The leader hands over: stand for election at once.",
   "progress query": "The follower has not acknowledged entries for a while, and the leader asks why.",
   "progress report": "The follower says whether entries are arriving, wait for its disk, or do not arrive.",
