@@ -181,7 +181,7 @@ class Operator:
 
     def _strike(self, interruption, victims):
         time.sleep(interruption.delay_ms / 1000)
-        self.cluster.stop(victims)
+        self.cluster.stop(victims[::-1])  # a joining etcd first: it exits if it sees its peer die
         for victim in victims:
             if self.cluster.programs.is_etcd and not (victim.data / "member" / "wal").exists():
                 self._wait_for_peers_of(victim)
