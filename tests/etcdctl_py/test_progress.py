@@ -54,6 +54,7 @@ def test_a_format_for_scripts_has_no_notice_on_a_terminal(setting):
 @pytest.mark.slow
 def test_json_on_a_terminal_is_only_json(server, tmp_path):
     snapshot = str(tmp_path / "snapshot.db")
+    run_ours("--endpoints", server, "put", "key", "value")  # an empty snapshot has revision 0
     run_ours("--endpoints", server, "snapshot", "save", snapshot)
     etcdutl = str(Path(sys.executable).with_name("etcdutl-py"))
     assert json.loads(on_terminal(etcdutl, "snapshot", "status", snapshot, "-wjson"))["revision"]
