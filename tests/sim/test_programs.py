@@ -143,6 +143,7 @@ def test_a_wait_outlasts_another_thread(waits_in_thread):
         assert here().revision == running.result().revision
 
 
+@pytest.mark.slow
 def test_a_request_waits_for_its_long_timeout():
     with SimulatedEtcd() as etcd, etcd.client.lock("lock"):
         now = etcd.connect()[1].now

@@ -53,18 +53,21 @@ def test_it_says_so_too_if_it_knows_none_of_the_new_members(simulation):
     assert not old.server.is_serving
 
 
+@pytest.mark.slow
 def test_the_simulator_notices_if_it_keeps_restarting(simulation, monkeypatch):
     monkeypatch.setattr(decisions, "_wait_if_refused", lambda *_: None)
     with pytest.raises(Violation, match="has restarted itself"):
         simulation.settle()
 
 
+@pytest.mark.slow
 def test_the_simulator_notices_if_it_asks_for_no_command(simulation, monkeypatch):
     monkeypatch.setattr(decisions, "REPLACE_THIS", "no command is needed")
     with pytest.raises(Violation, match="is no voter that serves"):
         simulation.settle()
 
 
+@pytest.mark.slow
 def test_the_simulator_notices_if_it_gives_up_its_data(simulation, monkeypatch):
     monkeypatch.setattr(decisions.Holding, "may_give_way", True)
     with pytest.raises(Violation, match="a forced cluster has left behind"):

@@ -130,6 +130,7 @@ def test_a_stopped_server_frees_its_values_without_a_garbage_collection():
     assert held_bytes < 5_000_000
 
 
+@pytest.mark.slow
 def test_a_mocked_sleep_is_not_called():
     """The linter keeps all our code from calling it; this shows that our libraries do not either."""
     with (

@@ -88,6 +88,7 @@ def test_the_report_and_its_exit_codes(lives, tmp_path):
     assert "NOTHING can be saved" in run(1)
 
 
+@pytest.mark.slow
 def test_no_restore_is_printed_for_members_that_nothing_names(lives, tmp_path):
     data = copy(lives / "first", tmp_path / "data")
     database_of(data).unlink()
