@@ -179,6 +179,7 @@ def _open(format_name: str, outputs: Iterable[str], member_name: str) -> list[lo
                 output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")
             output.setFormatter(_formatter(format_name, output.stream, member_name))
             output.addFilter(lambda record: record.name != "miniraft.client")  # its callers report failures
+            output.addFilter(lambda record: not _is_abandoned_handshake(record))
             opened.append(output)
     except OSError:
         for done in opened:
@@ -260,6 +261,13 @@ def _formatter(format_name: str, stream: Any, member_name: str) -> logging.Forma
     return ConsoleLines(
         coloured=terminal and "NO_COLOR" not in os.environ and os.environ.get("TERM") != "dumb"
     )
+
+
+def _is_abandoned_handshake(record: logging.LogRecord) -> bool:
+    """Whether uvloop reports a future of its own, left by a TLS connection that was cancelled early."""
+    error = record.exc_info[1] if record.exc_info else None
+    is_reset = isinstance(error, ConnectionResetError)
+    return is_reset and str(record.msg).startswith("Future exception was never retrieved")
 
 
 def _event_of(record: logging.LogRecord) -> LogEvent:

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import logging
+import socket
 import ssl
 import threading
 from pathlib import Path
@@ -252,3 +253,27 @@ def test_a_lookup_that_fails_after_its_caller_gave_up_is_not_logged(monkeypatch)
         return errors
 
     assert uvloop.run(scenario()) == []
+
+
+def test_a_tls_connection_that_is_cancelled_early_logs_no_traceback(caplog):
+    async def scenario():
+        loop, tls = asyncio.get_running_loop(), ssl.create_default_context()
+        own, other = socket.socketpair()
+        with own, other:
+            connecting = asyncio.ensure_future(
+                loop.create_connection(asyncio.Protocol, sock=own, ssl=tls, server_hostname="peer")
+            )
+            other.shutdown(socket.SHUT_WR)
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+            connecting.cancel()
+            await asyncio.wait([connecting])
+            await asyncio.sleep(0)
+
+    gc.collect()  # what earlier tests have left
+    caplog.clear()
+    uvloop.run(scenario())
+    gc.collect()
+    logging.getLogger("asyncio").error("Future exception was never retrieved", exc_info=KeyError())
+    is_dropped = {type(record.exc_info[1]): log._is_abandoned_handshake(record) for record in caplog.records}
+    assert is_dropped == {ConnectionResetError: True, KeyError: False}
