@@ -189,7 +189,7 @@ class MemberDescription(_message.Message):
     def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., peer_urls: _Optional[_Iterable[str]] = ..., client_urls: _Optional[_Iterable[str]] = ..., is_learner: _Optional[bool] = ..., incarnation: _Optional[int] = ..., held_index: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("bootstrapped", "cluster_id", "member_id", "member_name", "server_version", "cluster_version", "leader_id", "term", "members", "introduction", "is_empty", "applied_index", "wanted_members", "removed_ids")
+    __slots__ = ("bootstrapped", "cluster_id", "member_id", "member_name", "server_version", "cluster_version", "leader_id", "term", "members", "introduction", "is_empty", "applied_index", "wanted_members", "removed_ids", "start_id")
     BOOTSTRAPPED_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
@@ -204,6 +204,7 @@ class DescribeReply(_message.Message):
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     WANTED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_IDS_FIELD_NUMBER: _ClassVar[int]
+    START_ID_FIELD_NUMBER: _ClassVar[int]
     bootstrapped: bool
     cluster_id: int
     member_id: int
@@ -218,7 +219,8 @@ class DescribeReply(_message.Message):
     applied_index: int
     wanted_members: str
     removed_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, bootstrapped: _Optional[bool] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., member_name: _Optional[str] = ..., server_version: _Optional[str] = ..., cluster_version: _Optional[str] = ..., leader_id: _Optional[int] = ..., term: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberDescription, _Mapping]]] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., is_empty: _Optional[bool] = ..., applied_index: _Optional[int] = ..., wanted_members: _Optional[str] = ..., removed_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    start_id: bytes
+    def __init__(self, bootstrapped: _Optional[bool] = ..., cluster_id: _Optional[int] = ..., member_id: _Optional[int] = ..., member_name: _Optional[str] = ..., server_version: _Optional[str] = ..., cluster_version: _Optional[str] = ..., leader_id: _Optional[int] = ..., term: _Optional[int] = ..., members: _Optional[_Iterable[_Union[MemberDescription, _Mapping]]] = ..., introduction: _Optional[_Union[Introduction, _Mapping]] = ..., is_empty: _Optional[bool] = ..., applied_index: _Optional[int] = ..., wanted_members: _Optional[str] = ..., removed_ids: _Optional[_Iterable[int]] = ..., start_id: _Optional[bytes] = ...) -> None: ...
 
 class ConfirmRequest(_message.Message):
     __slots__ = ("call_key",)

@@ -45,6 +45,10 @@ if TYPE_CHECKING:
     from miniraft.storage.log.write_ahead_log import WriteAheadLog
 
 _FILE_IS_DELETED = "The file has been deleted, so the next start is a normal one."
+_BEHIND_PROXY = (
+    "If only a proxy listens there, and you cannot stop it, rescue and restore that member's data instead: "
+    "see docs/operating/recovery.md#restore-rescued-data"
+)
 
 
 @dataclass(slots=True)
@@ -68,14 +72,16 @@ async def bootstrap(
     placement: Placement,
     *,
     is_forced_by_file: bool = False,
+    start_id: bytes | None = None,
 ) -> BootstrapResult:
     """Opens or creates the log and the store, and determines the member's identity.
 
     `is_forced_by_file`: FORCE_FILE has set --force-new-cluster, so no advice may speak of the flag.
+    `start_id` is in this member's answer to Describe.
     Raises BootstrapError, WalError, OSError; their messages say what to do. Raises DisownedError.
     """
     if directory.has_log():
-        return await _restart(config, directory, tls, placement, is_by_file=is_forced_by_file)
+        return await _restart(config, directory, tls, placement, start_id, is_by_file=is_forced_by_file)
     if is_forced_by_file:
         raise BootstrapError(
             Advice(
@@ -115,7 +121,13 @@ async def bootstrap(
 
 # Restart ------------------------------------------------------------------------------------
 async def _restart(
-    config: ServerConfig, directory: DataDirectory, tls: TlsOptions, placement: Placement, *, is_by_file: bool
+    config: ServerConfig,
+    directory: DataDirectory,
+    tls: TlsOptions,
+    placement: Placement,
+    start_id: bytes | None,
+    *,
+    is_by_file: bool,
 ) -> BootstrapResult:
     wal, recovered = await asyncio.to_thread(directory.open_log)
     cluster_id, member_id = recovered.metadata
@@ -143,7 +155,7 @@ async def _restart(
         identity = _identity_at_restart(config, directory)
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, identity, is_restart=True)
         if config.force_new_cluster:
-            await _force(config, directory, started, tls, is_by_file=is_by_file)
+            await _force(config, directory, started, tls, start_id, is_by_file=is_by_file)
         else:
             started.assumed_members = await placement.place_restarted(recovered, store, identity)
         opened.pop_all()
@@ -236,6 +248,7 @@ async def _force(
     directory: DataDirectory,
     started: BootstrapResult,
     tls: TlsOptions,
+    start_id: bytes | None,
     *,
     is_by_file: bool,
 ) -> None:
@@ -247,7 +260,7 @@ async def _force(
     recovered = started.recovered
     plan = plan_new_cluster(recovered, started.store, config.max_learners)
     cluster_id = recovered.metadata.cluster_id
-    await _check_are_gone(plan.others, cluster_id, tls, is_by_file=is_by_file)
+    await _check_are_gone(plan.others, cluster_id, tls, start_id, is_by_file=is_by_file)
     identity = started.identity
     if plan.is_needed or identity.is_catching_up or not identity.is_established or not identity.id:
         # Before the log: half of the plan must not meet the other members as if nothing had happened.
@@ -285,12 +298,18 @@ async def _force(
 
 
 async def _check_are_gone(
-    members: Sequence[MemberInfo], cluster_id: int, tls: TlsOptions, *, is_by_file: bool
+    members: Sequence[MemberInfo],
+    cluster_id: int,
+    tls: TlsOptions,
+    start_id: bytes | None,
+    *,
+    is_by_file: bool,
 ) -> None:
     """Raises BootstrapError if a member may be running: there would be two clusters with the same ids."""
     undecided = (Presence.UNREACHABLE, Presence.UNRESPONSIVE, Presence.STARTING)
+    findings = await check_presence(members, tls, wait_for=undecided, start_id=start_id)
     alive = []
-    for member, finding in (await check_presence(members, tls, wait_for=undecided)).items():
+    for member, finding in findings.items():
         name = f"{member.name or 'member'} ({format_id(member.id)})"
         if finding.description is not None and finding.description.cluster_id != cluster_id:
             log.event("info", f"{name} counts as lost", reason="another cluster answers at its address")
@@ -302,6 +321,7 @@ async def _check_are_gone(
         return
     to_restart = _FILE_IS_DELETED if is_by_file else "To only restart this member, omit the flag."
     repeat = "create the file again" if is_by_file else "use the flag"
+    is_any_silent = any(finding.presence is Presence.UNRESPONSIVE for finding in findings.values())
     raise BootstrapError(
         Advice(
             Cause("force-refused"),
@@ -310,6 +330,7 @@ async def _check_are_gone(
             Fix(". "),
             f"{to_restart} If a majority is permanently lost, stop whatever still listens at the other "
             f"members' peer URLs, and {repeat} on the member with the newest data",
+            f". {_BEHIND_PROXY}" if is_any_silent else "",
         )
     )
 

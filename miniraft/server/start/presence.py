@@ -8,6 +8,7 @@ All members and all their URLs are asked at once. Only a member that may yet ans
 | the connection is refused, or has no route    | GONE                                                  |
 | the name does not resolve, as for a dead pod  | GONE                                                  |
 | a member without data, or another program     | GONE                                                  |
+| the caller itself, on a lost member's machine | GONE                                                  |
 | packets are dropped, as by a host that is off | UNREACHABLE                                           |
 | the connection is accepted, without an answer | UNRESPONSIVE: a process holds the port, maybe paused  |
 | a member is still loading its data            | STARTING                                              |
@@ -66,22 +67,27 @@ class Finding(NamedTuple):
 
 
 async def check_presence(
-    members: Sequence[MemberInfo], tls: TlsOptions, *, wait_for: Collection[Presence]
+    members: Sequence[MemberInfo],
+    tls: TlsOptions,
+    *,
+    wait_for: Collection[Presence],
+    start_id: bytes | None = None,
 ) -> dict[MemberInfo, Finding]:
     """Returns what was found of each member, at whichever of its URLs shows the most.
 
     A URL is asked again while its result is in `wait_for`, until WAIT_SECONDS have passed.
+    `start_id` is in the caller's own answer to Describe. Its name and URLs may be another process's too.
     """
     deadline = time.monotonic() + WAIT_SECONDS
 
     async def find_at(member: MemberInfo, url: str) -> Finding:
-        finding = await _ask(member, url, tls, _FIRST_TIMEOUT_MS)
+        finding = await _ask(member, url, tls, start_id, _FIRST_TIMEOUT_MS)
         if finding.presence in wait_for:
             message = f"waiting up to {WAIT_SECONDS:g} s to learn whether {member.name or url} is running"
             log.event("info", message, reason=finding.evidence)
         while finding.presence in wait_for and time.monotonic() < deadline:
             await sleep(_PAUSE_SECONDS)
-            latest = await _ask(member, url, tls, _LATER_TIMEOUT_MS)
+            latest = await _ask(member, url, tls, start_id, _LATER_TIMEOUT_MS)
             # Lost packets disprove nothing: a paused process drops them too, once its backlog is full.
             if latest.presence is not Presence.UNREACHABLE:
                 finding = latest
@@ -94,7 +100,9 @@ async def check_presence(
     return dict(zip(members, await asyncio.gather(*map(find, members)), strict=True))
 
 
-async def _ask(member: MemberInfo, url: str, tls: TlsOptions, timeout_ms: int) -> Finding:
+async def _ask(
+    member: MemberInfo, url: str, tls: TlsOptions, start_id: bytes | None, timeout_ms: int
+) -> Finding:
     try:
         answer = await describe_peer(url, tls, timeout_ms)
     except PeerSilentError:
@@ -104,6 +112,8 @@ async def _ask(member: MemberInfo, url: str, tls: TlsOptions, timeout_ms: int) -
     except PeerUnreachableError as error:
         cause, evidence, _ = split(str(error))
         return Finding(Presence.UNVERIFIED if cause in _CERTIFICATE_CAUSES else Presence.GONE, evidence)
+    if answer.start_id == start_id:
+        return Finding(Presence.GONE, f"{url} leads to this process")
     if answer.bootstrapped:
         return Finding(Presence.RUNNING, f"it answers at {url}", answer)
     # A member reports its cluster once it has loaded its data. If it is not bootstrapped then, it has none.

@@ -11,8 +11,9 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.member.config import MemberConfig
 from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster, write_new_cluster
 from miniraft.member.start.restore import restore_member
+from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
-from miniraft.server.server import start_server
+from miniraft.server.server import StartError, start_server
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.tls.context import TlsOptions
@@ -178,6 +179,39 @@ def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_pat
 
     text = asyncio.run(scenario())
     assert ("flag" in text, "--" in text, "the file" in text) == (not is_by_file, not is_by_file, is_by_file)
+    assert "recovery.md#restore-rescued-data" in text, "it may be a proxy that cannot be stopped"
+
+
+def with_flags_of_m2(m1):
+    """Returns the settings for a forced start on m1's directory under the name and peer URL of m2."""
+    m1.directory.release()
+    return replace(m1.config, name="m2", initial_advertise_peer_urls=(m1.urls["m2"],), force_new_cluster=True)
+
+
+def test_a_forced_start_at_a_lost_members_address_does_not_take_itself_for_that_member(tmp_path, logged):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        server = await start_server(replace(with_flags_of_m2(m1), listen_peer_urls=(m1.urls["m2"],)))
+        members = server.node.member.cluster.members()
+        await server.stop()
+        assert [member.id for member in members] == [m1.initial.member_id]
+        assert f"{m1.urls['m2']} leads to this process" in [fields.get("reason") for _, _, fields in logged]
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("start_id", [b"", b"of another start"], ids=["0.11.5", "current"])
+def test_the_flag_is_refused_beside_a_starting_member_of_the_same_name(tmp_path, monkeypatch, start_id):
+    async def scenario():
+        m1 = await formed(tmp_path)
+        async with fake_peer(m1.urls["m2"], DescribeReply(member_name="m2", start_id=start_id)):
+            with pytest.raises(StartError, match="seems to run: it is starting") as refused:
+                await start_server(with_flags_of_m2(m1))
+        assert "proxy" not in str(refused.value)
+
+    monkeypatch.setattr("miniraft.server.start.presence.WAIT_SECONDS", 0)
+    monkeypatch.setattr("miniraft.server.start.presence._FIRST_TIMEOUT_MS", 60_000)
+    asyncio.run(scenario())
 
 
 @needs_linux("a full backlog drops packets")
