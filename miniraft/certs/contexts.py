@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 _HANDSHAKE, _CERTIFICATE = 22, 11  # a content type and a message type (RFC 8446, 5.1 and 4)
 _NAME_CONSTRAINTS = bytes.fromhex("0603551d1e")  # the identifier of that extension in DER
+# SSL_OP_NO_TX_CERTIFICATE_COMPRESSION and SSL_OP_NO_RX_CERTIFICATE_COMPRESSION, which `ssl` does not name.
+# Before version 3.2, OpenSSL compresses no certificates and ignores these bits.
+_OP_NO_CERTIFICATE_COMPRESSION = 1 << 32 | 1 << 33
 _MAX_ANCHORS = 64
 _MAX_PRESENTED_CERTIFICATES = 10  # further ones are left to OpenSSL
 # Follows a certificate in OpenSSL's format "TRUSTED CERTIFICATE": trusted for serverAuth and clientAuth.
@@ -95,6 +98,10 @@ class EtcdContext(ssl.SSLContext):
         self._anchored: dict[bytes, ssl.SSLContext] = {}  # by the certificate that each trusts
         self.check_hostname = False  # `_Handshake` does that
         self.options |= ssl.OP_NO_RENEGOTIATION  # as in Go
+        # `_on_message` cannot read a compressed chain (RFC 8879). We send none either, because members up to
+        # 0.11.5 ask for one.
+        with suppress(OverflowError):  # Python 3.11 has only 32 bits for options on Windows
+            self.options |= _OP_NO_CERTIFICATE_COMPRESSION
         # As in Go, every certificate in the CA file is trusted, also an intermediate or a leaf certificate.
         self.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         set_up(self)

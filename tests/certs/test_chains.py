@@ -165,6 +165,30 @@ def test_without_the_message_callback_only_unusual_certificates_are_refused(acce
     assert accepted_as(leaf=(ANY,)) == set()
 
 
+@pytest.mark.parametrize("form", INVALID)
+def test_no_refusal_depends_on_seeing_the_certificate_message(accepted_as, monkeypatch, form):
+    chain = {"leaf": ()} | INVALID[form]  # without the usage that makes OpenSSL refuse it anyway
+    verdict = accepted_as(**chain)
+    monkeypatch.setattr(contexts, "_on_message", lambda *_: None)
+    assert accepted_as(**chain) == verdict
+
+
+def test_a_member_that_asks_for_compressed_certificates_accepts_ours(tmp_path, monkeypatch):
+    """Members up to 0.11.5 ask for them if their OpenSSL can compress, as Debian 13's can."""
+    cert, key, root = write_chain(tmp_path)
+    tls = TlsOptions(cert, key, root, True, client_cert_file=cert, client_key_file=key)
+    server, client = server_context(tls), client_context(tls)
+    monkeypatch.setattr(contexts, "_OP_NO_CERTIFICATE_COMPRESSION", 0)
+    assert is_verified(server_context(tls), client)
+    assert is_verified(server, client_context(tls))
+
+
+def test_a_python_with_too_few_bits_for_options_still_verifies(accepted_as, monkeypatch):
+    monkeypatch.setattr(contexts, "_OP_NO_CERTIFICATE_COMPRESSION", 1 << 64)
+    assert accepted_as(leaf=()) == {CLIENT, SERVER}
+    assert accepted_as(leaf=(), forged="root") == set()
+
+
 def test_a_handshake_fails_if_its_chain_cannot_be_read(accepted_as, monkeypatch):
     def hide_chain_afterwards(connection, do_handshake=ssl.SSLObject.do_handshake):
         do_handshake(connection)
