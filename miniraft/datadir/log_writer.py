@@ -101,8 +101,8 @@ class LogWriter:
         self.submit(_SnapshotJob(metadata, done))
 
     async def stop(self) -> None:
-        """Writes everything submitted and closes the log."""
-        if self._is_busy and not self._has_failed:
+        """Writes everything submitted and closes the log. A failure is reported before this returns."""
+        if self._is_busy:
             await self._idle.wait()
         await asyncio.to_thread(self._worker.stop)
         with contextlib.suppress(OSError):
@@ -143,8 +143,8 @@ class LogWriter:
     def _fail(self, error: Exception) -> None:
         self._has_failed = True
         self._waiting.clear()
-        self._idle.set()
         self._loop.call_soon(self._on_failure, error)
+        self._loop.call_soon(self._idle.set)  # afterwards, because `stop` waits for it
 
     # Groups -----------------------------------------------------------------------------------
     def _write_group(self, group: Persist) -> None:

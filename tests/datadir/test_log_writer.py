@@ -197,6 +197,23 @@ def test_stop_ends_the_thread_of_an_unused_writer():
     run_with_timeout(scenario())
 
 
+@pytest.mark.parametrize("failing_call", [0, 1], ids=["write", "sync"])
+def test_stop_reports_a_failure_even_if_the_thread_ends_at_once(monkeypatch, failing_call):
+    async def without_yielding(function):
+        function()
+
+    monkeypatch.setattr(asyncio, "to_thread", without_yielding)
+
+    async def scenario():
+        harness = Harness()
+        harness.disk.fails_in = failing_call
+        harness.writer.submit(persist(1, entries(1, 1)))
+        await harness.stop()
+        assert len(harness.failures) == 1
+
+    run_with_timeout(scenario())
+
+
 def test_stop_returns_if_the_last_sync_fails():
     async def scenario():
         harness = Harness()
