@@ -1,8 +1,12 @@
 """Certificates of many forms, made by the openssl program, and what Go and miniraft think of each."""
 
 import subprocess
+from datetime import timedelta
 from pathlib import Path
 from typing import NamedTuple
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
 from tests.support.requirements import require_program
 
@@ -35,7 +39,7 @@ class Maker:
         done = subprocess.run(["bash", "-ec", command], cwd=self.directory, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
 
-    def make(self, name, by, extensions, *, subject=None, key=P256, options=""):
+    def make(self, name, by, extensions, *, subject=None, key=P256, options="", is_expired=False):
         """`key`: a type, or the name of a certificate whose key is used again. None omits an extension."""
         lines = [f"{extension}={value}\n" for extension, value in extensions.items() if value is not None]
         (self.directory / f"{name}.ext").write_text("".join(lines))
@@ -50,7 +54,20 @@ class Maker:
             f"openssl x509 -req -in {name}.csr {signer} -days 90 {f'-extfile {name}.ext' if lines else ''}"
             f" {options} -out {name}.crt"
         )
+        if is_expired:
+            self._expire(name, by or name)
         return name
+
+    def _expire(self, name, by):
+        """Signs a certificate again, with past dates. No option does that in both OpenSSL 3.0 and 3.5."""
+        file = self.directory / f"{name}.crt"
+        old = x509.load_pem_x509_certificate(file.read_bytes())
+        validity = (old.not_valid_before_utc - timedelta(days=days) for days in (2, 1))
+        builder = x509.CertificateBuilder(
+            old.issuer, old.subject, old.public_key(), old.serial_number, *validity, list(old.extensions)
+        )
+        key = load_pem_private_key((self.directory / f"{by}.key").read_bytes(), None)
+        file.write_bytes(builder.sign(key, old.signature_hash_algorithm).public_bytes(Encoding.PEM))
 
     def make_ca(self, name="ca", by=None, extensions=(), **options):
         return self.make(name, by, _CA | dict(extensions), **options)
@@ -115,7 +132,7 @@ def renewed_ca(m):
 
 def expired_copy_of_the_ca(m):
     m.leaf(m.make_ca())
-    return m.files(("leaf", m.make_ca("old", subject="ca", key="ca", options="-days -1")), ("old", "ca"))
+    return m.files(("leaf", m.make_ca("old", subject="ca", key="ca", is_expired=True)), ("old", "ca"))
 
 
 def commented_files(m):
@@ -179,9 +196,9 @@ ACCEPTED = {
 
 # Most leaves have a form that OpenSSL refuses anyway, so that the decision is left to miniraft's own rules.
 REFUSED = {
-    "expired": direct(ANY, options="-days -1"),
-    "expired-ca": direct(ANY, ca_options={"options": "-days -1"}),
-    "expired-intermediate": indirect(ANY, options="-days -1"),
+    "expired": direct(ANY, is_expired=True),
+    "expired-ca": direct(ANY, ca_options={"is_expired": True}),
+    "expired-intermediate": indirect(ANY, is_expired=True),
     "only-the-namesake-trusted": namesake(("other",), NO_IDS | ANY),
     "untrusted-self-signed": self_signed(ANY, ("ca",)),
     "missing-intermediate": indirect(ANY, presented=("leaf",)),
