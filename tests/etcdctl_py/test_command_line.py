@@ -1,5 +1,6 @@
 """Flags, environment variables, help, and behaviour as a process."""
 
+import shlex
 import signal
 import socket
 import subprocess
@@ -346,9 +347,9 @@ def test_a_full_disk_is_reported(server):
 
 
 def test_closed_standard_streams_do_no_harm():
-    script = f"{sys.executable} -m etcdctl_py version >&- 2>&- <&-"
+    script = f"{shlex.quote(sys.executable)} -m etcdctl_py version >&- 2>&- <&-"
     assert subprocess.run(["sh", "-c", script], cwd=REPOSITORY).returncode == 0
-    script = f"{sys.executable} -m etcdctl_py get k --endpoints=127.0.0.1:{free_port()}"
+    script = f"{shlex.quote(sys.executable)} -m etcdctl_py get k --endpoints=127.0.0.1:{free_port()}"
     for closed in (">&-", "2>&-"):
         done = subprocess.run(
             ["sh", "-c", f"{script} {closed}"], cwd=REPOSITORY, capture_output=True, text=True

@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import itertools
 import re
+import shlex
 import stat
 import subprocess
 import sys
@@ -197,7 +198,8 @@ def test_a_snapshot_replaces_no_device_or_directory(server, tmp_path):
 
 def test_a_snapshot_that_runs_out_of_space_leaves_no_file(server, tmp_path):
     # -B: the limit would also truncate the bytecode that Python caches, and break later imports.
-    save = f"{sys.executable} -B -m etcdctl_py --endpoints {server} snapshot save {tmp_path}/x.db"
+    python = shlex.quote(sys.executable)
+    save = f"{python} -B -m etcdctl_py --endpoints {server} snapshot save {tmp_path}/x.db"
     done = subprocess.run(["sh", "-c", f"ulimit -f 2; {save}"], capture_output=True, text=True)
     assert done.returncode == 5
     assert done.stderr.startswith(f"Error: could not write {tmp_path}/x.db.part: file too large\n")

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -21,7 +22,7 @@ from tests.support.real_etcd import real_binary
 ACTION_COUNT = 12
 FORGETFUL_SERVER = f"""#!/bin/sh
 for flag; do case $flag in --data-dir=*) rm -rf "${{flag#*=}}";; esac; done
-exec {sys.executable} -m miniraft "$@"
+exec {shlex.quote(sys.executable)} -m miniraft "$@"
 """
 
 

@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 
+import miniraft
 from etcdctl_py.cli import run
 from miniraft.cli.console import Console
 from miniraft.client import ClosedError, EtcdError, LeaseExpiredError, UnavailableError, prefix
@@ -241,7 +242,7 @@ def test_a_program_that_does_not_end_is_stopped_and_says_where_it_waits():
         simulate(program, nodes=1, timeout=50)
     assert ended == [pytest.approx(51, abs=2e-6)]  # a timer fires up to a microsecond late
     assert "in wait_for_ever\n    await asyncio.sleep(1e9)  # here\n" in str(failure.value)
-    assert "miniraft/" not in str(failure.value)
+    assert f"{miniraft.__path__[0]}/" not in str(failure.value)
     assert "simulate(program, seed=1, runs=1, nodes=1, timeout=50)" in failure.value.__notes__[0]
 
 

@@ -71,7 +71,7 @@ class Reader:
         for place, here in self._places.items():
             line = line.replace(place, shlex.quote(str(here)))
         if line.startswith("miniraft open"):
-            line = f"cd {shlex.quote(str(self._directory))}; exec {sys.executable} -m {line}"
+            line = f"cd {shlex.quote(str(self._directory))}; exec {shlex.quote(sys.executable)} -m {line}"
             opened = Running(
                 self._directory, ["bash", "-c", f"{line} --listen-client-urls http://{self._past}"]
             )

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -79,7 +80,7 @@ def test_three_members_lose_their_leader_and_come_back_with_their_data(tmp_path)
 def shell(directory, script):
     """Runs lines of sh with the environment that the cluster prints; returns what they print."""
     result = subprocess.run(
-        ["sh", "-ec", f'eval "$({sys.executable} -m miniraft cluster env)"\n{script}'],
+        ["sh", "-ec", f'eval "$({shlex.quote(sys.executable)} -m miniraft cluster env)"\n{script}'],
         capture_output=True,
         text=True,
         timeout=120,
@@ -95,7 +96,7 @@ def test_a_snapshot_is_restored_for_all_members(tmp_path):
     base = free_ports(6)[0]
     with running(tmp_path, "--base-port", str(base), "--no-web") as cluster:
         cluster.wait_for("^ready ")
-        etcdctl = f"{sys.executable} -m etcdctl_py"
+        etcdctl = f"{shlex.quote(sys.executable)} -m etcdctl_py"
         endpoint = f"ETCDCTL_ENDPOINTS=https://127.0.0.1:{base}"
         shell(tmp_path, f"{etcdctl} put a 1; {endpoint} {etcdctl} snapshot save b.db; {etcdctl} put a 2")
         refused = miniraft(tmp_path, "restore", "cluster-data/n1.log", check=False)
@@ -140,7 +141,7 @@ def test_the_view_keeps_working_with_authentication_enabled(tmp_path):
     with running(tmp_path, "--base-port", str(free_ports(3)[0] + 1), "--nodes", "1", "--no-keys") as cluster:
         cluster.wait_for("^ready ")
         assert hello_of(cluster.wait_for("^web url=").removeprefix("web url="))["keys"] is False
-        etcdctl = f"{sys.executable} -m etcdctl_py"
+        etcdctl = f"{shlex.quote(sys.executable)} -m etcdctl_py"
         shell(tmp_path, f"{etcdctl} user add root:secret; {etcdctl} auth enable")
         before = len(cluster.lines)
         miniraft(tmp_path, "restart", "n1")

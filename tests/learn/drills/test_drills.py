@@ -4,6 +4,7 @@ They share one prepared cluster: a wrong solution is undone before the next, or 
 """
 
 import re
+import shlex
 import shutil
 import sys
 
@@ -123,7 +124,7 @@ def test_certificate(tmp_path):
         learner.solved()
 
         # The way that the member's log suggests: a new key as well
-        maker = f"{sys.executable} -m miniraft.certs"
+        maker = f"{shlex.quote(sys.executable)} -m miniraft.certs"
         learner.shell(f"{maker} --out {PKI}/etcd --member cp1=127.0.0.1")
         with learner.edited(("etcd/server.crt", "etcd/cp1-server.crt")):
             learner.told("exited with code 1", "key")
