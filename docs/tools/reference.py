@@ -252,7 +252,8 @@ def metrics() -> Iterator[str]:
     yield " `grpc_server_handling_seconds` requires `--metrics=extensive`.\n"
     with Etcd("--metrics=extensive") as etcd:
         address = f"http://{etcd.host}:{etcd.port}/metrics"
-        with urllib.request.urlopen(address, timeout=60) as answer:
+        without_proxy = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with without_proxy.open(address, timeout=60) as answer:
             text = answer.read().decode()
     kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
     helps = dict(re.findall(r"^# HELP (\S+) ?(.*)$", text, re.MULTILINE))
