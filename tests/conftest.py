@@ -5,7 +5,9 @@ import gc
 import importlib
 import os
 import platform
+import re
 import signal
+import socket
 import tempfile
 from pathlib import Path
 
@@ -15,13 +17,13 @@ from hypothesis.internal.conjecture import providers
 
 from miniraft.server.network.descriptors import raise_descriptor_limit
 from tests.gate import durations
-from tests.support import requirements
+from tests.support import environment, requirements
 
 pytest.register_assert_rewrite("tests.support.introduction", "tests.foreign.backpressure.workloads")
 
-# The README sets these in the user's terminal. Tests must not talk to that cluster.
-for _name in [name for name in os.environ if name.startswith("ETCD") or name == "MINIRAFT_CLUSTER"]:
-    del os.environ[_name]
+# pytest chooses the colours of its own output later, when these variables are gone.
+_COLOUR = "no" if os.environ.get("NO_COLOR") else "yes" if os.environ.get("FORCE_COLOR") else "auto"
+environment.clean()
 
 # The real etcd and its tools are written in Go: on one processor and with hardly any garbage collection, a
 # server needs a fifth less processor time, and a command half.
@@ -36,8 +38,8 @@ os.environ["SSL_CERT_FILE"] = os.devnull
 # macOS begins with 256 open files, and `free_ports` alone holds more.
 raise_descriptor_limit()
 
-# In macOS's temporary folder, `tmp_path` is too long for a Unix socket.
-if len(os.path.realpath(tempfile.gettempdir())) > 40:
+# In macOS's temporary folder, `tmp_path` is too long for a Unix socket. Tests also put it into URLs.
+if not re.fullmatch(r"[A-Za-z0-9_./-]{,40}", os.path.realpath(tempfile.gettempdir())):
     os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/tmp")
 
 # With the default of 700, a twentieth of the time goes to garbage collection.
@@ -66,7 +68,23 @@ _LISTED = (Path(__file__).parent / "gate" / "variations.txt").read_text().splitl
 _VARIATIONS = tuple(line for line in _LISTED if line.startswith("tests/"))
 
 
+def _has_no_selection(config):
+    """Whether pytest was given neither a path nor -m. An empty -m selects all tests."""
+    has_marker = config.known_args_namespace.markexpr or "-m" in config.invocation_params.args
+    return config.args_source != pytest.Config.ArgsSource.ARGS and not has_marker
+
+
+def pytest_report_header(config):
+    if _has_no_selection(config):
+        return "Running only the quick tests. For others, give a path or -m, or run `make test-all`."
+    return []
+
+
 def pytest_configure(config):
+    if _has_no_selection(config):
+        config.option.markexpr = f"not ({requirements.LONG})"
+    if config.option.color == "auto":
+        config.option.color = _COLOUR
     config.pluginmanager.register(durations.Plugin(config))
     if config.getoption("hypothesis_seed") is not None:  # which `derandomize` would override
         settings.register_profile("seeded", settings.get_profile("miniraft"), derandomize=False)
@@ -93,6 +111,15 @@ def pytest_sessionstart(session):
 @pytest.fixture(scope="session")
 def other_programs():
     """Gives tests the marker `programs`. A fixture that needs more than Python asks for this one."""
+
+
+@pytest.fixture
+def ipv6(other_programs):
+    """Requires the address ::1, which most containers lack."""
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        requirements.require(False, "IPv6", "give the loopback interface the address ::1")
 
 
 def pytest_itemcollected(item):

@@ -4,6 +4,7 @@ import shutil
 import subprocess
 
 from tests.chart.namespace import POD_PATIENCE_SECONDS
+from tests.support.environment import for_downloads
 
 _VOLUMES = 8
 
@@ -84,7 +85,9 @@ class Node:
         if f"/{image}\n" in self.run("ctr", "--namespace=k8s.io", "images", "list", "--quiet"):
             return  # from an earlier test
         (source / "Dockerfile").write_text(f"FROM {self._namespace.image}\n{steps}\n")
-        subprocess.run(["docker", "build", "--quiet", "--tag", image, source], check=True)
+        subprocess.run(
+            ["docker", "build", "--quiet", "--tag", image, source], env=for_downloads(), check=True
+        )
         with subprocess.Popen(["docker", "save", image], stdout=subprocess.PIPE) as saving:
             self.run("ctr", "--namespace=k8s.io", "images", "import", "-", stdin=saving.stdout)
         subprocess.run(["docker", "rmi", "--no-prune", image], check=True)

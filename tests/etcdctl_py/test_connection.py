@@ -598,14 +598,15 @@ def test_malformed_endpoints(endpoint):
     assert "host:port" in stderr
 
 
-def test_ipv6_and_unix_sockets(program, tmp_path):
-    client = f"http://[::1]:{free_port()}"
-    if not socket.has_ipv6:
-        pytest.skip("no IPv6 here")
+@pytest.mark.usefixtures("ipv6")
+def test_a_closed_ipv6_port():
+    stderr, _ = failure("--endpoints", f"http://[::1]:{free_port()}", "get", "k")
+    assert "connection refused" in stderr
+
+
+def test_localhost_and_unix_sockets(program, tmp_path):
     with running_server(tmp_path, program=program, name="six") as address:
         port = address.split(":")[1]
-        stderr, _ = failure("--endpoints", client, "get", "k")
-        assert "connection refused" in stderr
         assert run_ours("--endpoints", f"http://localhost:{port}", "put", "k", "v").code == 0
     stderr, _ = failure("--endpoints", f"unix://{tmp_path}/none.sock", "get", "k")
     assert "no socket" in stderr

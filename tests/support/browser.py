@@ -3,7 +3,7 @@
 import contextlib
 import shutil
 
-from tests.support.requirements import require
+from tests.support.requirements import require, require_package
 
 # These save CPU time.
 _FLAGS = (
@@ -19,6 +19,7 @@ def running_browser(provoked=()):
 
     Fails at the end if any page had an uncaught error, except one whose message is in `provoked`.
     """
+    require_package("playwright")
     from playwright.sync_api import sync_playwright
 
     program = shutil.which("chromium-headless-shell") or shutil.which("chromium")

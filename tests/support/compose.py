@@ -12,6 +12,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from tests.support.environment import for_downloads
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.waiting import until
@@ -71,7 +72,7 @@ class ComposeCluster:
             capture_output=True,
             text=True,
             timeout=timeout,
-            env=self.environment,
+            env=for_downloads(self.environment),
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
         )

@@ -3,9 +3,11 @@
 import os
 import shutil
 import sys
+from importlib.util import find_spec
 
 import pytest
 
+LONG = "slow or programs or variation"  # the markers of the tests that `make test` leaves out
 # A test with one of these as a parameter has the marker `programs`.
 REAL_PROGRAMS = ("etcd", "etcd-3.4", "etcdctl-3.4", "etcdctl-3.5", "etcdctl 3.4", "etcdctl 3.5")
 
@@ -38,3 +40,8 @@ def require(available: bool, what: str, remedy: str) -> None:
 def require_program(name: str) -> None:
     """Like `require`, for a program on the PATH."""
     require(shutil.which(name) is not None, name, "install it: CONTRIBUTING.md, 'Other programs', says how")
+
+
+def require_package(name: str) -> None:
+    """Like `require`, for a Python package that `make test` does not install."""
+    require(find_spec(name) is not None, name, "install it with: make .venv/installed-dev")

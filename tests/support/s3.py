@@ -6,12 +6,14 @@ import os
 
 from tests.support.foreign_programs import running
 from tests.support.free_ports import free_port
+from tests.support.requirements import require_package
 from tests.support.waiting import until
 
 
 @contextlib.contextmanager
 def running_s3(directory, monkeypatch, bucket):
     """Yields a client, once the bucket takes objects. The environment then leads to this server alone."""
+    require_package("boto3")
     import boto3
     from botocore.config import Config
     from botocore.exceptions import BotoCoreError, ClientError

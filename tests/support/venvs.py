@@ -13,6 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.environment import for_downloads
 from tests.support.requirements import require
 
 _INSTALL_TIMEOUT_SECONDS = 500
@@ -59,7 +60,9 @@ def _make(python: Path, directory: Path, requirements: tuple[str, ...]) -> str:
     make = [python, "-m", "venv", "--without-pip", directory]
     for command in (make, [*pip, "install", "--quiet", *requirements]):
         try:
-            done = subprocess.run(command, capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_SECONDS)
+            done = subprocess.run(
+                command, env=for_downloads(), capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_SECONDS
+            )
         except subprocess.TimeoutExpired:
             return f"not finished after {_INSTALL_TIMEOUT_SECONDS} s"
         except OSError as error:
@@ -78,13 +81,6 @@ def _base_python() -> Path:
 
 
 def plain_environment() -> dict[str, str]:
-    """Returns the environment without variables that change a client's endpoints, proxies or trusted CAs."""
-    prefixes = ("ETCD", "PATRONI", "PG", "PYTHON")
-    ca_certificates = ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")
-    return {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith(prefixes)
-        and name not in ca_certificates
-        and not name.lower().endswith("_proxy")
-    }
+    """Returns the environment without the variables that would configure a third-party program."""
+    prefixes = ("ETCD", "PATRONI", "PG", "PYTHON", "SSL_CERT_FILE")
+    return {name: value for name, value in os.environ.items() if not name.startswith(prefixes)}

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.browser import running_browser, wait_for_text
+from tests.support.environment import for_downloads
 from tests.support.requirements import require
 from tests.support.venvs import plain_environment
 
@@ -29,7 +30,8 @@ def run(directory, *words):
 def miniraft(tmp_path_factory):
     """The installed program. Its dependencies are links to ours, because installing them takes long."""
     directory = tmp_path_factory.mktemp("wheel")
-    built = run(directory, sys.executable, "-m", "pip", "wheel", *PIP, ROOT)
+    build = [sys.executable, "-m", "pip", "wheel", *PIP, ROOT]
+    built = subprocess.run(build, cwd=directory, env=for_downloads(), capture_output=True, text=True)
     require(built.returncode == 0, "hatchling, to build a wheel", f"pip said: {built.stderr[-500:]}")
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory / "venv"], check=True)
     (packages,) = directory.glob("venv/lib/python*/site-packages")

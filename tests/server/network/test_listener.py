@@ -82,16 +82,27 @@ def test_unknown_host_and_foreign_address():
         listener("http://203.0.113.1:0").bind()
 
 
+def put_at_each(*targets):
+    for target in targets:
+        with grpc.insecure_channel(target) as channel:
+            channel.unary_unary("/etcdserverpb.KV/Put")(PUT.SerializeToString(), timeout=PATIENCE_SECONDS)
+
+
 def test_several_addresses(tmp_path):
-    urls = ["http://127.0.0.1:0", "http://[::1]:0", "http://[::]:0", f"unix://{tmp_path}/socket"]
+    urls = ["http://127.0.0.1:0", "http://[::]:0", f"unix://{tmp_path}/socket"]
     with served(MemoryService(), urls=urls) as api:
-        four, six, every, path = api.listener.urls
+        four, every, path = api.listener.urls
+        put_at_each(four[7:], f"127.0.0.1:{every.rpartition(':')[2]}", path)
+    assert api.service.revision == 1 + 3
+
+
+@pytest.mark.usefixtures("ipv6")
+def test_ipv6_addresses():
+    with served(MemoryService(), urls=["http://127.0.0.1:0", "http://[::1]:0", "http://[::]:0"]) as api:
+        _, six, every = api.listener.urls
         assert six.startswith("http://[::1]:")
-        port = every.rpartition(":")[2]
-        for target in (four[7:], six[7:], f"127.0.0.1:{port}", f"[::1]:{port}", path):
-            with grpc.insecure_channel(target) as channel:
-                channel.unary_unary("/etcdserverpb.KV/Put")(PUT.SerializeToString(), timeout=PATIENCE_SECONDS)
-    assert api.service.revision == 1 + 5
+        put_at_each(six[7:], f"[::1]:{every.rpartition(':')[2]}")
+    assert api.service.revision == 1 + 2
 
 
 def test_a_stale_unix_socket_is_replaced_but_one_in_use_is_not(tmp_path):

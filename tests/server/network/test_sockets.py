@@ -14,15 +14,7 @@ from tests.support.client_api import served
 from tests.support.free_ports import free_port
 from tests.support.memory_service import MemoryService
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.requirements import needs_linux, require
-
-
-@pytest.fixture
-def _ipv6(other_programs):
-    try:
-        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
-    except OSError:
-        require(False, "IPv6", "give the loopback interface the address ::1")
+from tests.support.requirements import needs_linux
 
 
 def listening(url, options=None, beside=()):
@@ -33,7 +25,7 @@ def connect(host, listener):
     socket.create_connection((host, listener.getsockname()[1]), PATIENCE_SECONDS).close()
 
 
-@pytest.mark.usefixtures("_ipv6")
+@pytest.mark.usefixtures("ipv6")
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
 def test_a_wildcard_serves_ipv4_and_ipv6(host):
     url = f"http://{host}:0"
@@ -51,7 +43,7 @@ def test_a_wildcard_serves_ipv4_on_a_system_without_ipv6(host, monkeypatch):
         connect("127.0.0.1", listener)
 
 
-@pytest.mark.usefixtures("_ipv6")
+@pytest.mark.usefixtures("ipv6")
 def test_the_ipv4_wildcard_allows_an_ipv6_url_with_its_port():
     port = free_port()
     urls = [f"http://0.0.0.0:{port}", f"http://[::1]:{port}"]
@@ -60,7 +52,7 @@ def test_the_ipv4_wildcard_allows_an_ipv6_url_with_its_port():
         connect("::1", second)
 
 
-@pytest.mark.usefixtures("_ipv6")
+@pytest.mark.usefixtures("ipv6")
 def test_an_ipv4_address_in_ipv6_notation():
     with listening("http://[::ffff:127.0.0.1]:0") as listener:
         connect("127.0.0.1", listener)
