@@ -40,7 +40,7 @@ WITHOUT_IO := tests/test_architecture.py tests/raft tests/storage tests/member t
 
 # Shows one short line for each package. Errors go to stderr; the last line passes pip's exit code through the pipe.
 define pip_install
-{ $(BIN)/pip install --disable-pip-version-check --editable $(1); echo "exit $$?"; } | \
+{ $(BIN)/python -m pip install --disable-pip-version-check --editable $(1); echo "exit $$?"; } | \
 while read -r verb subject rest; do case "$$verb $$subject" in \
 	Collecting*) echo "  fetching $${subject%%[<>=!~]*}";; \
 	"Installing collected") echo "  installing";; \
@@ -48,11 +48,17 @@ while read -r verb subject rest; do case "$$verb $$subject" in \
 esac; done
 endef
 
+# After an interruption, pip takes a half-installed package for a complete one, so all are installed again.
+UNFINISHED := $(VENV)/installing
+REPAIR := $(if $(wildcard $(UNFINISHED)),--force-reinstall pip)
+
 define install_editable
 	@$(PYTHON) -c 'import sys; sys.exit("Python 3.11 or newer is needed, this is %s; try: make PYTHON=python3.13" % sys.version.split()[0] if sys.version_info < (3, 11) else 0)'
+	@mkdir -p $(VENV) && touch $(UNFINISHED)
 	$(if $(wildcard $(VENV)/installed),,$(PYTHON) -m venv $(VENV))
 	@echo 'Installing miniraft into $(VENV). This takes a minute, the first time only.'
-	@$(call pip_install,$(1))
+	@$(call pip_install,$(1) $(REPAIR))
+	@rm $(UNFINISHED)
 	touch $(sort $(VENV)/installed $@)
 endef
 
@@ -60,8 +66,12 @@ endef
 $(VENV)/installed: pyproject.toml
 	$(call install_editable,.)
 
+$(VENV)/installed-test: pyproject.toml constraints.txt
+	$(call install_editable,'.[test]' --constraint $(CONSTRAINTS))
+
 $(VENV)/installed-dev: pyproject.toml constraints.txt
 	$(call install_editable,'.[dev]' --constraint $(CONSTRAINTS))
+	@touch $(VENV)/installed-test
 
 $(VENV)/installed-playground: $(VENV)/installed
 	@$(call pip_install,'.[playground]')
@@ -84,7 +94,7 @@ endef
 
 # More workers than CPUs, because many tests wait for other processes.
 test: WORKERS = 4
-test: $(VENV)/installed-dev
+test: $(VENV)/installed-test
 	$(call pytest_and_lint,lint-python)
 
 test-changed: $(VENV)/installed-dev
@@ -110,7 +120,7 @@ test-chart-situations: $(VENV)/installed-dev
 
 # These tests do not wait for other processes.
 check: WORKERS = auto
-check: $(VENV)/installed-dev
+check: $(VENV)/installed-test
 	$(call pytest_and_lint,lint,$(WITHOUT_IO))
 
 # An environment of its own, with each `name>=version` of the dependencies as `name==version`.
@@ -130,13 +140,13 @@ test-lowest: $(LOWEST)/installed
 lint: lint-python
 	$(BIN)/python -m tests.check_javascript
 
-lint-python: $(VENV)/installed-dev
+lint-python: $(VENV)/installed-test
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/python proto/generate.py --check
 
-proto: $(VENV)/installed-dev
+proto: $(VENV)/installed-test
 	$(BIN)/python proto/generate.py
 
 # Builds build/site. Fails on a broken link and on a flag, command or metric without a description.
