@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from tests.gate import checkout
 from tests.support.compose import require_docker
 from tests.support.kubernetes import require_kubernetes
 from tests.support.patroni import postgres_programs
@@ -44,6 +45,10 @@ def windows_python() -> str:
 
 def root() -> None:
     require(os.geteuid() == 0, "mounting", "run the tests as root")
+
+
+def git_checkout() -> None:
+    require(checkout.fingerprint() is not None, "the list of the project's files", "use a git clone")
 
 
 def history() -> None:

@@ -1,4 +1,4 @@
-"""The stages of the full test suite, in their order. Together they have every test once."""
+"""The stages of the full test suite, in their order. Together they have every test."""
 
 import os
 import shlex
@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from tests.gate import needs
 from tests.gate.needs import Need
+from tests.support.requirements import LONG
 
-LONG = "slow or programs or variation"  # the markers of the tests that `make test` leaves out
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
 _WITH_BROWSER = ("tests/learn/cluster", "tests/learn/playground", "tests/view/test_keys.py")
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
@@ -76,6 +76,12 @@ def all_stages() -> list[Stage]:
             "the slow tests of the simulator, the model checker and miniraft.testing",
             (*long_tests, *_IN_PARALLEL, *_SIMULATED),
             (needs.etcd,),
+        ),
+        Stage(
+            "container",
+            "`make test` as an ordinary user with a proxy, on the image's base",
+            (sys.executable, "-m", "tests.gate.in_container"),
+            (needs.docker, needs.git_checkout, needs.etcd),
         ),
         Stage(
             "slow",
