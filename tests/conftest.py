@@ -17,13 +17,14 @@ from hypothesis.internal.conjecture import providers
 
 from miniraft.server.network.descriptors import raise_descriptor_limit
 from tests.gate import durations
-from tests.support import environment, requirements
+from tests.support import requirements
+from tests.support.environment import clean_environment
 
 pytest.register_assert_rewrite("tests.support.introduction", "tests.foreign.backpressure.workloads")
 
 # pytest chooses the colours of its own output later, when these variables are gone.
 _COLOUR = "no" if os.environ.get("NO_COLOR") else "yes" if os.environ.get("FORCE_COLOR") else "auto"
-environment.clean()
+clean_environment()
 
 # The real etcd and its tools are written in Go: on one processor and with hardly any garbage collection, a
 # server needs a fifth less processor time, and a command half.

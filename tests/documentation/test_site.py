@@ -1,6 +1,5 @@
 """The documentation site builds, and broken links or missing descriptions fail the build."""
 
-import importlib.util
 import re
 import subprocess
 import sys
@@ -10,7 +9,7 @@ import pytest
 
 from docs.tools import build, client_reference, reference
 from tests.documentation.pages import headings
-from tests.support.requirements import require
+from tests.support.requirements import require_package
 
 ROOT = Path(__file__).parents[2]
 OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "certs/README.md", "benchmarks/README.md"]
@@ -19,8 +18,7 @@ OUTSIDE_DOCS = ["README.md", "CONTRIBUTING.md", "certs/README.md", "benchmarks/R
 @pytest.mark.programs
 @pytest.mark.timeout(600)
 def test_it_builds_without_a_warning(tmp_path, monkeypatch, capfd):
-    is_there = importlib.util.find_spec("zensical") is not None
-    require(is_there, "zensical", "install it with: pip install zensical")
+    require_package("zensical")
     monkeypatch.setattr(build, "PREPARED", tmp_path / "docs")
     assert build.main() == 0, capfd.readouterr()
     pages = {str(path.relative_to(tmp_path / "site")) for path in (tmp_path / "site").rglob("*.html")}

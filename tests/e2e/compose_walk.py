@@ -20,6 +20,7 @@ from pathlib import Path
 from random import Random
 
 from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged
+from tests.support.environment import clean_environment
 from tests.support.free_ports import free_ports
 from tests.support.waiting import until
 
@@ -147,4 +148,5 @@ def main(seeds):
 
 
 if __name__ == "__main__":
+    clean_environment()
     main([int(word) for word in sys.argv[1:]] or sys.exit(__doc__))

@@ -20,6 +20,7 @@ from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
 from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
+from tests.support.environment import for_downloads
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -167,7 +168,9 @@ def test_the_commands_of_the_docker_documentation(tmp_path):
     """Runs them in a clone with a user's environment variables and free ports."""
     require_docker()
     port = free_ports(6)[0]
-    environment = ENVIRONMENT | {f"PORT_N{number}": str(port + number - 1) for number in range(1, 6)}
+    environment = for_downloads(ENVIRONMENT)
+    environment["no_proxy"] = f"127.0.0.1,{environment.get('no_proxy', '')}"  # for curl
+    environment |= {f"PORT_N{number}": str(port + number - 1) for number in range(1, 6)}
     environment["PORT_VIEW"] = str(port + 5)
     clone = tmp_path / "my projects" / "miniraft-documentation"
     make_clone(clone)

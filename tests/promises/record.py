@@ -23,6 +23,7 @@ from pathlib import Path
 
 from tests.promises.contents import PASSWORDS, Caller, data_of, membership_of, url_when_up
 from tests.promises.stored import DATA
+from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.values import incompressible
 from tests.support.waiting import until
@@ -157,4 +158,5 @@ def record(python, commit=None):
 
 
 if __name__ == "__main__":
+    clean_environment()
     print(record(*sys.argv[1:]))

@@ -25,7 +25,7 @@ _UNWANTED = re.compile(
 _SAVED = "MINIRAFT_TEST_DOWNLOAD_VARIABLES"
 
 
-def clean():
+def clean_environment():
     """Removes these variables from this process, and so from the programs that it starts."""
     removed = {name: os.environ.pop(name) for name in list(os.environ) if _FOR_DOWNLOADS.fullmatch(name)}
     os.environ.setdefault(_SAVED, json.dumps(removed))
@@ -35,7 +35,7 @@ def clean():
 
 def for_downloads(environment=os.environ):
     """Returns the environment with the user's proxy and CAs, for a program that installs something."""
-    if _SAVED not in environment:  # outside pytest
+    if _SAVED not in os.environ:  # outside pytest
         return dict(environment)
     others = {name: value for name, value in environment.items() if not _FOR_DOWNLOADS.fullmatch(name)}
-    return others | json.loads(environment[_SAVED])
+    return others | json.loads(os.environ[_SAVED])

@@ -28,6 +28,7 @@ import grpc
 from miniraft.pb import auth_pb2
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.pb.kv_pb2 import Event
+from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import retry_until, until
@@ -417,4 +418,5 @@ def main():
 
 
 if __name__ == "__main__":
+    clean_environment()
     sys.exit(main())

@@ -30,6 +30,7 @@ from miniraft.tools.migrate.in_place import MigrationError
 from miniraft.tools.migrate.in_place.directory import migrate_in_place
 from miniraft.tools.open.opening import OpenRequest, fill
 from miniraft.tools.rescue import RescueError
+from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes
 from tests.tools.rescue.ageing import age
 from tests.tools.rescue.operating import rescued
@@ -137,4 +138,5 @@ def main():
 
 
 if __name__ == "__main__":
+    clean_environment()
     sys.exit(main())

@@ -28,6 +28,7 @@ import grpc
 
 from miniraft.pb import rpc_pb2 as pb
 from miniraft.tools.rescue import RescueError
+from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
@@ -259,4 +260,5 @@ def main():
 
 
 if __name__ == "__main__":
+    clean_environment()
     sys.exit(main())

@@ -23,6 +23,7 @@ import grpc
 from miniraft.etcd_files.snapshot.contents import open_contents
 from miniraft.etcd_files.snapshot.status import snapshot_status
 from miniraft.pb import rpc_pb2 as pb
+from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
@@ -179,4 +180,5 @@ def main():
 
 
 if __name__ == "__main__":
+    clean_environment()
     main()
