@@ -13,3 +13,7 @@ def wait_until(simulation, condition):
 
 def is_voter(simulation, pod):
     return pod.server is not None and pod.server.member_id in simulation.membership.newest.voters
+
+
+def run_for(simulation, *, seconds):
+    simulation.scheduler.run_until(simulation.scheduler.now_us + int(seconds * 1_000_000))

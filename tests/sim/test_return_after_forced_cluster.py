@@ -69,6 +69,6 @@ def test_the_simulator_notices_if_it_asks_for_no_command(simulation, monkeypatch
 
 @pytest.mark.slow
 def test_the_simulator_notices_if_it_gives_up_its_data(simulation, monkeypatch):
-    monkeypatch.setattr(decisions.Holding, "may_give_way", True)
+    monkeypatch.setattr(decisions.Holding, "may_give_way", lambda *_: True)
     with pytest.raises(Violation, match="a forced cluster has left behind"):
         simulation.settle()

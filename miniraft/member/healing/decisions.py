@@ -170,14 +170,22 @@ class Holding(NamedTuple):
         is_new = self.directory.lineage != 0 and not self.directory.is_established
         return is_new and self.is_alone and self.last_index == RESTORED_INDEX
 
-    @property
-    def may_give_way(self) -> bool:
-        """Whether the directory may be set aside even for a cluster with another id or lineage.
+    def may_give_way(self, seen: Sighting) -> bool:
+        """Whether the directory may be set aside for the cluster in `seen`, which has another id or lineage.
 
-        That is safe if no other member depends on it: it is new, removed or optional.
+        That is safe if no other member depends on it: it is removed, optional, or new and alone.
+
+        A member that still waits for its first snapshot has no data, but may have voted. If its own cluster
+        was forced or restored, `seen` may be a member that was left behind. Lineages have no order, so only
+        this member's removal shows that the other cluster is the later one.
         """
-        is_new = not self.directory.is_established and (self.is_alone or not self.applied_index)
-        return is_new or self.is_removed or self.is_optional
+        if self.is_removed or self.is_optional:
+            return True
+        if self.directory.is_established:
+            return False
+        if self.applied_index:
+            return self.is_alone
+        return not self.directory.lineage or self.member_id in seen.removed_ids
 
 
 def is_disowned(held: Holding, seen: Sighting) -> bool:
@@ -193,7 +201,7 @@ def is_disowned(held: Holding, seen: Sighting) -> bool:
 
 def _has_gone_on(held: Holding, seen: Sighting) -> bool:
     if not _is_own_cluster(held, seen):
-        return held.may_give_way
+        return held.may_give_way(seen)
     listed = _listing(held, seen)
     if listed is None:
         has_proof = held.is_removed or held.is_reported_removed or held.member_id in seen.removed_ids
@@ -202,8 +210,12 @@ def _has_gone_on(held: Holding, seen: Sighting) -> bool:
 
 
 def find_disowning(held: Holding, sightings: Sightings) -> Sighting | None:
-    """Returns a sighting that disowns this directory, or None."""
-    return next((seen for seen in sightings.values() if is_disowned(held, seen)), None)
+    """Returns a sighting that disowns this directory, or None.
+
+    While the directory's own cluster answers with a leader, no other cluster decides that.
+    """
+    own = [seen for seen in sightings.values() if seen.has_leader and _is_own_cluster(held, seen)]
+    return next((seen for seen in own or sightings.values() if is_disowned(held, seen)), None)
 
 
 def wait_if_left_behind(held: Holding, sightings: Sightings) -> Place | None:

@@ -195,6 +195,32 @@ def test_a_member_that_joins_a_forced_cluster_takes_no_list_from_the_old_one():
 
 
 @pytest.mark.parametrize(
+    ("lineage", "removed_id", "start"),
+    [(5, 13, Start.RESUME), (5, 12, Start.SET_ASIDE), (0, 13, Start.SET_ASIDE)],
+    ids=["the other may be older", "the other has removed it", "its own cluster was never forced"],
+)
+def test_a_joining_member_gives_way_only_to_a_later_cluster(lineage, removed_id, start):
+    held = Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, lineage, is_established=False))
+    other = cluster(voters(1))._replace(lineage=6, removed_ids=frozenset([removed_id]))
+    assert place_for_held("db-2", desired(3), {"db-0": other}, held).start is start
+
+
+@pytest.mark.parametrize(("has_leader", "start"), [(True, Start.RESUME), (False, Start.SET_ASIDE)])
+@pytest.mark.parametrize(
+    "held",
+    [
+        Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2, is_established=False)),
+        Holding(CLUSTER, 12, DirectoryIdentity(1 << 63 | 2), 40, is_listed=True, is_optional=True),
+    ],
+    ids=["joining", "optional"],
+)
+def test_no_member_gives_way_to_another_cluster_while_its_own_has_a_leader(held, has_leader, start):
+    other = cluster(voters(1))._replace(lineage=6)
+    sightings = {"db-0": other, "db-1": cluster(voters(3), has_leader=has_leader)}
+    assert place_for_held("db-2", desired(3), sightings, held).start is start
+
+
+@pytest.mark.parametrize(
     ("other", "start"),
     [
         (EMPTY, Start.RESUME),
