@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from typing import Any
 
     from miniraft.member.healing.decisions import Step
+    from miniraft.member.identity.recognition import Recognition
     from miniraft.member.membership.member_list import MemberInfo
     from miniraft.member.service import Service
 
@@ -110,13 +111,18 @@ class Healer:
         if has_capacity and peer_urls and 0 < len(name) <= _MAX_NAME_LENGTH:
             self._callers[name] = tuple(peer_urls[:_MAX_CALLER_URLS])
 
-    def note_rejected(self, *, as_removed: bool) -> None:
-        """Records that the last run ended because the cluster refused the member's data directory.
+    def goes_on_after(self, recognition: Recognition, *, has_failed: bool) -> bool:
+        """Decides whether a member that has stopped by itself tries to rejoin, instead of exiting.
 
-        `as_removed`: a peer has this member's id among the removed ones.
+        It does after a removal, and if peers have refused a new directory; `find_place` then knows of that.
+        `has_failed`: it has stopped for another reason than a removal.
         """
+        is_refused_as_new = recognition.is_rejected and not recognition.directory.is_established
+        if has_failed and not is_refused_as_new:
+            return False
         self._was_rejected = True
-        self._is_reported_removed = as_removed
+        self._is_reported_removed = recognition.is_removed
+        return True
 
     async def find_place(self, held: Holding | None, *, has_former_data: bool = False) -> Place:
         """Probes the other members until it is clear how this one starts, and returns that decision.

@@ -205,11 +205,9 @@ class SelfHeal(Placement, Surroundings):
         await wait_for_promotion(node)
 
     def goes_on_after(self, node: Node) -> bool:
-        recognition = node.member.recognition
-        is_new = recognition.is_rejected and not recognition.directory.is_established
-        if node.stop_cause is StopCause.FAILURE and not is_new:
+        has_failed = node.stop_cause is StopCause.FAILURE
+        if not self._healer.goes_on_after(node.member.recognition, has_failed=has_failed):
             return False
-        self._healer.note_rejected(as_removed=recognition.is_removed)
         log.event("info", "self-heal: run no command yet; the member tries to rejoin, and warns if it cannot")
         return True
 

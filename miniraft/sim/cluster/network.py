@@ -403,7 +403,7 @@ class Connections:
         verdict = self._member.recognition.meet(peer, is_listed=is_listed)
         if verdict is not None and verdict.must_stop and verdict.difference is not Difference.REMOVED:
             if server.may_be_rejected:
-                self._process.later(0, partial(server.exit_removed, verdict.text))
+                self._process.later(0, partial(server.exit_failed, verdict.text))
                 return False
             is_outweighed = peer.has_leader or not self._member.recognition.directory.is_established
             if not server.is_stand_in and not (other._server.is_stand_in and is_outweighed):

@@ -58,14 +58,21 @@ class PodServer(SimServer):
             self.pod.end_process()
 
     def exit_removed(self, reason: str, *, permanently: bool = False) -> None:  # noqa: ARG002 (never here)
+        self._exit(reason, has_failed=False)
+
+    def exit_failed(self, reason: str) -> None:
+        self._exit(reason, has_failed=True)
+
+    def _exit(self, reason: str, *, has_failed: bool) -> None:
         if self.process is None:
             return
         recognition = self.process.member.recognition
         super().crash(power_loss=False, reason=reason)
-        if recognition.is_rejected and recognition.directory.is_established and not recognition.is_removed:
-            self.pod.end_process()  # as in `SelfHeal.goes_on_after`
+        healer = self.pod.healer
+        if healer is not None and healer.goes_on_after(recognition, has_failed=has_failed):
+            self.pod.rejected(healer)
         else:
-            self.pod.rejected(as_removed=recognition.is_removed)
+            self.pod.end_process()
 
     def _fetch_members(self) -> Sequence[MemberInfo]:
         return self.assumed
@@ -141,16 +148,14 @@ class Pod(Surroundings):
         self.end_process()
         self._empty()
 
-    def rejected(self, *, as_removed: bool) -> None:
+    def rejected(self, healer: Healer) -> None:
         """Handles a member that stopped because its directory was rejected: the healer decides anew."""
         if self._watch is not None:
             self._watch.cancel()
         if self._world.network.is_healed:
             self.restarts += 1
             self._owner.check_restart(self)
-        if self.healer is not None:
-            self.healer.note_rejected(as_removed=as_removed)
-            self._run(self._find_place(self.healer))
+        self._run(self._find_place(healer))
 
     def _empty(self) -> None:
         if self.server is not None:

@@ -273,8 +273,10 @@ class Process(Driver):
     def _finish(self, effects: Effects) -> None:
         self._server.persistence.start_writing()  # last, because a disk error ends the process at once
         is_starting = self._world.options.quick_start and not self.member.recognition.directory.is_established
-        if effects.stop_reason:
+        if effects.stop_reason and effects.is_removed:
             self._server.exit_removed(effects.stop_reason)
+        elif effects.stop_reason:
+            self._server.exit_failed(effects.stop_reason)
         elif is_starting and self.member.advance_start(self.now_ms()):
             self.wake()
 

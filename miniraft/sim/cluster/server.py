@@ -304,6 +304,10 @@ class SimServer:
         if self._exits_left == 0 and self in self._world.servers:
             self._world.servers.remove(self)
 
+    def exit_failed(self, reason: str) -> None:
+        """Ends a member that stops for another reason than its removal. Only a pod tells the two apart."""
+        self.exit_removed(reason)
+
     def restart_removed(self, url: str) -> None:
         """Restarts a removed member, whose vote is needed by peers that have not applied its removal."""
         if self.member is None and not self.is_lost:
