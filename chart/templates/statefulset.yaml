@@ -66,6 +66,9 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            - name: MINIRAFT_POD_NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
             - name: MINIRAFT_POD_REVISION
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['controller-revision-hash']"}

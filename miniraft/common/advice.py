@@ -40,15 +40,18 @@ class Fix(NamedTuple):
     joint: str = ": "  # between the evidence and the remedy, where they are one text
 
 
+class Shell(NamedTuple):
+    """A command to paste. A report gives it a line of its own; in a log line or JSON it is in backticks."""
+
+    line: str
+
+
 class Task(Enum):
     """A maintenance task whose instructions depend on how miniraft is deployed."""
 
     REPLACE_MEMBER = "replace a member whose data is lost"
     RECOVER_MAJORITY = "go on after a majority is lost"
-    START_MEMBER = "start a member that is down"
-    ADD_MEMBER = "add a member, for an odd number"
     FORCE_NEW_CLUSTER = "make a new cluster from one chosen member"
-    RENEW_CERTIFICATES = "renew the certificates of members and clients"
     COMPACT = "compact a large keyspace"
     DEFRAGMENT = "defragment large members"
 
@@ -60,7 +63,7 @@ class Steps(NamedTuple):
     by_hand: str
 
 
-Part = str | Setting | Steps | Cause | Fix
+Part = str | Setting | Shell | Steps | Cause | Fix
 
 
 class Words(NamedTuple):
@@ -79,6 +82,8 @@ class Words(NamedTuple):
             return ""
         if isinstance(part, Fix):
             return part.joint
+        if isinstance(part, Shell):
+            return f"`{part.line}`"
         if isinstance(part, Steps):
             return self.tasks.get(part.task, part.by_hand)
         if isinstance(part, Setting):
@@ -131,6 +136,19 @@ def split(text: str) -> Split:
     end = next((index for index, part in enumerate(parts) if isinstance(part, Fix)), len(parts))
     is_in_brackets = Fix(" (") in parts[end : end + 1] and parts[-1] == Fix(")")
     return Split(cause, Advice(*parts[:end]), Advice(*parts[end + 1 : -1 if is_in_brackets else None]))
+
+
+def prose_and_commands(text: str) -> list[str | Shell]:
+    """Splits a message into its commands and the prose between them."""
+    pieces: list[str | Shell] = []
+    for part in _flattened(Advice(text)):
+        if isinstance(part, Shell):
+            pieces.append(part)
+        elif pieces and isinstance(pieces[-1], str):
+            pieces[-1] += Words().render_part(part)
+        else:
+            pieces.append(Words().render_part(part))
+    return pieces
 
 
 def _flattened(advice: Advice) -> Iterator[Part]:

@@ -1,38 +1,49 @@
-"""The ways to run self-healing members, and the wording of remedies in each, for members and `doctor`."""
+"""The ways to run members, and the commands that each supplies for the steps in `procedures.py`."""
 
 from __future__ import annotations
 
+import re
+import shlex
 from enum import Enum, auto
-from shlex import quote
-from typing import TYPE_CHECKING
-
-from miniraft.common.advice import Task, Words
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
-_ADDED_AGAIN = ", and the others add it again by themselves"
-_SEE_RECOVERY = "if a majority is lost permanently, see docs/operating/recovery.md"
+OPTIONAL_MEMBERS = ("n4", "n5")  # under Compose
+COMPOSE_MEMBERS = ("n1", "n2", "n3", *OPTIONAL_MEMBERS)
+UNKNOWN_NAMESPACE = "NAMESPACE"  # no namespace has capitals, so a command with it changes nothing
+_COMPOSE_RUN = "docker compose run --rm --no-deps"
+_READ = "etcdctl-py --command-timeout=60s get any-key"
+_WAIT = ("--wait", "--wait-timeout=300")
 
 
 class Deployment(Enum):
-    """What starts and stops members that run with --self-heal."""
+    """What starts and stops the members. In all but the first, they heal themselves."""
 
-    OTHER = auto()  # such as systemd, or a terminal
+    BY_HAND = auto()  # with etcd's steps
+    OTHER = auto()  # --self-heal under systemd, or in a terminal
+    EMBEDDED = auto()
     COMPOSE = auto()
     STATEFULSET = auto()
 
-    def words(self, name: str) -> Words:
-        """Returns the wording of remedies for the member `name`.
 
-        It needs no `member remove`, and a StatefulSet's user sets the chart's values instead of flags.
-        """
-        if self is Deployment.STATEFULSET:
-            return _for_pod(quote(name))
-        if self is Deployment.COMPOSE:
-            return _for_compose(quote(name))
-        return _for_process(name)
+class Commands(NamedTuple):
+    """A deployment's shell lines for one procedure. A step without a line is only described."""
+
+    deployment: Deployment
+    place: str = ""  # where they run
+    stop: str = ""
+    copy: str = ""
+    move_aside: str = ""
+    force: str = ""
+    remove: str = ""
+    add: str = ""
+    start: str = ""
+    promote: str = ""
+    check: str = ""
+    delete: str = ""
 
 
 def container_deployment(environment: Mapping[str, str]) -> Deployment | None:
@@ -42,67 +53,79 @@ def container_deployment(environment: Mapping[str, str]) -> Deployment | None:
     return Deployment.COMPOSE if environment.get("MINIRAFT_COMPOSE_DIR") else None
 
 
-def _for_process(name: str) -> Words:
-    return Words(
-        tasks={
-            Task.REPLACE_MEMBER: f"start it with an empty data directory{_ADDED_AGAIN}",
-            Task.RECOVER_MAJORITY: "if a majority is lost permanently: stop all members, create the file "
-            f"{FORCE_FILE} in the data directory of the one with the newest data, and start it; writes that "
-            "only the others had are lost. Start the others with empty data directories",
-            Task.FORCE_NEW_CLUSTER: f"Stop every member but {name} and move their data directories away, or "
-            f"there will be two clusters. Then stop {name}, copy its data directory, create the file "
-            f"{FORCE_FILE} in the original, and start it; writes that only the others have are lost. "
-            "Start the others with empty data directories: they join by themselves.",
-        }
+def by_hand(
+    name: str = "NAME",
+    peer_urls: Sequence[str] = ("URL",),
+    member_id: str = "",
+    etcdctl: Callable[..., str] = lambda *words: shlex.join(("etcdctl-py", *words)),
+) -> Commands:
+    """Returns the commands that add a member, and first remove `member_id` if that is given."""
+    return Commands(
+        Deployment.BY_HAND,
+        "against a member that is up",
+        remove=member_id and etcdctl("member", "remove", member_id),
+        add=etcdctl(*learner_addition(name, peer_urls)),
+        promote=etcdctl("member", "promote", "NEW_ID"),
     )
 
 
-def _for_compose(name: str) -> Words:
-    force = f"`docker compose exec {name} touch data/{quote(FORCE_FILE)} && docker compose restart {name}`"
-    delete = (
-        f"`docker compose stop {name} && docker compose run --rm --no-deps {name} rm -rf data && "
-        f"docker compose start {name}`"
-    )
-    return Words(
-        tasks={
-            Task.START_MEMBER: f"Run `docker compose start {name}`. It catches up by itself. If it exits, "
-            f"`docker compose logs {name}` says why.",
-            Task.ADD_MEMBER: "Start the missing member with `docker compose start NAME`: it joins by itself.",
-            Task.REPLACE_MEMBER: f"delete its data with {delete}{_ADDED_AGAIN}",
-            Task.RECOVER_MAJORITY: _SEE_RECOVERY,
-            Task.FORCE_NEW_CLUSTER: "Save a snapshot of any other member that still serves. Remove the "
-            f"containers and volumes of every member but {name}, or there will be two clusters; writes that "
-            f"only they have are lost. Then run {force}. Start the others again: they join by themselves.",
-            Task.RENEW_CERTIFICATES: "Run `docker compose run --rm certs miniraft-compose certs --renew`.",
-        }
+def learner_addition(name: str, peer_urls: Sequence[str]) -> tuple[str, ...]:
+    """Returns the arguments with which etcdctl adds a member as a learner.
+
+    A new voter would count for quorum at once: if it does not start, a cluster that had one voter can neither
+    commit nor remove it.
+    """
+    flags = ("--learner", f"--peer-urls={','.join(peer_urls)}")
+    return ("member", "add", *flags, "--", name) if name.startswith("-") else ("member", "add", name, *flags)
+
+
+def under_compose(lost: Sequence[str], survivor: str = "") -> Commands:
+    """Returns the commands that replace the `lost` members, after forcing a cluster on any `survivor`."""
+    names = [survivor, *lost] if survivor else lost
+    keep = "mv -T --backup=numbered"  # an earlier old-data becomes old-data.~1~
+    move_aside = _in_volumes(lost, f"mkdir -p data && {keep} data old-data")
+    return Commands(
+        Deployment.COMPOSE,
+        "on the host",
+        stop=f"docker compose stop {shlex.join(names)}",
+        copy=_in_volumes([survivor], f"rm -rf copy && cp -a data copy && {keep} copy old-data"),
+        move_aside=move_aside if survivor else f"{_COMPOSE_RUN} view {_READ} && {move_aside}",
+        force=f"{_in_volumes([survivor], f'touch data/{FORCE_FILE}')} && {compose_up([survivor], *_WAIT)}",
+        start=compose_up(lost, *_WAIT),
+        check=f"docker compose exec {shlex.quote(names[0])} {_READ}",
+        delete=_in_volumes(names, "rm -r old-data"),
     )
 
 
-def _for_pod(name: str) -> Words:
-    delete = f"`kubectl delete pvc/data-{name} pod/{name}`"
-    touch = f"kubectl exec {name} -- touch /var/lib/miniraft/data/{quote(FORCE_FILE)}"
-    force = f"`{touch} && kubectl delete pod {name}`"
-    return Words(
-        {
-            "--auto-compaction-retention": "autoCompactionRetention",
-            "--auto-defragment": "automatic defragmentation, as in this chart,",
-            "--force-new-cluster": f"the file {FORCE_FILE}",
-            "--peer-trusted-ca-file": "ca.crt in tls.memberSecret",
-            "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
-            "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
-        },
-        {
-            Task.START_MEMBER: f"Kubernetes starts it again, and it catches up by itself. If it stays down, "
-            f"`kubectl describe pod {name}` and `kubectl logs {name}` say why. For a pod on a lost node, see "
-            "docs/operating/helm.md#replace-a-lost-node.",
-            Task.ADD_MEMBER: "Check that all pods run, and set `replicas` to an odd number.",
-            Task.REPLACE_MEMBER: f"delete its volume claim and its pod, such as {delete}{_ADDED_AGAIN}",
-            Task.RECOVER_MAJORITY: _SEE_RECOVERY,
-            Task.FORCE_NEW_CLUSTER: "Make sure that the lost members stay down, or there may be two "
-            "clusters. If another member still runs, delete its volume claim and pod, or the start is "
-            f"refused. Then run {force}; writes that only the others have are lost. Once it serves your "
-            f"data, delete the volume claims and pods of every member but {name}: they join by themselves. "
-            "For pods on lost nodes, see docs/operating/helm.md#quorum-loss.",
-            Task.RENEW_CERTIFICATES: "Renew them: see docs/operating/helm.md#certificates.",
-        },
+def compose_up(names: Sequence[str], *flags: str) -> str:
+    """Returns the command that starts these members, whether or not they have containers.
+
+    `start` would create no container, and needs that of `certs`. Without --no-deps, `certs` would run, and
+    retire an optional member that is down.
+    """
+    scales = [f"--scale={name}=1" for name in names if name in OPTIONAL_MEMBERS]
+    return f"docker compose up -d --no-deps {shlex.join([*flags, *scales, *names])}"
+
+
+def _in_volumes(names: Sequence[str], script: str) -> str:
+    if len(names) == 1:
+        return f"{_COMPOSE_RUN} {shlex.join(names)} sh -c '{script}'"
+    return f"for N in {shlex.join(names)}; do {_COMPOSE_RUN} $N sh -c '{script}'; done"
+
+
+def for_pod(name: str, peer_urls: Iterable[str]) -> Commands:
+    """Returns the commands that replace a pod's member. They hang if its node is dead."""
+    return Commands(
+        Deployment.STATEFULSET,
+        check=kubectl(peer_urls, "get", "pods"),
+        delete=kubectl(peer_urls, "delete", f"pvc/data-{name}", f"pod/{name}"),
     )
+
+
+def kubectl(peer_urls: Iterable[str], *words: str) -> str:
+    """Returns a kubectl command for the namespace that is in a pod's peer URLs.
+
+    Without it, the command would act on the user's current namespace, which may have pods of the same names.
+    """
+    found = re.search(r"//[^./]+\.[^./]+\.([a-z0-9-]+)\.svc[.:]", " ".join(peer_urls))
+    return shlex.join(("kubectl", "--namespace", found[1] if found else UNKNOWN_NAMESPACE, *words))

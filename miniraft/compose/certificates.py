@@ -6,13 +6,14 @@ from typing import TYPE_CHECKING
 
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.make import Member, Request, make
+from miniraft.common.deployment import COMPOSE_MEMBERS
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from cryptography.hazmat.primitives.asymmetric import ec
 
-_MEMBERS = tuple(Member(name, ()) for name in ("n1", "n2", "n3", "n4", "n5"))
+_MEMBERS = tuple(Member(name, ()) for name in COMPOSE_MEMBERS)
 _CA_KEYS = ("ca.key", "peer-ca.key")
 
 

@@ -37,6 +37,7 @@ from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting
+from miniraft.common.procedures import FORCE_THIS, REPLACE_THIS
 from miniraft.datadir import layout
 from miniraft.datadir.disk import (
     LOCK_FILE_NAME,
@@ -54,7 +55,6 @@ from miniraft.datadir.space import OutOfSpaceError, require_disk
 from miniraft.datadir.staging import Staging
 from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.identity.ids import new_identity
-from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.position import load_position
 from miniraft.member.start.restore import is_in_log, needs_received_snapshot
 from miniraft.storage.log.segment import segments_in
@@ -84,9 +84,6 @@ _LEFTOVERS = (
 
 
 _OR_ANOTHER = Advice(Setting("--data-dir", ", or use another {}"))
-_GO_ON_ALONE = Advice(
-    Setting("--force-new-cluster", ". If it is the only member left, start it once with {}")
-)
 
 
 def _no_log(_level: str, _message: str, **_fields: object) -> None:
@@ -222,7 +219,8 @@ class DataDirectory:
             remedy = Advice(
                 "Copy the whole directory again; or, if the other members have a leader, ",
                 REPLACE_THIS,
-                _GO_ON_ALONE,
+                ". If it is the only member left, ",
+                FORCE_THIS,
             )
             advice = Advice(Cause("directory-incomplete"), problem, Fix(". "), remedy)
             raise DataDirectoryError(advice) from error

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import lmdb
 
+from miniraft.common.procedures import REPLACE_RECIPE, RESCUE
 from miniraft.common.progress import AtIntervals, percent
 from miniraft.datadir import layout
 from miniraft.datadir.disk import RealDisk, make_directory, sync_directory
@@ -47,9 +48,8 @@ _ENTRY_HEADER = Struct("<QQBI")  # term, index, kind, length of the data
 _ENTRIES_AT_ONCE = 32  # each may have a megabyte or more
 _PROGRESS_SECONDS = 2.0
 _REPLACE = (
-    "Nothing was changed. While the other members have a majority, replace this one "
-    "(docs/operating/recovery.md). Otherwise restore the cluster from a snapshot: "
-    "`etcdutl-py snapshot restore`"
+    f"Nothing was changed. While the other members have a majority, replace this member ({REPLACE_RECIPE}). "
+    f"Otherwise {RESCUE}"
 )
 
 

@@ -5,16 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Task, Words
-from miniraft.common.deployment import FORCE_FILE
+from miniraft.common.deployment import FORCE_FILE, Deployment
+from miniraft.common.procedures import words_in
 from miniraft.raft.quorum import majority
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-_FORCE = (
-    f"create the file {FORCE_FILE} in the directory of one instance that has data, and restart that instance"
-)
-_LOST_MAJORITY = f"If a majority is permanently lost, {_FORCE}"
+_TASKS = words_in(Deployment.EMBEDDED).tasks
+_LOST_MAJORITY = f"If a majority is permanently lost, {_TASKS[Task.RECOVER_MAJORITY]}"
 
 
 def listening_argument(listen: str) -> str:
@@ -38,15 +37,7 @@ def words_for(listen: str) -> Words:
         "--auto-defragment": "automatic defragmentation, like these,",
         "--force-new-cluster": f"the file {FORCE_FILE}",
     }
-    tasks = {
-        Task.REPLACE_MEMBER: (
-            "move its directory away and restart it, and the others add it again by themselves"
-        ),
-        Task.RECOVER_MAJORITY: f"if a majority is permanently lost, {_FORCE}",
-        Task.FORCE_NEW_CLUSTER: f"Stop all instances, move the others' directories away, create the file "
-        f"{FORCE_FILE} in this one's, and start them again.",
-    }
-    return Words(settings, tasks)
+    return Words(settings, _TASKS)
 
 
 class History(NamedTuple):

@@ -18,6 +18,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, Protocol
 
 from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.procedures import RESCUE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -65,9 +66,8 @@ class StoreDamaged(OSError):
                 f"the keyspace is damaged: {name}: {reason}",
                 Fix(". "),
                 "The member copies the keyspace of another member "
-                "automatically, as soon as it reaches one with an intact copy. If there is none, restore the "
-                "cluster from a snapshot: `etcdutl-py snapshot restore` "
-                "(docs/operating/recovery.md). `miniraft rescue` makes one from what is left",
+                "automatically, as soon as it reaches one with an intact copy. If there is none, ",
+                RESCUE,
             ),
         )
         self.reason = reason

@@ -28,8 +28,15 @@ class Namespace:
 
     def run(self, program, *arguments, stdin=""):
         """Runs kubectl or helm, and returns the finished process, whatever its exit code."""
+        return self._run([program, "--namespace", self.name, *map(str, arguments)], stdin)
+
+    def paste(self, line):
+        """Runs a line in a shell whose current namespace is another one. Returns the finished process."""
+        return self._run(["bash", "-c", line], "")
+
+    def _run(self, command, stdin):
         return subprocess.run(
-            [program, "--namespace", self.name, *map(str, arguments)],
+            command,
             input=stdin,
             cwd=self.home,
             env=self._environment,

@@ -69,6 +69,17 @@ def start(release, *flags, **values):
     return release.settle(release.values["replicas"])
 
 
+def commands_in(log_line):
+    return re.findall("`(.*?)`", log_line)
+
+
+def paste(release, line):
+    """Runs a printed command, which has to name the namespace itself. Returns its output."""
+    done = release.namespace.paste(line)
+    assert done.returncode == 0, f"{line}\n{done.stderr}"
+    return done.stdout
+
+
 def like(release, name, **values):
     return Release(release.namespace, name, persistence=release.values["persistence"], **values)
 
@@ -107,7 +118,7 @@ def test_an_upgrade_waits_for_a_pod_that_is_down(store, node):
 
 
 def test_a_pod_that_fails_during_a_restart_stops_it(store, node):
-    """Helm knows of neither. The manual says how to end the wait."""
+    """Helm knows of neither. The log says how to end the wait."""
     ids = start(store)
     last = store.containers("store-1")
     store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 3600}}')
@@ -115,11 +126,12 @@ def test_a_pod_that_fails_during_a_restart_stops_it(store, node):
     store.namespace.until(lambda: store.are_updated("store-2"), "store-2 to be replaced")
     repair = break_member(store, node, "store-0")
     store.namespace.kubectl("patch", "statefulset/store", '--patch={"spec": {"minReadySeconds": 0}}')
-    store.wait_for_line("store-1", "it waits for store-0")
+    describe, end_wait = commands_in(store.wait_for_line("store-1", "it waits for store-0"))
     store.wait_for_write()
     assert store.containers("store-1") == last
 
-    follow(store, re.search(r"`(kubectl delete pod \S+ --grace.*?)`", HELM)[1].replace("POD", "store-1"))
+    paste(store, describe)
+    paste(store, end_wait)
     repair()
     assert store.settle(3) == ids
 
@@ -313,7 +325,7 @@ def test_from_three_to_none_to_one(store):
     scale(1)
     advice = store.wait_for_line("store-0", "to go on with that data")
     assert not store.are_updated("store-0")
-    follow(store, re.search("kubectl scale [^;]*", advice)[0])
+    paste(store, commands_in(advice)[0])
     assert store.settle(3)["store-1"] == ids["store-1"]
     scale(1)
     store.settle(1)
@@ -322,7 +334,7 @@ def test_from_three_to_none_to_one(store):
     store.namespace.kubectl("delete", "pvc", "data-store-0")
     store.stop_writer()
     scale(1)
-    follow(store, re.search('kubectl delete [^"]*', store.wait_for_line("store-0", "start empty"))[0])
+    paste(store, commands_in(store.wait_for_line("store-0", "start empty"))[1])
     assert store.ask("store-0", "get", "", "--prefix") == ""
 
 
@@ -337,10 +349,13 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.stop_writer()  # writes that store-2 lacks would be lost
     store.ask("store-2", "get", "written/")
     delete_volumes("store-0", "store-1")
-    store.wait_for_line("store-0", "create the file force-new-cluster")
+    store.wait_for_line("store-0", "helm.md#quorum-loss")
     with pytest.raises(AssertionError, match="any-key"):  # without quorum, it deletes nothing
         follow(store, recipe("recovery.md", "kubectl delete pvc/").replace("store-1", "store-2"))
-    follow_manual(store, "miniraft/data/force-new-cluster", RECOVERY)
+    *forcing, wait = block(HELM, "data/force-new-cluster").replace("store-0", "store-2").splitlines()
+    follow(store, " && ".join(forcing))
+    store.namespace.until(lambda: "store-2" in store.pods(), "the new pod")
+    follow(store, wait)
     store.start_writer(inherited=store.acknowledged())
     assert store.settle(3)["store-2"] == ids["store-2"]
 
@@ -352,14 +367,29 @@ def test_most_volumes_are_deleted_and_then_all(store):
 
 
 def test_a_damaged_volume(store, node):
+    """The commands of doctor and of the log work as they are printed, from another namespace."""
     ids = start(store)
     spoil = 'cd "$0"/data/member/wal; echo spoilt | dd of="$(ls *.wal | head -1)" bs=1 seek=200 conv=notrunc'
     node.run("sh", "-ec", spoil, node.volume("data-store-1"))
     store.signal("store-1", "KILL")
-    logged = re.search("`(kubectl .*?)`", store.wait_for_line("store-1", "log refused"))[1]
-    replacement = recipe("recovery.md", logged)
+    check, delete, _rescue = commands_in(store.wait_for_line("store-1", "log refused"))
     store.wait_for_write()
-    follow(store, replacement)
+
+    def report_with(words, line):
+        def report():  # for a moment after each restart of its container, the member has open ports
+            printed = store.namespace.paste(line).stdout
+            return words in printed and printed
+
+        return store.namespace.until(report, f"{line} to print {words!r}")
+
+    doctor = f"kubectl --namespace {store.namespace.name} exec store-0 -- miniraft doctor"
+    lines = re.findall(r"^    (kubectl .*store-1)$", report_with("--lost=store-1", doctor), re.MULTILINE)
+    describe, read_log, declare = lines
+    assert "Node:" in paste(store, describe)
+    report_with("log refused", read_log)
+    report_with("recovery.md#replace-a-member", declare)
+    assert "store-2" in paste(store, check)
+    paste(store, delete)
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 

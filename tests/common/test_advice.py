@@ -25,7 +25,7 @@ from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.self_heal import SelfHeal
 
 EMBEDDED = words_for(listen="")
-POD = ("--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a:1")
+POD = ("--statefulset=store", "--name=store-0", "--initial-advertise-peer-urls=http://store-0.a.b.svc:1")
 
 
 def words_of(*flags):
@@ -61,12 +61,12 @@ def test_nobody_is_told_of_a_flag_that_they_lack():
 @pytest.mark.parametrize("message", [stop_messages.replaced, stop_messages.outnumbered, stop_messages.forked])
 def test_each_user_replaces_a_member_in_their_own_way(message):
     text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
-    assert "etcdctl member remove 2" in text
+    assert "etcdctl-py member remove 2" in text
     chart = words_of(*POD)
-    assert "kubectl delete pvc/data-store-0" in chart.render(text)
+    assert "kubectl --namespace b delete pvc/data-store-0" in chart.render(text)
     for words in (chart, EMBEDDED):
         assert words.tasks[Task.REPLACE_MEMBER] in words.render(text)
-        assert not re.search("--[a-z]", words.render(text))
+        assert not re.search("--(?!namespace)[a-z]", words.render(text))
     assert "member remove" not in words_of("--self-heal").render(text)
 
 

@@ -131,7 +131,11 @@ class Following:
         self.is_reader_the_endpoint = False
 
     def follow(self, text):
-        found = [(match, step) for phrase, step in self.STEPS.items() for match in re.finditer(phrase, text)]
+        found = [
+            (match, step)
+            for phrase, step in self.STEPS.items()
+            for match in re.finditer(phrase, text, re.IGNORECASE)
+        ]
         assert found, f"nothing to do in: {text}"
         end = 0
         for match, step in sorted(found, key=lambda pair: pair[0].start()):
@@ -194,23 +198,21 @@ class Following:
     def stop_all(self):
         self.operator.stop()
 
-    def stop_others(self):
-        self.operator.stop(*self.others())
+    def move_others_away(self):
+        for member in self.others():
+            shutil.rmtree(member.data, ignore_errors=True)
 
     def choose(self, which):
-        if which != "this one":
+        if which != "this member":
             self.reader = self.subject = self.operator.newest
 
-    def force_by_flag(self, which):
-        self.choose(which)
+    def force_by_flag(self):
         self.reader.start(initial_cluster(*self.operator.members), "new", "--force-new-cluster")
         self.operator.write(self.reader)
         self.operator.stop(self.reader)
         self.operator.start(self.reader)
 
-    def force_by_file(self, which="this one"):
-        self.choose(which)
-        self.operator.stop(self.reader)
+    def force_by_file(self):
         (self.reader.data / "force-new-cluster").touch()
         self.operator.start(self.reader)
 
@@ -238,22 +240,21 @@ class Following:
 
     STEPS: ClassVar = {
         r"etcdctl(?:-py)? (member [^'`;]*)": run,
-        r"move (?:it|this data directory) away": move_away,
+        r"move (?:it|this data directory|its data directory and any --wal-dir) away": move_away,
         r"start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster "
         r"that this prints": start_as_printed,
         r"start it with an empty data directory, --initial-cluster-state=existing and all": start_as_existing,
-        r"start it with an empty data directory, and the others add it": start_empty,
+        r"start it with an empty data directory, and it joins by itself": start_empty,
         r"move its data directory away .* start it with the same two flags": start_empty,
         r"omit the flag|the next start is a normal one": start_as_usual,
         r"start the missing members": start_missing,
-        r"[Ss]top all members": stop_all,
-        r"Stop every member but": stop_others,
-        r"start (this one|the one with the newest data) once with --force-new-cluster, and restart it "
-        r"without": force_by_flag,
-        r"create the file force-new-cluster in the data directory of the (\w+) with the": force_by_file,
-        r"create the file force-new-cluster in the original": force_by_file,
-        r"(?:Start the others with empty data|empty the) directories": empty_others,
-        r"(?:Add the others one at a time:|add each in turn, as in) (.*)": for_each_other,
+        r"stop all members": stop_all,
+        r"force a new cluster from (this member|the member with the newest data)": choose,
+        r"move the others' directories away": move_others_away,
+        r"start the survivor once with --force-new-cluster, and when it serves, restart it": force_by_flag,
+        r"create the file force-new-cluster in the survivor's data directory, and start it": force_by_file,
+        r"start each other member with an empty data directory": empty_others,
+        r"add each other member in turn as a learner: (.*)": for_each_other,
         r"use it as the endpoint": use_reader,
         r"list their new URLs in --initial-cluster": list_new_urls,
         r"move their data directories away, and start them again": start_all_empty,

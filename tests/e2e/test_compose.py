@@ -470,17 +470,20 @@ def test_without_quorum_no_volume_is_deleted_and_one_member_forces_a_new_cluster
     assert "Error: " in refused.stderr
     healthy.docker("volume", "inspect", f"{healthy.project}_n3")  # which fails if the recipe has deleted it
 
-    forced = _paste(healthy, recipe("recovery.md", "docker compose restart"))
-    assert forced.returncode == 0, forced.stderr
+    healthy.docker("exec", healthy.container("n2"), "touch", "data/force-new-cluster")
+    healthy.docker("restart", healthy.container("n2"))
     healthy.wait_leader(["n2"])
     healthy.docker("start", healthy.container("n3"))  # with its old data
 
     def advice():
-        return re.search(r"forced or restored.*`(.*)`", healthy.compose("logs", "n3").stdout)
+        return re.search(r"forced or restored.* fix=(.*)", healthy.compose("logs", "n3").stdout)
 
-    emptied = _paste(healthy, until(advice, "n3 to say what to do")[1])
+    *replacing, check, delete = re.findall("`(.*?)`", until(advice, "n3 to say what to do")[1])
+    emptied = _paste(healthy, " && ".join(replacing))
     assert emptied.returncode == 0, emptied.stderr
-    healthy.up()
+    healthy.up()  # without health checks, `up --wait` has not waited
+    deleted = _paste(healthy, f"{check} && {delete}")
+    assert deleted.returncode == 0, deleted.stderr
     assert {healthy.get(name, "survives") for name in healthy.members} == {"1"}
 
 

@@ -129,7 +129,7 @@ def damaged_log(operator):
             file.seek(20)
             file.write(b"damage")
 
-    return unusable(operator, damage, "replace this one", "Without a majority")
+    return unusable(operator, damage, "replace this member", "Without a majority")
 
 
 def lost_log(operator):
@@ -431,7 +431,7 @@ def one_joins_without_member_add(operator):
     run(operator, 2)
     operator.members = everyone
     new.start(initial_cluster(*everyone), "existing")
-    return new, part_of(last_words(new), "add it with")
+    return new, part_of(last_words(new), "add it as a learner")
 
 
 BOTH = (

@@ -199,7 +199,7 @@ def test_a_second_restore_of_one_snapshot_goes_on_without_a_forgotten_member_tha
     running.stop(forgotten)
     shutil.rmtree(forgotten.data)
     running.start(forgotten)
-    for command in re.findall(r"'etcdctl (member (?:remove|add) \w[^']*)'", last_words(forgotten)):
+    for command in re.findall(r"`etcdctl-py (member (?:remove|add) \w[^`]*)`", last_words(forgotten)):
         running.etcdctl(first, *shlex.split(command))
     running.start(forgotten)  # with the same flags, as under Compose
     running.promote(forgotten, first)

@@ -112,7 +112,7 @@ def test_a_cluster_grows_from_one_member_changes_and_survives_the_loss_of_its_ma
     instances.stop("d")
     wait_until_not_ready(tmp_path / "b", "there is no majority")
     instances.wait_for_error("b", "there is no majority, only 1 of the 3 members that have joined: a (")
-    instances.wait_for_error("b", "create the file force-new-cluster")
+    instances.wait_for_error("b", "Create the file force-new-cluster")
     instances.stop("b")
     (tmp_path / "b" / "force-new-cluster").touch()
     instances.start("b", "abd")

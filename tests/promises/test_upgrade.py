@@ -131,7 +131,7 @@ def test_a_damaged_directory_is_refused_and_left_as_it_is(pattern, offset, words
         file.seek(offset)
         file.write(b"\xff" * 8192)
     before = files_in(root)
-    with pytest.raises(DataDirectoryError, match=f"{words}.*Nothing was changed.*replace this one"):
+    with pytest.raises(DataDirectoryError, match=f"{words}.*Nothing was changed.*replace this member"):
         DataDirectory(root)
     assert files_in(root) == before
 

@@ -277,8 +277,8 @@ def test_a_member_that_lost_its_data_is_refused_with_recovery_commands(tmp_path)
                 await cluster.start(lost)
             text = str(refused.value)
             assert "has already been bootstrapped" in text
-            assert "etcdctl member remove" in text
-            assert f"etcdctl member add {lost} --learner --peer-urls={cluster.peer_urls[lost]}" in text
+            assert "etcdctl-py member remove" in text
+            assert f"etcdctl-py member add {lost} --learner --peer-urls={cluster.peer_urls[lost]}" in text
             assert [path.name for path in (tmp_path / lost).iterdir()] == ["lock"]
 
     asyncio.run(scenario())

@@ -42,13 +42,15 @@ class NotAcknowledged(Exception):
 class ComposeCluster:
     """A Compose project with members n1, n2, ...; `destroy` also removes its volumes.
 
-    Docker's health checks are disabled, because they would use more CPU time than the members.
+    Docker's health checks are disabled, because they would use more CPU time than the members. Those of
+    the members in `checked` stay, for commands with `up --wait`.
     """
 
-    def __init__(self, project, files, ports, page_port, directory):
+    def __init__(self, project, files, ports, page_port, directory, checked=()):
         self.project = project
         override = directory / "no-healthchecks.json"
-        services = {name: {"healthcheck": {"disable": True}} for name in (*ports, "view")}
+        unchecked = {*ports, "view"} - set(checked)
+        services = {name: {"healthcheck": {"disable": True}} for name in unchecked}
         override.write_text(json.dumps({"services": services}))
         self.files = [*(ROOT / file for file in files), override]
         self.ports = ports  # member name -> port on 127.0.0.1

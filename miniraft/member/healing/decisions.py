@@ -23,10 +23,11 @@ from collections import Counter
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.advice import Advice
-from miniraft.common.deployment import FORCE_FILE
+from miniraft.common.advice import Advice, Shell, Steps, Task
+from miniraft.common.deployment import Commands, Deployment, kubectl
+from miniraft.common.procedures import REPLACE_THIS, force_cluster, worded
 from miniraft.member.identity.ids import format_id, is_healed_member_id
-from miniraft.member.identity.remedies import IF_DATA_IS_SAFE, PROMOTE, REPLACE_THIS, add_learner
+from miniraft.member.identity.remedies import IF_DATA_IS_SAFE, PROMOTE, add_learner
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
@@ -43,10 +44,9 @@ if TYPE_CHECKING:
 
     Sightings = Mapping[str, "Sighting"]  # by desired name; an address that does not answer has none
 
-LOST_MAJORITY = (
-    "start the missing members with their data. If a majority has lost it permanently: create the file "
-    f"{FORCE_FILE} in the data directory of the member with the newest data, empty the directories of all "
-    "others, and restart that member; writes that only the others had are lost"
+LOST_MAJORITY = Advice(
+    "start the missing members with their data. If a majority has lost it permanently, ",
+    Steps(Task.RECOVER_MAJORITY, worded(force_cluster(Commands(Deployment.OTHER)))),
 )
 
 
@@ -310,11 +310,13 @@ def place_for_bootstrap_member(desired: DesiredMembers, kept_claims: Sequence[st
     if not kept_claims:
         return Place(Start.BOOTSTRAP)
     size = 1 + max(int(claim.rpartition("-")[2]) for claim in kept_claims)
+    urls = next(iter(desired.members.values()))
+    scale = Shell(kubectl(urls, "scale", f"statefulset/{desired.statefulset}", f"--replicas={size}"))
+    delete = Shell(kubectl(urls, "delete", "pvc", *kept_claims))
     return Place(
         Start.WAIT,
         reason=f"a new cluster needs all volumes empty, but there may be data in {', '.join(kept_claims)}",
-        fix=f"to go on with that data: kubectl scale statefulset/{desired.statefulset} --replicas={size}; "
-        f"to delete it and start empty: kubectl delete pvc {' '.join(kept_claims)}",
+        fix=Advice("to go on with that data: ", scale, "; to delete it and start empty: ", delete),
     )
 
 

@@ -8,31 +8,16 @@ from __future__ import annotations
 from shlex import quote
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Setting, Steps, Task
+from miniraft.common.advice import Advice, Setting
+from miniraft.common.deployment import by_hand
+from miniraft.common.procedures import FORCE_NEWEST, replacing
 from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-# Every remedy adds a learner. A new voter counts for quorum at once: if it does not start, a cluster that had
-# one voter can neither commit nor remove it.
 PROMOTE = "once it has caught up, promote it ('etcdctl member promote NEW_ID')"
-_START_EMPTY = (
-    "start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster that "
-    f"this prints; {PROMOTE}"
-)
-_ADD_ANY = f"'etcdctl member add NAME --learner --peer-urls=URL', then {_START_EMPTY}"
-_FORCE = (
-    "once with --force-new-cluster, and restart it without that flag; writes that only the others had are "
-    f"lost. Add the others one at a time: {_ADD_ANY}"
-)
-_FORCE_NEWEST = f"stop all members, start the one with the newest data {_FORCE}"
-LOST_MAJORITY = Advice(
-    Steps(Task.RECOVER_MAJORITY, f"if a majority of the members is lost permanently: {_FORCE_NEWEST}")
-)
-FORCE_NEWEST = Advice(Steps(Task.RECOVER_MAJORITY, _FORCE_NEWEST))  # where the majority is known to be lost
-FORCE_THIS = Advice(Steps(Task.FORCE_NEW_CLUSTER, f"Stop all members, start this one {_FORCE}"))
-REPLACE_THIS = Advice(Steps(Task.REPLACE_MEMBER, f"run 'etcdctl member remove ID' and {_ADD_ANY}"))
+LOST_MAJORITY = "if a majority of the members is lost permanently, " + FORCE_NEWEST
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
 RESTORE_ALIKE = (
@@ -52,24 +37,15 @@ def add_learner(name: str, peer_urls: Sequence[str]) -> str:
     return f"etcdctl member add {quote(name)} --learner --peer-urls={quote_urls(peer_urls)}"
 
 
-def add_member(name: str, peer_urls: Sequence[str]) -> str:
-    """Returns the instructions, for an error message, to add a member that is not in the member list."""
-    return f"'{add_learner(name, peer_urls)}', then {_START_EMPTY}"
-
-
 def add_again(name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
     """Returns the instructions, for an error message, to bring back a member that was removed."""
-    steps = Advice(Steps(Task.REPLACE_MEMBER, f"add it again with {add_member(name, peer_urls)}"))
+    steps = replacing(by_hand(name, peer_urls))
     return steps if has_leader else once_there_is_a_leader(steps)
 
 
 def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
     """Returns the instructions, for an error message, to replace a member whose data is lost."""
-    by_hand = (
-        f"run on a member that is up: 'etcdctl member remove {format_id(member_id)}' and "
-        f"{add_member(name, peer_urls)}"
-    )
-    steps = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
+    steps = replacing(by_hand(name, peer_urls, format_id(member_id)))
     return steps if has_leader else once_there_is_a_leader(steps)
 
 

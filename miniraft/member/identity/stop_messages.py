@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
+from miniraft.common.procedures import FORCE_THIS
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -19,9 +20,7 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 _TO_JOIN = "To join them, if you do not need the writes that only this member has, "
-_KEEP_OWN_DATA = (
-    ". To keep this member's data instead, back up the others and treat them as lost. " + remedies.FORCE_THIS
-)
+_KEEP_OWN_DATA = ". To keep this member's data instead, " + FORCE_THIS
 CANNOT_RECORD = Advice(
     Cause("disk-error"),
     "its data directory is a stale copy, and it cannot record that in member/identity",

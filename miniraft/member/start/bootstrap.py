@@ -20,6 +20,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.deployment import by_hand
+from miniraft.common.procedures import FORCE_NEWEST, join, worded
 from miniraft.errors import EtcdError
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id, format_id
@@ -196,9 +198,9 @@ def _how_to_be_listed(
             f"the member list cannot be changed until a voter has started at {urls}. If that URL is right, "
             "start one there, or correct --initial-advertise-peer-urls. If it is wrong, the majority is "
             "lost: ",
-            remedies.FORCE_NEWEST,
+            FORCE_NEWEST,
         )
-    add = f"add it with {remedies.add_member(name, peer_urls)}"
+    add = worded(join(by_hand(name, peer_urls)))
     return Advice(
         "correct --initial-advertise-peer-urls, or ",
         add if has_leader else remedies.once_there_is_a_leader(add),

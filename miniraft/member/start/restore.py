@@ -15,9 +15,9 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
+from miniraft.common.procedures import REPLACE_THIS
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.recognition import keep_in_memory
-from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.member import Member
 from miniraft.member.membership.member_list import Cluster, removed_by
 from miniraft.member.position import load_position

@@ -179,7 +179,7 @@ def _open(format_name: str, outputs: Iterable[str], member_name: str) -> list[lo
                 output = logging.FileHandler(name, encoding="utf-8", errors="backslashreplace")
             output.setFormatter(_formatter(format_name, output.stream, member_name))
             output.addFilter(lambda record: record.name != "miniraft.client")  # its callers report failures
-            output.addFilter(lambda record: not _is_abandoned_handshake(record))
+            output.addFilter(_demote_abandoned_handshake)
             opened.append(output)
     except OSError:
         for done in opened:
@@ -263,11 +263,14 @@ def _formatter(format_name: str, stream: Any, member_name: str) -> logging.Forma
     )
 
 
-def _is_abandoned_handshake(record: logging.LogRecord) -> bool:
-    """Whether uvloop reports a future of its own, left by a TLS connection that was cancelled early."""
+def _demote_abandoned_handshake(record: logging.LogRecord) -> bool:
+    """A filter that lowers to debug what uvloop reports about a TLS connection that was cancelled early."""
     error = record.exc_info[1] if record.exc_info else None
     is_reset = isinstance(error, ConnectionResetError)
-    return is_reset and str(record.msg).startswith("Future exception was never retrieved")
+    if is_reset and str(record.msg).startswith("Future exception was never retrieved"):
+        record.levelno = logging.DEBUG
+        return is_enabled("debug")
+    return True
 
 
 def _event_of(record: logging.LogRecord) -> LogEvent:

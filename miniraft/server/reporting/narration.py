@@ -8,7 +8,8 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix, Setting
+from miniraft.common.procedures import FORCE_THIS
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
 _DEFRAG = "etcdctl defrag --cluster --command-timeout=30m"  # etcdctl would give up after five seconds
 _STALE_SOLE_VOTER = Advice(
     "if this is still the only voter, put back its current directory. Or go on without the newer writes: ",
-    Steps(Task.FORCE_NEW_CLUSTER, "start it once with --force-new-cluster"),
+    FORCE_THIS,
 )
 _QUOTA_STEPS = (90, 80)  # percent
 _HYSTERESIS = 5  # percent below a step before it is reported again

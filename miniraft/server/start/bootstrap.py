@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
 from miniraft.common.deployment import FORCE_FILE
+from miniraft.common.procedures import REPLACE_THIS
 from miniraft.datadir.directory import DataDirectoryError
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
-from miniraft.member.identity.remedies import REPLACE_THIS
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import (
     FIRST_INDEX,

@@ -20,7 +20,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.common.deployment import Deployment
+from miniraft.common.deployment import OPTIONAL_MEMBERS, Deployment
+from miniraft.common.procedures import words_in
 from miniraft.member.healing.decisions import DesiredMembers
 from miniraft.server.start.compose_volume import choose_directory
 from miniraft.server.start.self_heal import SelfHeal
@@ -28,15 +29,13 @@ from miniraft.server.start.self_heal import SelfHeal
 if TYPE_CHECKING:
     from miniraft.server.config.settings import ServerConfig
 
-OPTIONAL_MEMBERS = ("n4", "n5")
-
 
 class ComposeHeal(SelfHeal):
     """--self-heal for a member that shares the directory `shared` with the others."""
 
     def __init__(self, config: ServerConfig, shared: Path) -> None:
         super().__init__(config)
-        self.words = Deployment.COMPOSE.words(config.name)
+        self.words = words_in(Deployment.COMPOSE, config.name)
         self._shared = shared
         self._lock: int | None = None  # a file descriptor, open until the process exits
 

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from miniraft.common.advice import Advice, Fix
+from miniraft.common.deployment import by_hand
+from miniraft.common.procedures import REPLACE_THIS, join, worded
 from miniraft.member.identity import remedies
 from miniraft.member.identity.new_address import find_move
 from miniraft.member.membership.member_list import MemberInfo
@@ -115,13 +117,14 @@ def _warn_of_left_out(others: Sequence[MemberInfo], update: str) -> None:
     """Logs that a cluster of one lacks `others`. `update` corrects its own URL, if that has changed."""
     names = ", ".join(other.name for other in others)
     first = f"first run '{update}'. Then " if update else ""
+    add = worded(join(by_hand(others[0].name, others[0].peer_urls), "each other member in turn"))
     log.event(
         "warn",
         f"the data directory holds a cluster of one, and --initial-cluster does not add {names}",
         cause="doubtful-setting",
-        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}add each in "
-        f"turn, as in {remedies.add_member(others[0].name, others[0].peer_urls)}. To form an empty cluster "
-        "instead, stop all members, move their data directories away, and start them again",
+        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}{add}. "
+        "To form an empty cluster instead, stop all members, move their data directories away, and start "
+        "them again",
     )
 
 
@@ -138,7 +141,7 @@ async def _warn_of_other_clusters(node: Node, others: Sequence[MemberInfo]) -> N
             "warn",
             f"the data directory holds a cluster of one, and another cluster runs at {', '.join(names)}",
             cause="doubtful-setting",
-            fix=Advice("to give up this member's data and join them, ", remedies.REPLACE_THIS),
+            fix=Advice("to give up this member's data and join them, ", REPLACE_THIS),
         )
 
 

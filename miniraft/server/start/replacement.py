@@ -20,6 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Setting
+from miniraft.common.procedures import RESCUE
 from miniraft.datadir.layout import peers_file
 from miniraft.member.host import SEND_KEYSPACE, PeerUnreachableError
 from miniraft.member.identity.recognition import Recognition
@@ -165,8 +166,7 @@ class _CopyRequest(PeerEvents):
                     "the keyspace is damaged, and no other member has sent a copy yet",
                     cause="database-damaged",
                     answers=answers,
-                    fix="start the other members; if none has an intact keyspace, restore the cluster "
-                    "from a snapshot: 'etcdutl-py snapshot restore'",
+                    fix="start the other members; if none has an intact keyspace, " + RESCUE,
                 )
             await sleep(_PAUSE_SECONDS)
 

@@ -6,8 +6,10 @@ import asyncio
 import time
 from asyncio.tasks import sleep
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.common.deployment import kubectl
 from miniraft.member.healing.rollout import awaited, stuck
 from miniraft.server.reporting import log
 from miniraft.server.start.kubernetes import KubernetesError, NotAllowedError
@@ -49,6 +51,7 @@ class RolloutGuard:
         """
         self._name = config.name
         self._statefulset = config.statefulset
+        self._kubectl = partial(kubectl, config.initial_advertise_peer_urls)
         self._revision = revision
         self._api = api
         self._look_at = look_at
@@ -116,8 +119,9 @@ class RolloutGuard:
                     "rollout: this member keeps running, because the others lack a majority without it; "
                     f"it waits for {', '.join(missing)}",
                     cause="rollout-waits",
-                    fix="see their logs and `kubectl describe pod`; once they are ready, this one stops. "
-                    f"To stop it despite the outage: `kubectl delete pod {self._name} --grace-period=1`",
+                    fix=f"see their logs and `{self._kubectl('describe', 'pod', *missing)}`; once they are "
+                    "ready, this one stops. To stop it despite the outage: "
+                    f"`{self._kubectl('delete', 'pod', self._name, '--grace-period=1')}`",
                 )
             await self._replace_stuck(rollout, pods)
             await sleep(_LOOK_SECONDS)
@@ -172,7 +176,7 @@ class RolloutGuard:
                         message,
                         cause="rollout-failed",
                         error=str(error),
-                        fix=f"kubectl delete pod {name}",
+                        fix=self._kubectl("delete", "pod", name),
                     )
 
 

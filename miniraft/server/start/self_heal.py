@@ -17,7 +17,8 @@ from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.deployment import FORCE_FILE, Deployment
+from miniraft.common.deployment import FORCE_FILE, Deployment, kubectl
+from miniraft.common.procedures import words_in
 from miniraft.common.tasks import Future
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import (
@@ -96,7 +97,7 @@ class SelfHeal(Placement, Surroundings):
         self._guard = RolloutGuard(config, revision, self._api, self._look_at) if revision else None
         self._guarding: asyncio.Future[None] | None = None
         deployment = Deployment.STATEFULSET if config.statefulset else Deployment.OTHER
-        self.words = deployment.words(config.name)
+        self.words = words_in(deployment, config.name, config.initial_advertise_peer_urls)
 
     # Placement --------------------------------------------------------------------------------
     @property
@@ -322,7 +323,8 @@ class SelfHeal(Placement, Surroundings):
         trouble = await self._why_down(name)
         if self._is_time_to_warn(f"{name} {trouble}", _PATIENCE_SECONDS):
             if trouble:
-                problem = f"its pod does not run ({trouble}): see kubectl describe pod {name}"
+                describe = kubectl(self._config.initial_advertise_peer_urls, "describe", "pod", name)
+                problem = f"its pod does not run ({trouble}): see `{describe}`"
             log.event("warn", f"self-heal: no answer from {name}", cause="self-heal-no-answer", error=problem)
         return None
 

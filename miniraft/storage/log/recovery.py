@@ -42,7 +42,9 @@ from enum import Enum
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.deployment import by_hand
+from miniraft.common.procedures import RESCUE, replacing
 from miniraft.raft.entry import decode_entries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import (
@@ -113,17 +115,12 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
         Case.FOREIGN_SEGMENT: "Start each member with its own data directory. If the files were mixed up, ",
         Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
     }.get(case, "")
-    by_hand = (
-        f"`etcdctl-py member remove {member}`, `etcdctl-py member add NAME --learner --peer-urls=URL`, then "
-        "start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster "
-        "that this prints; once it has caught up, `etcdctl-py member promote NEW_ID`"
-    )
     return Advice(
         f"{first}while" if first else "While",
-        " the other members have a majority, replace this one: ",
-        Steps(Task.REPLACE_MEMBER, by_hand),
-        ". Without a majority, restore the cluster from a snapshot: `etcdutl-py snapshot restore`. "
-        "`miniraft rescue` makes one from what is left.",
+        " the other members have a majority, ",
+        replacing(by_hand(member_id=member)),
+        ". Without a majority, ",
+        RESCUE,
     )
 
 

@@ -15,11 +15,11 @@ from miniraft.cli.failure import CommandError, ExitCode, SilentExit, bad_argumen
 from miniraft.cli.flags import DURATION, LIST, Flag, switch
 from miniraft.cli.keys.selection import counted, to_json, wants_json
 from miniraft.cli.options import GLOBAL_FLAGS, Options
-from miniraft.common.advice import Advice, Setting
-from miniraft.common.deployment import Deployment, container_deployment
+from miniraft.common.advice import Advice, Setting, Shell
+from miniraft.common.deployment import UNKNOWN_NAMESPACE, Deployment, container_deployment
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
 
     from miniraft.cli.console import Console
     from miniraft.cli.invocation import Invocation
@@ -62,16 +62,21 @@ def doctor(call: Invocation) -> None:
 
 
 def _notes_on_commands(call: Invocation) -> list[str]:
-    """Returns what a user must know to run the printed commands. `exec` cannot set their variables."""
-    environment = call.console.environment
-    shells = {
-        Deployment.STATEFULSET: f"kubectl exec -it {environment.get('POD_NAME', 'POD')} -- bash",
-        Deployment.COMPOSE: f"docker compose exec {environment.get('ETCD_NAME', 'view')} bash",
-    }
-    notes = note_on_variables(call.console, call.options)
-    if container := container_deployment(environment):
-        notes.append(f"Run miniraft and etcdctl-py in a shell of this container: {shells[container]}")
-    return notes
+    """Returns what a user must know to run the printed commands."""
+    if container_deployment(call.console.environment):
+        return [
+            "Run the commands outside this container. Any ETCDCTL_* variables that you set go after 'env'."
+        ]
+    return note_on_variables(call.console, call.options)
+
+
+def _from_outside(environment: Mapping[str, str], line: str) -> str:
+    """Returns the command that runs `line` in this container, or `line` itself if this is none."""
+    container = container_deployment(environment)
+    if container is Deployment.STATEFULSET:
+        namespace = environment.get("MINIRAFT_POD_NAMESPACE", UNKNOWN_NAMESPACE)
+        return f"kubectl --namespace {namespace} exec -it {environment.get('POD_NAME', 'POD')} -- env {line}"
+    return f"docker compose exec {environment.get('ETCD_NAME', 'view')} env {line}" if container else line
 
 
 def _read_logs(call: Invocation) -> Report:
@@ -92,17 +97,16 @@ def _examine(call: Invocation, *, is_json: bool) -> Report:
     from miniraft.client import PermissionDeniedError
     from miniraft.tools.doctor import examine
 
+    def write(fix: Command) -> str:
+        line = line_of(call.console, call.options, fix, is_whole=is_json)
+        return line if is_json else _from_outside(call.console.environment, line)
+
     call.take(0, "doctor takes no arguments", "To read a log, give --from-log FILE.")
     settings = _settings(call)
     notice = call.console.notice_when_slow("Examining the members")
     with call.cluster.requesting() as client, notice:
         try:
-            return examine(
-                client,
-                call.cluster.urls,
-                settings,
-                partial(line_of, call.console, call.options, is_whole=is_json),
-            )
+            return examine(client, call.cluster.urls, settings, write)
         except PermissionDeniedError as error:
             as_root = Setting("--user", "{}=root, or ")
             advice = Advice("This etcd shows its status only to root: give ", as_root, "root's certificate.")
@@ -158,13 +162,16 @@ def _lines(report: Report, notes: list[str]) -> Iterator[str]:
     width = min(shutil.get_terminal_size((_WIDTH, 0)).columns, _WIDTH)
     wrap = partial(textwrap.wrap, width=width, break_long_words=False, break_on_hyphens=False)
     yield report.summary
-    if any(finding.commands for finding in report.findings):
+    if any(isinstance(piece, Shell) for finding in report.findings for piece in finding.instructions()):
         yield from notes
     for finding in report.findings:
         yield f"\n{'Problem' if finding.needs_action else 'Note'}: {finding.sentence}"
         yield from (f"  - {line}" for line in finding.evidence)
-        yield from wrap(finding.advice, initial_indent="  ", subsequent_indent="  ")
-        yield from (f"    {line}" for line in finding.commands)
+        for piece in finding.instructions():
+            if isinstance(piece, Shell):
+                yield f"    {piece.line}"
+            else:
+                yield from wrap(piece, initial_indent="  ", subsequent_indent="  ")
     if report.unchecked:
         yield "\nNot checked:"
         for item in report.unchecked:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.advice import Advice, Shell
 from miniraft.common.deployment import Deployment
 from miniraft.common.loss import Loss
 from miniraft.tools.doctor.report import Command, Unchecked
@@ -137,7 +138,7 @@ class Facts:
     lost: str = ""  # the value of --lost
     loss: Loss = field(default_factory=Loss)  # what that permits
     container: Deployment | None = None  # the one in which doctor runs
-    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only for --lost
+    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked for --lost, or if silent
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)
@@ -157,16 +158,21 @@ class Facts:
         return bool(self.answering) and all(member.is_miniraft for member in self.answering)
 
     @property
-    def deployment(self) -> Deployment | None:
-        """The deployment of self-healing members; None if they need etcd's steps, or if that is unknown.
+    def deployment(self) -> Deployment:
+        """The members' deployment; BY_HAND also if it is unknown, because etcd's steps work everywhere.
 
         The members' metrics count for more than the container: --endpoints may name any cluster.
         """
         with_metrics = [member for member in self.answering if member.metrics]
         flags = [member.metrics.value("miniraft_self_heal") for member in with_metrics]  # none up to 0.11.4
         if 0 in flags or not all(member.is_miniraft for member in with_metrics):
-            return None
-        return self.container or (Deployment.OTHER if flags and all(flags) else None)
+            return Deployment.BY_HAND
+        return self.container or (Deployment.OTHER if flags and all(flags) else Deployment.BY_HAND)
+
+    @property
+    def is_self_healing(self) -> bool:
+        """Whether the members remove and add each other."""
+        return self.deployment is not Deployment.BY_HAND
 
     @property
     def is_in_containers(self) -> bool:
@@ -237,11 +243,14 @@ class Facts:
         urls = self.working_urls(without)
         return (Command(words, urls),) if urls else ()
 
-    def quoted(self, *words: str, without: int = 0) -> str:
-        """Returns a command in backticks, for use in a sentence of advice.
-
-        That is for commands that must wait for an earlier step, or that have a placeholder. `without` is the
-        id of a member to leave out of its endpoints.
-        """
+    def line(self, *words: str, without: int = 0) -> str:
+        """Returns the shell line of a command. `without` is the id of a member that it must not go to."""
         urls = self.working_urls(without) or tuple(member.url for member in self.answering)
-        return f"`{self.write(Command(words, urls))}`"
+        return self.write(Command(words, urls))
+
+    def quoted(self, *words: str, without: int = 0) -> str:
+        """Returns a command for use in a sentence of advice. Join them with `+`, so that it stays a command.
+
+        That is for commands that must wait for an earlier step, or that have a placeholder.
+        """
+        return Advice(Shell(self.line(*words, without=without)))

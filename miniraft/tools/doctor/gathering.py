@@ -108,8 +108,9 @@ class _Gatherer:
                 self._compare_hashes()
         if self._settings.has_network:
             self._try_peer_urls()
-            if facts.lost:
-                self._each(self._ask_at_peer_url, facts.members)
+            silent_ids = {failure.member_id for failure in facts.failures if failure.is_silent}
+            doubtful = [member for member in facts.members if facts.lost or member.ID in silent_ids]
+            self._each(self._ask_at_peer_url, doubtful)
             self._each(self._try_gateway, facts.answering)
             self._read_certificates()
         self._note_missing_metrics()

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
 from miniraft.cli.command_lines import shell_line, spelled
+from miniraft.common.advice import Shell, prose_and_commands
 
 Line = TypeVar("Line")
 
@@ -33,6 +34,15 @@ class Finding(Generic[Line]):
     evidence: tuple[str, ...]
     advice: str  # what to do, including what the commands cost and what no command can do
     commands: tuple[Line, ...] = ()
+
+    def instructions(self) -> list[str | Shell]:
+        """Returns the advice as paragraphs and commands, followed by those `commands` that it lacks."""
+        pieces = [
+            piece if isinstance(piece, Shell) else piece.lstrip(".,:;").strip()
+            for piece in prose_and_commands(self.advice)
+        ]
+        commands = [Shell(str(line)) for line in self.commands]
+        return [*filter(None, pieces), *(command for command in commands if command not in pieces)]
 
 
 class Unchecked(NamedTuple):

@@ -8,7 +8,9 @@ from __future__ import annotations
 import shlex
 from typing import TYPE_CHECKING
 
+from miniraft.common.deployment import Commands, Deployment
 from miniraft.common.loss import Loss, Permission
+from miniraft.common.procedures import join, worded
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.raft.quorum import majority
 from miniraft.tools.doctor.upgrades import PREREQUISITES
@@ -135,9 +137,8 @@ def _addition(outcome: Outcome, asked: Sequence[MemberInfo], member: MemberInfo)
     name = shlex.quote(member.name) if member.name else to_be_set("NAME", "the name of the member")
     urls = shlex.quote(",".join(member.peer_urls)) if member.peer_urls else to_be_set("PEER_URL", "its URL")
     return Step(
-        f"To add {member.name or 'it'} again, run this. Start it with a new --data-dir (and --wal-dir), "
-        "--initial-cluster-state=existing and the --initial-cluster that this prints. Then doctor prints the "
-        "command that promotes it:",
+        f"To bring {member.name or 'it'} back, {worded(join(Commands(Deployment.BY_HAND)))}; doctor prints "
+        "the command for that. This adds it:",
         (f"{etcdctl(outcome, asked, 'member', 'add', '--learner')} --peer-urls={urls} -- {name}",),
         "add",
         member.name,

@@ -232,6 +232,7 @@ class Reader:
         settings = DoctorSettings(tls, hashes=False, container=container_deployment(os.environ))
         report = examine(self._client, urls, settings, self._lines.remedy)
         return asdict(report) | {
+            "findings": [asdict(found) | {"instructions": found.instructions()} for found in report.findings],
             "unchecked": list(map(str, report.unchecked)),
             "doctor": self._lines.doctor(),
         }

@@ -9,7 +9,8 @@ import { Tree } from "./keys-tree.js";
 /** @import { State } from "./keys-live.js" */
 /** @import { Open } from "./keys-parts.js" */
 
-/** @typedef {{needs_action: boolean, sentence: string, evidence: string[], advice: string, commands: string[]}} Finding */
+/** @typedef {string | [string]} Instruction A paragraph, or a command. */
+/** @typedef {{needs_action: boolean, sentence: string, evidence: string[], instructions: Instruction[]}} Finding */
 
 const search = html("input", { type: "search", placeholder: "Search key names", "aria-label": "Search key names" });
 const doctor = html("section", { id: "doctor", "aria-label": "Doctor's findings" });
@@ -102,14 +103,13 @@ function subjectOf(unchecked) {
 }
 
 /** @param {Finding} finding */
-function findingOf({ needs_action: needsAction, sentence, evidence, advice, commands }) {
+function findingOf({ needs_action: needsAction, sentence, evidence, instructions }) {
   return html(
     "details",
     { class: "finding" },
     html("summary", {}, html("b", { class: needsAction && "bad" }, needsAction ? "Problem: " : "Note: "), sentence),
     html("ul", {}, ...evidence.map((line) => html("li", {}, line))),
-    html("p", {}, advice),
-    ...commands.map((line) => command("", line)),
+    ...instructions.map((piece) => (typeof piece === "string" ? html("p", {}, piece) : command("", piece[0]))),
   );
 }
 

@@ -80,7 +80,7 @@ def test_a_damaged_file_is_refused_and_left_unchanged(tmp_path, damage, reason):
     with pytest.raises(StoreDamaged, match=reason) as raised:
         LmdbStore(path)
     assert str(path) in str(raised.value)
-    assert "etcdutl-py snapshot restore" in str(raised.value)
+    assert "miniraft rescue" in str(raised.value)
     assert path.read_bytes() == damaged
 
 
@@ -313,7 +313,7 @@ def test_a_flipped_bit_is_never_served_as_data(tmp_path):
             if store is not None:
                 store.close()
     assert len(errors) > 50  # the others hit unused space
-    assert all(str(path) in error and "etcdutl-py snapshot restore" in error for error in errors)
+    assert all(str(path) in error and "miniraft rescue" in error for error in errors)
 
 
 def test_a_damaged_store_refuses_further_use(tmp_path):

@@ -16,7 +16,7 @@ from tests.lifecycle.actions.rollbacks import put_back_copy, take_copy
 from tests.lifecycle.cluster import Violation, initial_cluster
 
 _REPLACE = re.compile(
-    r"'etcdctl member remove (\w+)' and 'etcdctl member add (\S+) --learner --peer-urls=([^']+)'"
+    r"`etcdctl-py member remove (\w+)`[^`]*`etcdctl-py member add (\S+) --learner '?--peer-urls=([^`']+)"
 )
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from miniraft.common.deployment import Deployment
+from miniraft.common.procedures import words_in
 from miniraft.member.healing.decisions import (
     Change,
     DesiredMembers,
@@ -154,7 +155,7 @@ def test_a_member_that_a_forced_cluster_has_left_behind_waits_and_says_what_to_d
     place = place_for_held("db-2", desired(3), {"db-0": forced, **old}, REFUSED)
     assert place.start is Start.WAIT
     assert "db-0 belongs to a cluster that was forced" in place.reason
-    assert "kubectl delete pvc/data-db-2 pod/db-2" in Deployment.STATEFULSET.words("db-2").render(place.fix)
+    assert "delete pvc/data-db-2 pod/db-2" in words_in(Deployment.STATEFULSET, "db-2").render(place.fix)
 
 
 @pytest.mark.parametrize(

@@ -74,8 +74,8 @@ def test_a_wiped_or_twice_restored_member_stops_and_its_peer_does_not(lineage):
     assert wiped.meet(peer, is_listed=False) == (Difference.DIRECTORY, False), "a caller may be anyone"
     assert wiped.meet(peer) == (Difference.DIRECTORY, True)
     assert (
-        "'etcdctl member remove 1' and 'etcdctl member add n1 --learner --peer-urls=http://n1:2380'"
-        in wiped.verdict.text
+        "`etcdctl-py member remove 1`. Add it as a learner: "
+        "`etcdctl-py member add n1 --learner --peer-urls=http://n1:2380`" in wiped.verdict.text
     )
     assert "--force-new-cluster" not in wiped.verdict.text
 
@@ -235,7 +235,7 @@ def test_a_wiped_first_member_that_has_moved_stops_although_its_flags_give_other
     assert not moved.rule.meet(caller, is_listed=False).must_stop
     verdict = moved.rule.meet(caller._replace(expected_id=3), is_listed=False)
     assert verdict.must_stop
-    assert "'etcdctl member remove 3'" in verdict.text
+    assert "`etcdctl-py member remove 3`" in verdict.text
 
 
 def test_a_directory_is_established_once_it_is_recorded_and_the_peers_had_their_say():
@@ -342,7 +342,7 @@ def test_a_peer_tells_a_removed_member_of_its_removal(lineage):
 def test_a_running_peer_objects_to_the_first_start_of_a_wiped_member_only():
     own = new(1).rule.introduce(2)
     urls = ["http://n1:2380"]
-    assert "etcdctl member remove 1" in objection(own, urls, One(2).rule.introduce(1))
+    assert "etcdctl-py member remove 1" in objection(own, urls, One(2).rule.introduce(1))
     assert objection(own, urls, One(2, (listed(1, 0), *RUNNING[1:])).rule.introduce(1)) == ""
 
 

@@ -91,7 +91,7 @@ def test_a_member_that_its_leader_contradicts_says_what_to_do():
     follower.receive([AppendEntries(leader.member_id, follower.member_id, term, 2, term, 0)])
     reason = follower.drain().stop_reason
     assert "has data that has diverged from its cluster's" in reason
-    assert f"etcdctl member remove {follower.member_id:x}" in reason
+    assert f"etcdctl-py member remove {follower.member_id:x}" in reason
 
 
 def raft_with(entries, committed):

@@ -83,7 +83,7 @@ def test_a_joining_member_finds_its_entry():
     assert find_own_member([old, added], "new", ["http://new:2380"]) == added
     with pytest.raises(BootstrapError) as caught:
         find_own_member([old, added], "other", ["http://other:2380"])
-    assert "etcdctl member add other --learner --peer-urls=http://other:2380" in str(caught.value)
+    assert "etcdctl-py member add other --learner --peer-urls=http://other:2380" in str(caught.value)
     assert "http://old:2380" in str(caught.value)
 
 
@@ -91,8 +91,8 @@ def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
     old = MemberInfo(0xDEF, "old", ("http://old:2380",), ("http://old:2379",), False)
     with pytest.raises(BootstrapError) as caught:
         find_own_member([old], "old", ["http://old:2380"])
-    assert f"etcdctl member remove {format_id(0xDEF)}" in str(caught.value)
-    assert "etcdctl member add old --learner --peer-urls=http://old:2380" in str(caught.value)
+    assert f"etcdctl-py member remove {format_id(0xDEF)}" in str(caught.value)
+    assert "etcdctl-py member add old --learner --peer-urls=http://old:2380" in str(caught.value)
     assert "--force-new-cluster" not in str(caught.value)
     with pytest.raises(BootstrapError, match="--force-new-cluster"):
         find_own_member([old], "old", ["http://old:2380"], has_leader=False)

@@ -112,7 +112,7 @@ def test_a_store_that_ends_before_the_log_begins_is_refused():
     text = str(caught.value)
     assert "the keyspace ends at log entry 9" in text
     assert "begins only after entry 10" in text
-    assert "etcdctl member remove" in text
+    assert "etcdctl-py member remove" in text
     assert needs_received_snapshot(log_of(10, 20), store_at(9))
     assert not needs_received_snapshot(log_of(10, 20), store_at(10))
 

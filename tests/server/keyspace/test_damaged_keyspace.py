@@ -199,7 +199,7 @@ def test_a_single_member_stops_and_says_how_to_restore(tmp_path):
         member.process = None  # may end at any time
         read_until(member, lambda: process.poll() is not None)
         assert process.returncode == 1
-        assert "etcdutl-py snapshot restore" in member.log()
+        assert "miniraft rescue" in member.log()
         member.start(initial_cluster(member))
         assert member.process.wait(PATIENCE_SECONDS) == 1
         assert member.log().count("cannot start") == 2

@@ -218,7 +218,7 @@ def test_a_damaged_keyspace_stops_the_member_with_recovery_instructions(machine)
             get(server, "a")
         reason = await asyncio.wait_for(asyncio.shield(server.node.stopped), PATIENCE_SECONDS)
         assert str(machine.store_file) in reason
-        assert "etcdutl-py snapshot restore" in reason
+        assert "miniraft rescue" in reason
         await server.stop()
 
     run_with_timeout(scenario(), 3 * PATIENCE_SECONDS)

@@ -255,7 +255,7 @@ def test_a_lookup_that_fails_after_its_caller_gave_up_is_not_logged(monkeypatch)
     assert uvloop.run(scenario()) == []
 
 
-def test_a_tls_connection_that_is_cancelled_early_logs_no_traceback(caplog):
+def test_a_tls_connection_that_is_cancelled_early_is_logged_at_debug_level(caplog):
     async def scenario():
         loop, tls = asyncio.get_running_loop(), ssl.create_default_context()
         own, other = socket.socketpair()
@@ -275,5 +275,9 @@ def test_a_tls_connection_that_is_cancelled_early_logs_no_traceback(caplog):
     uvloop.run(scenario())
     gc.collect()
     logging.getLogger("asyncio").error("Future exception was never retrieved", exc_info=KeyError())
-    is_dropped = {type(record.exc_info[1]): log._is_abandoned_handshake(record) for record in caplog.records}
-    assert is_dropped == {ConnectionResetError: True, KeyError: False}
+    records = list(caplog.records)
+    for level, expected in (("INFO", []), ("DEBUG", [(ConnectionResetError, "debug")])):
+        caplog.set_level(level, "miniraft")
+        shown = filter(log._demote_abandoned_handshake, records)
+        levels = [(type(record.exc_info[1]), log._event_of(record).level) for record in shown]
+        assert levels == [*expected, (KeyError, "error")]

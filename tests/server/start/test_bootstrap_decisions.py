@@ -163,8 +163,8 @@ def test_a_member_that_was_already_bootstrapped_is_refused(tmp_path):
                 await m1.start()
         text = str(refused.value)
         assert f"member m1 ({m1.initial.member_id:x}) has already been bootstrapped" in text
-        assert f"etcdctl member remove {m1.initial.member_id:x}" in text
-        assert f"etcdctl member add m1 --learner --peer-urls={m1.urls['m1']}" in text
+        assert f"etcdctl-py member remove {m1.initial.member_id:x}" in text
+        assert f"etcdctl-py member add m1 --learner --peer-urls={m1.urls['m1']}" in text
         assert list(m1.directory.wal.iterdir()) == []
         m1.close()
 
@@ -259,7 +259,7 @@ def test_joining_without_being_added_suggests_member_add(tmp_path):
         m1 = StartingMember(tmp_path, initial_cluster_state="existing")
         reply = m1.description(without="m1")
         async with fake_peer(m1.urls["m2"], reply):
-            with pytest.raises(BootstrapError, match="etcdctl member add m1"):
+            with pytest.raises(BootstrapError, match="etcdctl-py member add m1"):
                 await m1.start()
         m1.close()
 

@@ -89,7 +89,7 @@ def test_a_second_member_never_starts_etcd_3505(start):
     assert "Removing it needs a leader" in found["never-started"]["advice"]
     (flag,) = re.findall(r"--lost=\w+", found["no-leader"]["advice"])
     advice = patient.examine(flag, timeout_seconds=2)["findings"]["no-leader"]["advice"]
-    assert "n1, copy its data directory, and start it once with --force-new-cluster" in advice
+    assert re.search("from n1, .* Copy the survivor.* once with --force-new-cluster", advice)
     restart_once_with_force(patient, patient.members[0])
     assert_recovers(patient)
     assert patient.client.get("kept").text == "1"

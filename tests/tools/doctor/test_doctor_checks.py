@@ -22,7 +22,7 @@ from miniraft.client.transport.diagnosis import Cause
 from miniraft.common.deployment import Deployment
 from miniraft.tools.doctor import Command
 from miniraft.tools.doctor.checks import judge
-from miniraft.tools.doctor.command import line_of
+from miniraft.tools.doctor.command import _lines, line_of
 from miniraft.tools.doctor.facts import Answering, Facts, Failure, Hash, LeaseSample, Look, Seen
 from miniraft.tools.doctor.metrics import Metrics, Timings
 from tests.support.etcdctl import run_ours
@@ -257,7 +257,7 @@ def test_a_learner_is_not_the_one_to_go_on_alone():
     assert "--force-new-cluster" not in str(judge(facts))
     assert "--lost=n2" in judge(facts).findings[1].advice
     facts.lost = "n2"
-    assert "n1, copy its data directory, and start it once with --force" in judge(facts).findings[1].advice
+    assert re.search("from n1, .* once with --force-new-cluster", judge(facts).findings[1].advice)
 
 
 @pytest.mark.parametrize("lost", ["", "3"])
@@ -305,10 +305,10 @@ def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
 @pytest.mark.parametrize(
     ("metrics", "container", "said"),
     [
-        (HEALING, Deployment.STATEFULSET, "kubectl delete pvc/data-n3 pod/n3"),
+        (HEALING, Deployment.STATEFULSET, "helm.md#replace-a-lost-node"),
         (HEALING, Deployment.COMPOSE, "docker compose stop n3"),
-        (HEALING, None, "start it with an empty data directory"),
-        (MINIRAFT, Deployment.STATEFULSET, "kubectl delete"),  # 0.11.4 lacks the metric
+        (HEALING, None, "Start it with an empty data directory"),
+        (MINIRAFT, Deployment.STATEFULSET, "on a dead node"),  # 0.11.4 lacks the metric
         (MINIRAFT, None, "member add"),
         (f"{MINIRAFT}miniraft_self_heal 0", Deployment.STATEFULSET, "member add"),  # another cluster
         ("", Deployment.COMPOSE, "member add"),  # etcd
@@ -352,7 +352,37 @@ def test_a_containers_user_gets_no_steps_for_a_process(container):
         assert report.findings
         by_hand = "systemctl|systemd|--force-new-cluster|member add|--initial-cluster|--data-dir"
         assert re.findall(by_hand, str(report)) == []
-        assert facts.lost or "kubectl delete" not in str(report)
+        assert not re.search("kubectl (?!--namespace)|kubectl [^`]*delete", str(report))
+
+
+@pytest.mark.parametrize("container", [None, Deployment.COMPOSE, Deployment.STATEFULSET])
+def test_each_command_has_a_line_of_its_own(container, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "30")
+    for report in map(judge, troubled_clusters(container)):
+        lines = list(_lines(report, []))
+        assert "`" not in "".join(lines)
+        for finding in report.findings:
+            for command in (*re.findall("`(.*?)`", finding.advice), *finding.commands):
+                assert f"    {command}" in lines
+
+
+def test_backticks_in_a_name_make_no_command():
+    facts = cluster()
+    facts.members[2].name = "`reboot`"
+    del facts.answering[2]
+    assert "    reboot" not in list(_lines(judge(facts), []))
+
+
+@pytest.mark.parametrize(("peer_answer", "is_paused"), [("a server answers", False), ("", True)])
+def test_a_member_with_an_open_port_is_not_to_be_started(peer_answer, is_paused):
+    members = [member(n, now=HEALING, leader=0) for n in (1, 2)]
+    facts = cluster(*members, count=2, container=Deployment.COMPOSE, peer_answers={2: peer_answer})
+    del facts.answering[1]
+    facts.failures.append(Failure("https://n2:2379", Cause("silent", "", is_silent=True), Metrics(), 2))
+    report = str(judge(facts))
+    assert "docker compose logs --tail 20 n2" in report
+    assert ("unpause n2" in report) == is_paused
+    assert "Start" not in report
 
 
 def test_a_pod_need_not_be_stopped_to_be_replaced():

@@ -20,7 +20,7 @@ def doctor(pods, *flags):
     with pods.client(0) as client:
         (url,) = client.endpoints
     variables = {"MINIRAFT_POD_REVISION": "first", "POD_NAME": "db-0", "ETCDCTL_ENDPOINTS": url}
-    variables["ETCDCTL_CACERT"] = str(pods.ca_file)
+    variables |= {"ETCDCTL_CACERT": str(pods.ca_file), "MINIRAFT_POD_NAMESPACE": "shop"}
     command = [sys.executable, "-m", "tests.support.pod", "doctor", "--sample=0s", *flags]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.stdout, done.stderr
@@ -46,21 +46,20 @@ def test_a_member_and_then_a_majority_lose_their_volumes(tmp_path):
         with pods.client(0) as client:
             client.put("kept", "1")
         pods.kill(2)
-        advice(pods, "unreachable", "`kubectl logs db-2`")
+        advice(pods, "unreachable", "describe pod db-2`")
         printed = doctor(pods)
-        assert "kubectl exec -it db-0 -- bash" in printed
+        assert "kubectl --namespace shop exec -it db-0 -- env " in printed
         assert "miniraft doctor --lost=db-2" in printed
-        advice(pods, "unreachable", "`kubectl delete pvc/data-db-2 pod/db-2`", "--lost=db-2")
+        advice(pods, "unreachable", "recovery.md#replace-a-member, or on a dead node", "--lost=db-2")
         shutil.rmtree(pods.data(2))
         pods.start(2)
         pods.settle()
 
         pods.lose_volumes(1, 2)
-        steps = advice(pods, "no-leader", "pods of every member but db-0", "--lost=db-1,db-2")
+        advice(pods, "no-leader", "force a new cluster from db-0", "--lost=db-1,db-2")
         pods.start(1, 2)
-        assert "--lost" not in advice(pods, "no-leader", "recovery.md#"), "it is refused for a pod that runs"
-        force = "`kubectl exec db-0 -- touch /var/lib/miniraft/data/(.*) && kubectl delete pod db-0`"
-        (pods.data(0) / re.search(force, steps)[1]).touch()
+        assert "--lost" not in advice(pods, "no-leader", "helm.md#"), "it is refused for a pod that runs"
+        (pods.data(0) / "force-new-cluster").touch()
         pods.stop(0)
         pods.start(0)
         pods.settle()

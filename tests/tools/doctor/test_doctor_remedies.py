@@ -64,7 +64,7 @@ def replace(patient, heals, member, finding):
     """Follows a finding whose command shows how to replace a member."""
     lost = declare(patient, *finding["commands"])["findings"]["unreachable"]
     if heals:
-        told(lost, "start it with an empty data directory, and the others add it again")
+        told(lost, "Start it with an empty data directory, and it joins by itself")
         assert not lost["commands"]
         lose_data(member)
         member.start()
@@ -77,19 +77,20 @@ def replace(patient, heals, member, finding):
 def force(patient, heals, finding, *others):
     """Follows the steps of `no-leader` that make a new cluster from n1, and adds `others` to it."""
     survivor = patient.members[0]
-    told(finding, "Stop every member but n1 and move their data directories away")
+    told(finding, "force a new cluster from n1")
+    told(finding, "Move the others' directories away")
     lose_data(*patient.members[1:])
     survivor.kill()
     if heals:
-        told(finding, f"create the file {FORCE_FILE} in the original, and start it")
+        told(finding, f"Create the file {FORCE_FILE} in the survivor's data directory, and start it")
         (survivor.data / FORCE_FILE).touch()
         survivor.start()
-        told(finding, "Start the others with empty data directories")
+        told(finding, "Start each other member with an empty data directory")
         for member in others:
             member.start()
         patient.wait_serving(survivor, *others)
         return
-    told(finding, "start it once with --force-new-cluster")
+    told(finding, "Start the survivor once with --force-new-cluster")
     survivor.flags.append("--force-new-cluster")
     patient.restart(survivor)
     survivor.flags.pop()
@@ -168,7 +169,7 @@ def the_data_of_two_of_five_is_lost(patient, heals):
     patient.wait_for("unreachable", "no-spare")
     lost = patient.examine("--lost=n4", timeout_seconds=3)["lost"]
     if heals:
-        told(lost, "start it with an empty data directory")
+        told(lost, "Start it with an empty data directory")
         first.start()
         second.start()
     else:
@@ -371,6 +372,6 @@ def test_a_container_of_compose_gets_its_commands(tmp_path):
         patient.environment |= {"MINIRAFT_COMPOSE_DIR": "/cluster", "ETCD_NAME": "n1"}
         patient.members[2].kill()
         found = patient.wait_for("unreachable", "no-spare")["unreachable"]
-        told(found, "Run `docker compose start n3`")
-        assert b"docker compose exec n1 bash" in patient.run("doctor", "--sample=0s").out
-        told(declare(patient, *found["commands"])["findings"]["unreachable"], "`docker compose stop n3 &&")
+        told(found, "`docker compose up -d --no-deps n3`")
+        assert b"docker compose exec n1 env miniraft doctor" in patient.run("doctor", "--sample=0s").out
+        told(declare(patient, *found["commands"])["findings"]["unreachable"], "`docker compose stop n3`")

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
+from miniraft.common.advice import Advice, Shell, prose_and_commands
 from miniraft.common.gotext import humanize_bytes
 from miniraft.common.terminal import printable
 from miniraft.tools.doctor.checks import certificates, clients, data, links, members, speed
@@ -55,7 +56,7 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
                 unchecked.append(result)
                 continue
             evidence, commands = tuple(map(printable, result.evidence)), tuple(map(checked, result.commands))
-            sentence, advice = printable(result.sentence), printable(result.advice)
+            sentence, advice = printable(result.sentence), _printable_advice(result.advice)
             findings.append(Finding(result.name, result.needs_action, sentence, evidence, advice, commands))
     return Report(
         printable(_summary(facts)),
@@ -64,6 +65,14 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
         ),
         tuple(Unchecked(*map(printable, item)) for item in unchecked),
     )
+
+
+def _printable_advice(advice: str) -> Advice:
+    pieces = [
+        Shell(printable(piece.line)) if isinstance(piece, Shell) else printable(piece)
+        for piece in prose_and_commands(advice)
+    ]
+    return Advice(*pieces)
 
 
 def _summary(facts: Facts) -> str:

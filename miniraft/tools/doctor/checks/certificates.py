@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Task
-from miniraft.tools.doctor.checks.common import CAS_NEED_RESTART, DAY_SECONDS, check, duration, steps
+from miniraft.common.advice import Advice, Shell
+from miniraft.common.deployment import Deployment
+from miniraft.tools.doctor.checks.common import CAS_NEED_RESTART, DAY_SECONDS, check, duration
 from miniraft.tools.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
@@ -22,6 +23,11 @@ _NEW_CA = (
     ' everywhere before any certificate of it is used: see "Rotate the authority"'
     " (docs/operating/certificates.md)."
 )
+_RENEW_UNDER_COMPOSE = Shell("docker compose run --rm certs miniraft-compose certs --renew")
+_RENEWALS = {
+    Deployment.COMPOSE: Advice("Renew them: ", _RENEW_UNDER_COMPOSE, "."),
+    Deployment.STATEFULSET: "Renew them: see docs/operating/helm.md#certificates.",
+}
 
 
 def _title(seen: Seen) -> str:
@@ -56,7 +62,7 @@ def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
 
 def _advice(start: str, commands: tuple[Command, ...]) -> str:
     where = " Run the command where the CA keys are, and copy the files to the members."
-    return f"{start} {_RELOADED}{where if commands else ''}"
+    return start + f" {_RELOADED}{where if commands else ''}"
 
 
 def _advice_on_cas(facts: Facts, start: str) -> str:
@@ -94,7 +100,7 @@ def expiry(facts: Facts) -> Results:
         sentence = "Certificates expire soon, and new connections will then fail."
         if is_invalid:
             sentence = "Certificates are out of date, so new connections fail."
-        advice = _advice(steps(facts, Task.RENEW_CERTIFICATES, "Renew them."), commands)
+        advice = _advice(_RENEWALS.get(facts.deployment, "Renew them."), commands)
         if any(seen.role == "authority" for seen in found):
             has_others = any(seen.role != "authority" for seen in found)
             others = " Renew the other certificates too." if has_others else ""

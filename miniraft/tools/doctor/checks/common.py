@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
-from miniraft.common.advice import Setting, Steps, Task, Words
+from miniraft.common.advice import Advice, Shell
 from miniraft.common.deployment import Deployment
+from miniraft.common.procedures import CHART_SETTINGS, CONTAINER_QUORUM_RECIPES, QUORUM_RECIPE
 from miniraft.tools.doctor.facts import Facts
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
 
@@ -24,8 +25,6 @@ CAS_NEED_RESTART = (
     "etcd reads --trusted-ca-file and --peer-trusted-ca-file only when it starts: after changing these files,"
     " restart the members one at a time."
 )
-REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
-QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
 
 
 def check(function: Check) -> Check:
@@ -54,18 +53,9 @@ def duration(seconds: float) -> str:
     return counted(int(seconds), "second")
 
 
-def _words(facts: Facts, name: str = "") -> Words:
-    return facts.deployment.words(name) if facts.deployment else Words()
-
-
-def steps(facts: Facts, task: Task, by_hand: str, name: str = "") -> str:
-    """Returns the deployment's steps for a task, or else `by_hand`. `name` is the member to act on."""
-    return _words(facts, name).render_part(Steps(task, by_hand))
-
-
 def setting(facts: Facts, flag: str) -> str:
     """Returns what the deployment calls a flag of the members."""
-    return _words(facts).render_part(Setting(flag)) or flag
+    return CHART_SETTINGS.get(flag, flag) if facts.deployment is Deployment.STATEFULSET else flag
 
 
 def can_stop_members(facts: Facts) -> bool:
@@ -73,50 +63,19 @@ def can_stop_members(facts: Facts) -> bool:
     return facts.deployment is not Deployment.STATEFULSET
 
 
-def joining(facts: Facts) -> str:
-    """Returns the advice for what follows `member add --learner`: start the member, then promote it."""
-    return (
-        "start it with --initial-cluster-state=existing and the --initial-cluster that 'member add' prints."
-        f" Finally {facts.quoted('doctor')} prints the command that promotes it"
-    )
+def quorum_recipe(facts: Facts) -> str:
+    """Returns the section of the manual that forces a new cluster in this deployment."""
+    return CONTAINER_QUORUM_RECIPES.get(facts.deployment, QUORUM_RECIPE)
+
+
+def healing_partition(facts: Facts) -> str:
+    """Returns a further sentence for members that cannot reach each other, if the web UI may be the cause."""
+    if facts.deployment is not Deployment.COMPOSE:
+        return ""
+    heal = Shell("docker compose exec view miniraft view heal")
+    return Advice(" If you have partitioned the network, as in the web UI, heal it: ", heal, ".")
 
 
 def url_update(facts: Facts, member_id: int) -> str:
-    """Returns the `member update` command for a member's peer URL, in backticks for use in advice."""
+    """Returns the `member update` command for a member's peer URL, for use in advice."""
     return facts.quoted("member", "update", f"{member_id:x}", "--peer-urls=URL")
-
-
-def replacement(facts: Facts, member_id: int) -> tuple[str, tuple[Command, ...]]:
-    """Returns the advice and the commands that remove a member and add it again as a learner.
-
-    Adding a learner cannot cost the majority. Both are empty if the member is not listed. Self-healing
-    members run those commands by themselves.
-    """
-    member = next((member for member in facts.members if member_id == member.ID), None)
-    if member is None:
-        return "", ()
-    if facts.deployment:
-        advice = f"To replace it, {steps(facts, Task.REPLACE_MEMBER, '', member.name)}."
-        if not facts.is_in_containers:
-            removal = facts.quoted("member", "remove", f"{member_id:x}", without=member_id)
-            advice += f" If it cannot return at {', '.join(member.peerURLs)}, run {removal} instead."
-        return f"{advice} See {REPLACE_RECIPE}.", ()
-    first = "To replace it, keep it from restarting."
-    remove = facts.command("member", "remove", f"{member_id:x}", without=member_id)
-    name = ("--", member.name) if member.name.startswith("-") else (member.name,)
-    add = ("member", "add", "--learner", f"--peer-urls={','.join(member.peerURLs)}", *name)
-    start = f"move its data directory and any --wal-dir away, and {joining(facts)}"
-    # etcd takes one learner at a time, and adds no member while a voter is out.
-    obstacles = [
-        facts.name_of(member.ID)
-        for member in facts.members
-        if member_id != member.ID
-        and (member.isLearner or not (facts.find(member.ID) or facts.is_connected(member.ID)))
-    ]
-    if obstacles:
-        later = f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
-        addition = facts.quoted(*add, without=member_id)
-        return f"{first} The command removes it. {later} Then run {addition}, {start}.", remove
-    retry = "if one fails with 'unhealthy cluster', repeat it after five seconds"
-    advice = f"{first} Run the commands; {retry}. Then {start}."
-    return advice, (*remove, *facts.command(*add, without=member_id))

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.command_lines import LONG_TIMEOUT
 from miniraft.common.gotext import humanize_bytes
+from miniraft.common.procedures import REPLACE_RECIPE
 from miniraft.tools.doctor.checks.common import (
     DAY_SECONDS,
-    QUORUM_RECIPE,
-    REPLACE_RECIPE,
     can_stop_members,
     check,
     check_also_of_backups,
     duration,
     listed,
+    quorum_recipe,
     setting,
 )
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
@@ -131,7 +131,9 @@ def quota(facts: Facts) -> Results:
     is_uncompressed = any(_uncompressed_share(member) >= _NEARLY_FULL for member in facts.answering)
     flag = "--quota-uncompressed-bytes" if is_uncompressed else "--quota-backend-bytes"
     advice = (
-        f"Run {facts.quoted('du')} first: it names the keys that have filled it, by the history that the next"
+        "First run "
+        + facts.quoted("du")
+        + ". It names the keys that have filled it, by the history that the next"
         f" step discards. Then compact and defragment. {_DEFRAG_COST} If that frees too little, delete keys,"
         f" or raise {setting(facts, flag)} on every member."
     )
@@ -273,7 +275,7 @@ def _different_data(facts: Facts, values: dict[int, int], evidence: list[str]) -
     ((usual, count),) = Counter(values.values()).most_common(1)
     keeping = "stop the others, and run doctor with their names in --lost"
     if not can_stop_members(facts):
-        keeping = f"follow {QUORUM_RECIPE}"
+        keeping = f"follow {quorum_recipe(facts)}"
     advice = (
         "No majority agrees. Save a snapshot of each, and compare them with 'miniraft open'. To keep only one"
         f" member's data, {keeping}."
@@ -304,9 +306,7 @@ def corruption(facts: Facts) -> Results:
         return
     present = [member.ID for member in facts.members if member.ID in alarmed]
     agree = len({member.hash for member in facts.answering}) == 1 and facts.answering[0].hash is not None
-    advice = (
-        f"Compare the members with {facts.quoted('doctor', '--hashes')}; disarm the alarm once they agree."
-    )
+    advice = "Disarm the alarm only once the members agree: " + facts.quoted("doctor", "--hashes") + "."
     commands: tuple[Command, ...] = ()
     if agree and len(facts.answering) == len(facts.members):
         advice = "All members have the same data now, so disarm the alarm."

@@ -9,7 +9,7 @@ from __future__ import annotations
 from itertools import permutations
 from typing import TYPE_CHECKING
 
-from miniraft.tools.doctor.checks.common import check, listed, url_update
+from miniraft.tools.doctor.checks.common import check, healing_partition, listed, url_update
 from miniraft.tools.doctor.report import Finding
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def links(facts: Facts) -> Results:
                 f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
                 (f"the member list has it at {', '.join(member.peerURLs)}",),
                 "Check its --listen-peer-urls, its peer certificate and the firewall. If it has moved,"
-                f" new flags are not enough: also run {url_update(facts, member.ID)}.",
+                " new flags are not enough: also run " + url_update(facts, member.ID) + ".",
             )
             faults = {pair: fault for pair, fault in faults.items() if member.ID not in pair}
     if faults:
@@ -81,6 +81,7 @@ def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
         for member in facts.members
         if member.ID in ends
     )
+    update = facts.quoted("member", "update", "ID", "--peer-urls=URL")
     return Finding(
         "peer-link",
         True,
@@ -89,5 +90,5 @@ def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
         (*faults.values(), *places),
         "The member that cannot call says why in its log: look for 'prober detected unhealthy status' or"
         " 'cannot connect to peer'. Check the firewall, the name resolution and the peer certificate of that"
-        f" machine. If a peer has moved, run {facts.quoted('member', 'update', 'ID', '--peer-urls=URL')}.",
+        " machine." + (healing_partition(facts) or " If a peer has moved, run " + update + "."),
     )

@@ -6,19 +6,18 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
 from miniraft.cli.quorum import count_words
-from miniraft.common.advice import Task
+from miniraft.common.advice import Advice, Shell
 from miniraft.common.loss import Loss, Observed, Permission, declare
+from miniraft.common.procedures import REPLACE_RECIPE
 from miniraft.common.urls import Reach, reach_of
+from miniraft.tools.doctor.checks import remedies
 from miniraft.tools.doctor.checks.common import (
     CAS_NEED_RESTART,
-    QUORUM_RECIPE,
-    REPLACE_RECIPE,
     can_stop_members,
     check,
-    joining,
+    healing_partition,
     listed,
-    replacement,
-    steps,
+    quorum_recipe,
     url_update,
 )
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
@@ -48,7 +47,7 @@ def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
 
 def _is_hidden(facts: Facts, member: pb.Member) -> bool:
     """Whether a member is connected to its peers, but cannot be reached from this machine."""
-    if any(failure.is_silent for failure in _failures(facts, member)):
+    if _is_silent(facts, member):
         return False  # a process that hangs keeps its connections
     return facts.find(member.ID) is None and facts.is_connected(member.ID)
 
@@ -77,6 +76,15 @@ def _sign_of_life(facts: Facts, member: pb.Member) -> str:
         if failure.cause.is_permanent or failure.metrics:  # it refuses our certificate, or has no leader
             return f"a server answers at {failure.url}"
     return facts.peer_answers.get(member.ID, "")
+
+
+def _is_silent(facts: Facts, member: pb.Member) -> bool:
+    return any(failure.is_silent for failure in _failures(facts, member))
+
+
+def _is_waiting(facts: Facts, member: pb.Member) -> bool:
+    """Whether a member runs, but serves no clients yet. A paused one is silent at its peer URL too."""
+    return _is_silent(facts, member) and bool(facts.peer_answers.get(member.ID))
 
 
 def declared_loss(facts: Facts) -> Loss:
@@ -121,9 +129,8 @@ def _down_voters(facts: Facts) -> list[str]:
     """Returns the names of the voters that neither answer nor are connected to a member that does."""
 
     def is_up(voter: pb.Member) -> bool:
-        hangs = any(failure.is_silent for failure in _failures(facts, voter))
         return bool(facts.find(voter.ID)) or (
-            not hangs and any(peer.reaches(voter.ID) for peer in facts.answering)
+            not _is_silent(facts, voter) and any(peer.reaches(voter.ID) for peer in facts.answering)
         )
 
     return sorted(facts.name_of(voter.ID) for voter in facts.voters if not is_up(voter))
@@ -172,7 +179,7 @@ def split(facts: Facts) -> Results:
         "stop the other side's members and keep them from restarting. Take --force-new-cluster out of every"
         " member's flags, and run doctor again."
     )
-    if facts.deployment:
+    if facts.is_self_healing:
         ending = f"replace all members of the other side at once: see {REPLACE_RECIPE}."
     yield Finding(
         "split",
@@ -221,9 +228,9 @@ def no_leader(facts: Facts) -> Results:
         evidence.append(f"{count - len(missing)} of {count} voters are up; a leader needs {count // 2 + 1}")
     advice = (
         "Check the network and the certificates between the members' peer URLs; their logs say what fails."
-    )
+    ) + healing_partition(facts)
     if facts.loss.permission is Permission.RECOVER:
-        advice = _forcing(facts)
+        advice = remedies.forcing(facts)
     elif 2 * len(missing) >= len(facts.voters):
         advice = _regaining_quorum(facts, missing)
     yield Finding(
@@ -234,38 +241,17 @@ def no_leader(facts: Facts) -> Results:
 def _regaining_quorum(facts: Facts, missing: list[str]) -> str:
     """Returns the advice for a cluster that lacks a majority without the voters named in `missing`."""
     names = listed(missing or ["the other members"])
-    if not can_stop_members(facts):  # a pod that has lost its volume runs, so --lost would be refused
-        return (
-            f"Bring back {names}; `kubectl get pods` and their logs say what they wait for. Only if their"
-            f" data is permanently lost, follow {QUORUM_RECIPE}."
-        )
-    declaration = "'miniraft rescue DATA-DIR'"
-    if missing:
-        declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
-    return (
-        f"Start {names}. Only if their data is permanently lost, or they can never join, make sure that they"
-        f" are stopped: {declaration} then shows how to go on without them."
-    )
-
-
-def _forcing(facts: Facts) -> str:
-    """Returns the steps that make a new cluster from the surviving voter with the longest log."""
-    survivor_ids = [voter.ID for voter in facts.voters if voter.ID not in facts.loss.member_ids]
-    if silent := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
-        return f"First start {listed(silent)}, which may have the latest writes, or add that to --lost."
-    survivors = [member for member in facts.answering if member.id in survivor_ids]
-    if not survivors:
-        return "No voter is left. Use 'miniraft rescue' on the data directories."
-    furthest = max(survivors, key=lambda member: member.status.raftIndex)
-    flag = facts.write(Command(("--force-new-cluster",)))
-    add = facts.write(Command(("member", "add", "NAME", "--learner", "--peer-urls=URL"), (furthest.url,)))
-    by_hand = (
-        f"Stop every member but {furthest.name} and move their data directories away, or there will be two"
-        f" clusters. Then stop {furthest.name}, copy its data directory, and start it once with"
-        f" {flag}, which can lose the last writes. When it serves, restart it without that flag. For each"
-        f" further member, run `{add}`, and {joining(facts)}."
-    )
-    return f"{steps(facts, Task.FORCE_NEW_CLUSTER, by_hand, furthest.name)} See {QUORUM_RECIPE}."
+    may_run = facts.is_in_containers or any(failure.is_silent for failure in facts.failures)
+    advice = f"Bring back {names}, as described above." if may_run and missing else f"Start {names}."
+    advice += " Only if their data is permanently lost, or they can never join, "
+    # A pod that has lost its volume runs, so --lost would be refused.
+    if not (missing and can_stop_members(facts)):
+        return f"{advice}follow {quorum_recipe(facts)}."
+    advice += "make sure that they are stopped"
+    if services := [name for name in missing if remedies.is_service(facts, name)]:
+        advice += Advice(": ", Shell(f"docker compose stop {' '.join(services)}"))
+    declaration = facts.quoted("doctor", f"--lost={','.join(missing)}")
+    return advice + ". This then shows how to go on without them: " + declaration + "."
 
 
 def _bringing_back(facts: Facts, member: pb.Member, on_cause: str) -> str:
@@ -274,12 +260,12 @@ def _bringing_back(facts: Facts, member: pb.Member, on_cause: str) -> str:
     if any(failure.other_cluster_id for failure in failures):
         return f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
     # Whatever the cause seems to be: the name of a stopped container or pod has no address.
-    advice = steps(facts, Task.START_MEMBER, _START, member.name)
-    if not (failures and failures[0].cause.advises_start):
-        advice += f" {on_cause}"
-    if not facts.is_in_containers:  # miniraft serves nobody until the list has its address
-        advice += f" If its peer URL has changed, run {url_update(facts, member.ID)}."
-    return f"{advice} Only if its data is permanently lost, this command shows how to replace it:"
+    advice = remedies.starting_container(facts, member.name, is_silent=_is_silent(facts, member))
+    if not advice:
+        advice = _START if failures and failures[0].cause.advises_start else f"{_START} {on_cause}"
+        # miniraft serves nobody until the list has its address.
+        advice += " If its peer URL has changed, run " + url_update(facts, member.ID) + "."
+    return advice + " Only if its data is permanently lost, this command shows how to replace it:"
 
 
 @check
@@ -300,13 +286,19 @@ def unreachable_members(facts: Facts) -> Results:
         if not any(member.metrics for member in facts.answering):
             evidence += ("without metrics, it is not known whether its peers reach it",)
         if _may_remove(facts, member):
-            advice, commands = replacement(facts, member.ID)
+            advice, commands = remedies.replacement(facts, member)
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
         elif member.ID in facts.loss.member_ids:
             yield Finding("unreachable", True, sentence, evidence, "You have declared it lost.")
+        elif _is_waiting(facts, member):
+            sentence = f"Member {member.name} runs, but serves no clients."
+            evidence += (facts.peer_answers[member.ID],)
+            advice = "Its log says what it waits for" + remedies.reading_log(facts, member.name)
+            yield Finding("unreachable", True, sentence, evidence, advice)
         elif not facts.working_urls() or _sign_of_life(facts, member):
-            if failures and failures[0].cause.advises_start and not _sign_of_life(facts, member):
-                advice = steps(facts, Task.START_MEMBER, advice, member.name)
+            is_silent = _is_silent(facts, member)
+            if is_silent or not _sign_of_life(facts, member):
+                advice = remedies.starting_container(facts, member.name, is_silent=is_silent) or advice
             yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
         else:
             advice = _bringing_back(facts, member, advice)
@@ -316,13 +308,9 @@ def unreachable_members(facts: Facts) -> Results:
 
 def _adding_again(facts: Facts) -> str:
     """Returns the advice for a member that may have been removed."""
-    if facts.deployment:
+    if facts.is_self_healing:
         return "If a member ran there, start it again: it joins by itself, or its log says what it waits for."
-    add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
-    return (
-        f"If a member ran there and its log says that it was removed, you can add it again: run {add}, give"
-        f" it a new --data-dir, and {joining(facts)}."
-    )
+    return "If a member ran there and its log says that it was removed, " + remedies.adding(facts, "it")
 
 
 @check
@@ -338,17 +326,20 @@ def unreachable_endpoints(facts: Facts) -> Results:
             evidence: tuple[str, ...] = (failure.cause.summary,)
             if "unknown ca" in failure.cause.summary and not facts.is_miniraft:
                 advice += f" {CAS_NEED_RESTART}"
-            if _may_be_removed(facts, failure):
+            host = failure.url.removeprefix("https://").removesuffix(":2379")
+            if remedies.is_service(facts, host) and not failure.cause.is_permanent:
+                advice = remedies.starting_container(facts, host, is_silent=failure.is_silent)
+            elif _may_be_removed(facts, failure):
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
-                advice = f"Correct the endpoint, or leave it out. {_adding_again(facts)}"
+                advice = "Correct the endpoint, or leave it out. " + _adding_again(facts)
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
             if failure.is_silent and not facts.answering:
                 advice += (
                     " A member that has started without a majority answers nobody: start the others too. If"
-                    f" their data is permanently lost, see {QUORUM_RECIPE}."
+                    f" their data is permanently lost, see {quorum_recipe(facts)}."
                 )
-            if not (facts.answering or failure.cause.is_permanent):
+            if not (facts.answering or failure.cause.is_permanent or facts.is_in_containers):
                 advice += (
                     " If a member does not start, 'miniraft doctor --from-log FILE' reads its log, and"
                     " 'miniraft rescue DATA-DIR' its files."
@@ -389,8 +380,9 @@ def first_peer_url(facts: Facts) -> Results:
     else:
         return
     advice = (
-        "Check its --listen-peer-urls. New flags do not change the list, nor does a forced new cluster: run"
-        f" {url_update(facts, first.ID)}. Give the new member that URL in --initial-cluster too."
+        "Check its --listen-peer-urls. New flags do not change the list, nor does a forced new cluster: run "
+        + url_update(facts, first.ID)
+        + ". Give the new member that URL in --initial-cluster too."
     )
     if not _has_majority(facts):
         advice = (
@@ -416,15 +408,14 @@ def _first_start(facts: Facts, member: pb.Member) -> str:
         "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
         " --initial-cluster-state=existing and all members in --initial-cluster, on a new --data-dir."
     )
-    if not facts.deployment:
+    if not facts.is_self_healing:
         advice += (
             " A member that was removed and added again cannot start on its old directory, which has its"
             " former ID: it exits."
         )
     if _has_majority(facts):
-        advice += (
-            f" If the URL is not its --initial-advertise-peer-urls, first run {url_update(facts, member.ID)}."
-        )
+        advice += " If the URL is not its --initial-advertise-peer-urls, first run "
+        advice += url_update(facts, member.ID) + "."
     return advice
 
 
@@ -488,7 +479,7 @@ def lagging(facts: Facts) -> Results:
                 "Stop it and keep it from restarting, and do the same with any other former member."
                 " Together they could elect a second leader. Leave it out of the endpoints."
             )
-            if facts.deployment:
+            if facts.is_self_healing:
                 advice = (
                     f"Replace it and any other former member: see {REPLACE_RECIPE}. Together they could"
                     " elect a second leader. Its data may have writes that the cluster lacks."
@@ -512,7 +503,7 @@ def lagging(facts: Facts) -> Results:
                 f"by then the cluster had committed entry {facts.first_commit_index}",
             ),
             "If it has just started, let it catch up. Otherwise check its log, its disk, and the network"
-            " between the peer URLs.",
+            " between the peer URLs." + healing_partition(facts),
         )
 
 
@@ -547,10 +538,7 @@ def even_count(facts: Facts) -> Results:
     ):
         return
     survives = counted(count // 2 - 1, "failure")
-    add = facts.quoted("member", "add", "NAME", "--learner", "--peer-urls=URL")
-    advice = steps(
-        facts, Task.ADD_MEMBER, f"To survive one more, add a member: run {add}, and {joining(facts)}."
-    )
+    advice = remedies.adding_for_odd_count(facts)
     if not _has_majority(facts):
         advice = "First bring back a majority. Then run doctor again."
     yield Finding(

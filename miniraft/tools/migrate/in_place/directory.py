@@ -11,6 +11,7 @@ from contextlib import closing
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.procedures import REPLACE_THIS, RESCUE
 from miniraft.common.progress import OnProgress, no_progress
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectoryError, new_directory, remove_undecided
@@ -75,9 +76,7 @@ def migrate_in_place(
     except (BoltError, UnusableError) as error:
         raise MigrationError(
             f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "
-            "are a majority, start those, then replace this one: 'etcdctl member remove', 'etcdctl member "
-            "add --learner', an empty data directory, and 'etcdctl member promote'. Otherwise restore a "
-            "snapshot: 'etcdutl-py snapshot restore'. To save what is left: 'miniraft rescue'"
+            "are a majority, start those, then " + REPLACE_THIS + ". Without a majority, " + RESCUE
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""

@@ -1,0 +1,174 @@
+"""The three procedures that can lose data: replace a member, force a new cluster, and rescue or else restore.
+
+Logs, `doctor` and `rescue` take their text from here, and `deployment.py` supplies the commands. Where the
+right command depends on something that the caller cannot see, a procedure links to its recipe instead.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.common.advice import Advice, Shell, Steps, Task, Words
+from miniraft.common.deployment import FORCE_FILE, Commands, Deployment, by_hand, for_pod, under_compose
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
+QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
+RESCUE_RECIPE = "docs/operating/recovery.md#restore-rescued-data"
+LOST_NODE_RECIPE = "docs/operating/helm.md#replace-a-lost-node"
+CONTAINER_QUORUM_RECIPES = {
+    Deployment.COMPOSE: "docs/operating/docker.md#quorum-loss",
+    Deployment.STATEFULSET: "docs/operating/helm.md#quorum-loss",
+}
+CHART_SETTINGS = {
+    "--auto-compaction-retention": "autoCompactionRetention",
+    "--auto-defragment": "automatic defragmentation, as in this chart,",
+    "--force-new-cluster": f"the file {FORCE_FILE}",
+    "--peer-trusted-ca-file": "ca.crt in tls.memberSecret",
+    "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
+    "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
+}
+
+
+class Stage(IntEnum):
+    """The order of the steps in every procedure."""
+
+    LOSS = auto()  # says what is given up
+    STOP = auto()
+    COPY = auto()  # moving a directory aside serves as the copy
+    ACT = auto()
+    CHECK = auto()
+    DELETE = auto()
+
+
+class Step(NamedTuple):
+    """A sentence without its capital and full stop, and the command that carries it out, if there is one."""
+
+    stage: Stage
+    sentence: str
+    command: str = ""
+
+
+def replace_member(commands: Commands, name: str = "this member") -> list[Step]:
+    """Returns the steps that replace a member while the others have a majority."""
+    loss = _loss(f"replace {name}, which gives up its data", commands)
+    if commands.deployment is Deployment.STATEFULSET:
+        if not commands.delete:
+            return [loss, Step(Stage.ACT, f"follow {REPLACE_RECIPE}, or on a dead node {LOST_NODE_RECIPE}")]
+        return [
+            loss,
+            Step(Stage.COPY, "a pod cannot stay stopped, so no copy is kept"),
+            Step(Stage.CHECK, "check that a majority of the pods is ready without it", commands.check),
+            Step(Stage.DELETE, "only then delete its volume claim and its pod", commands.delete),
+        ]
+    removal = [Step(Stage.ACT, "remove it from the member list", commands.remove)] if commands.remove else []
+    move = f"if the others still serve a read, move its {_directory(commands)} away"
+    return [
+        loss,
+        Step(Stage.STOP, "stop it, and keep it from restarting", commands.stop),
+        Step(Stage.COPY, move, commands.move_aside),
+        *removal,
+        *join(commands),
+        *_check_and_delete(commands),
+    ]
+
+
+def force_cluster(commands: Commands, name: str = "the member with the newest data") -> list[Step]:
+    """Returns the steps that make a new cluster from the member `name`, after a majority is lost."""
+    loss = _loss(f"force a new cluster from {name}, which loses writes that only the others have", commands)
+    if commands.deployment in CONTAINER_QUORUM_RECIPES and not commands.force:
+        return [loss, Step(Stage.ACT, f"follow {CONTAINER_QUORUM_RECIPES[commands.deployment]}")]
+    force = f"create the file {FORCE_FILE} in the survivor's data directory, and start it"
+    others = "each other member"
+    if commands.deployment is Deployment.BY_HAND:
+        force = "start the survivor once with --force-new-cluster, and when it serves, restart it without"
+        others += " in turn"
+    return [
+        loss,
+        Step(Stage.STOP, "stop all members, or there will be two clusters", commands.stop),
+        Step(Stage.COPY, f"copy the survivor's {_directory(commands)}", commands.copy),
+        Step(Stage.COPY, "move the others' directories away", commands.move_aside),
+        Step(Stage.ACT, force, commands.force),
+        *join(commands, others),
+        *_check_and_delete(commands),
+    ]
+
+
+def rescue_or_restore() -> list[Step]:
+    """Returns the steps for a cluster whose members cannot start. They are the same in every deployment."""
+    return [
+        Step(Stage.LOSS, f"rescue the data, because a backup lacks all later writes ({RESCUE_RECIPE})"),
+        Step(Stage.STOP, "stop all members"),
+        Step(Stage.COPY, "copy their data directories"),
+        Step(Stage.ACT, "see what the copies hold, and how to restore it", "miniraft rescue COPY..."),
+        Step(Stage.ACT, "restore a backup only if that saves too little"),
+        *_check_and_delete(Commands(Deployment.BY_HAND)),
+    ]
+
+
+def join(commands: Commands, who: str = "it") -> list[Step]:
+    """Returns the steps that bring a member without data into the cluster."""
+    if commands.deployment is not Deployment.BY_HAND:
+        start = f"start {who} with an empty data directory, and it joins by itself"
+        return [Step(Stage.ACT, start, commands.start)]
+    flags = "--initial-cluster-state=existing and the --initial-cluster that this prints"
+    return [
+        Step(Stage.ACT, f"add {who} as a learner", commands.add),
+        Step(Stage.ACT, f"start it with an empty data directory, {flags}"),
+        Step(Stage.ACT, "once it has caught up, promote it", commands.promote),
+    ]
+
+
+def _loss(sentence: str, commands: Commands) -> Step:
+    return Step(Stage.LOSS, f"{sentence}. Run the commands {commands.place}" if commands.place else sentence)
+
+
+def _directory(commands: Commands) -> str:
+    has_flags = commands.deployment in (Deployment.BY_HAND, Deployment.OTHER)
+    return "data directory and any --wal-dir" if has_flags else "data directory"
+
+
+def _check_and_delete(commands: Commands) -> list[Step]:
+    return [
+        Step(Stage.CHECK, "check that the members serve your keys", commands.check),
+        Step(Stage.DELETE, "only then delete the old data", commands.delete),
+    ]
+
+
+def worded(steps: Sequence[Step]) -> Advice:
+    """Returns steps as a text that continues a sentence, such as "If it is lost, ". It has no full stop."""
+    text = Advice()
+    for _, sentence, command in steps:
+        text += f". {sentence[0].upper()}{sentence[1:]}" if text else sentence
+        if command:
+            text = Advice(text, ": ", Shell(command))
+    return text
+
+
+def replacing(commands: Commands) -> Advice:
+    """Returns the replacement for a member's log, which rewords it if the member heals itself."""
+    return Advice(Steps(Task.REPLACE_MEMBER, worded(replace_member(commands))))
+
+
+def words_in(deployment: Deployment, name: str = "", peer_urls: Sequence[str] = ()) -> Words:
+    """Returns the wording for the log of the self-healing member `name`."""
+    described = own = Commands(deployment)  # a member does not know which of the others are lost
+    if deployment is Deployment.COMPOSE:
+        own = under_compose([name])
+    elif deployment is Deployment.STATEFULSET:
+        own = for_pod(name, peer_urls)
+    tasks = {
+        Task.REPLACE_MEMBER: worded(replace_member(own)),
+        Task.RECOVER_MAJORITY: worded(force_cluster(described)),
+        Task.FORCE_NEW_CLUSTER: worded(force_cluster(described, "this member")),
+    }
+    return Words(CHART_SETTINGS if deployment is Deployment.STATEFULSET else None, tasks)
+
+
+REPLACE_THIS = replacing(by_hand(member_id="ID"))
+FORCE_THIS = Advice(Steps(Task.FORCE_NEW_CLUSTER, worded(force_cluster(by_hand(), "this member"))))
+FORCE_NEWEST = Advice(Steps(Task.RECOVER_MAJORITY, worded(force_cluster(by_hand()))))
+RESCUE = worded(rescue_or_restore())
