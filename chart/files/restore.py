@@ -45,7 +45,9 @@ class Bucket(Directory):
 
         self._download = scratch / "downloaded.db"
         with self._explaining("connect to S3"):
-            self._s3 = boto3.client("s3")
+            session = boto3.Session()
+            region = session.region_name or os.environ.get("AWS_REGION") or None  # as in `miniraft backup`
+            self._s3 = session.client("s3", region_name=region)
 
     def is_file(self, place: str) -> bool:
         """Whether a URL names an object.
@@ -96,7 +98,8 @@ class Bucket(Directory):
             sys.exit(
                 f"Could not {action}: {error}\nCheck restore.s3.url. restore.s3.secret needs "
                 "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for a server other than Amazon's, "
-                "AWS_ENDPOINT_URL; restore.s3.caSecret has a private CA."
+                "AWS_ENDPOINT_URL; AWS_DEFAULT_REGION there sets the region. restore.s3.caSecret has a "
+                "private CA."
             )
 
 

@@ -76,6 +76,7 @@ VARIABLES = {
     "MALLOC_ARENA_MAX": "The number of malloc arenas of glibc. If unset, a member uses one, to save memory.",
     "XDG_CACHE_HOME": "Where `miniraft playground` keeps what it has built, instead of `~/.cache`.",
     "TMPDIR": "Where `miniraft open` keeps its copy of the data, unless `--scratch-dir` is given.",
+    "AWS_REGION": "The S3 region for `miniraft backup`, if no other setting of boto3 names one.",
     "MINIRAFT_KUBERNETES": "The folder of kube-apiserver, kubectl and the others, if not on the PATH.",
     "MINIRAFT_POD_REVISION": "The label `controller-revision-hash` of its pod: a member with `--statefulset` "
     "then keeps the majority when that pod is deleted.",

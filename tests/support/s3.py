@@ -10,6 +10,21 @@ from tests.support.requirements import require_package
 from tests.support.waiting import until
 
 
+def use_only(monkeypatch, port):
+    """Makes the environment lead to the server at this port of loopback, and to no other."""
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name, value in {
+        "ENDPOINT_URL": f"http://127.0.0.1:{port}",
+        "ACCESS_KEY_ID": "operator",
+        "SECRET_ACCESS_KEY": "secret",
+        "CONFIG_FILE": os.devnull,
+        "SHARED_CREDENTIALS_FILE": os.devnull,
+        "EC2_METADATA_DISABLED": "true",
+    }.items():
+        monkeypatch.setenv(f"AWS_{name}", value)
+
+
 @contextlib.contextmanager
 def running_s3(directory, monkeypatch, bucket):
     """Yields a client, once the bucket takes objects. The environment then leads to this server alone."""
@@ -19,17 +34,7 @@ def running_s3(directory, monkeypatch, bucket):
     from botocore.exceptions import BotoCoreError, ClientError
 
     ports = {name: free_port() for name in ("master", "volume", "filer", "s3")}
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
-        monkeypatch.delenv(name)
-    for name, value in {
-        "ENDPOINT_URL": f"http://127.0.0.1:{ports['s3']}",
-        "ACCESS_KEY_ID": "operator",
-        "SECRET_ACCESS_KEY": "secret",
-        "CONFIG_FILE": os.devnull,
-        "SHARED_CREDENTIALS_FILE": os.devnull,
-        "EC2_METADATA_DISABLED": "true",
-    }.items():
-        monkeypatch.setenv(f"AWS_{name}", value)
+    use_only(monkeypatch, ports["s3"])
     credentials = [{"accessKey": "operator", "secretKey": "secret"}]
     identity = {"name": "operator", "credentials": credentials, "actions": ["Admin"]}
     (directory / "s3.json").write_text(json.dumps({"identities": [identity]}))

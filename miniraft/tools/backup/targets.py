@@ -24,16 +24,22 @@ _PARTIAL = ".etcdctl-py-backup-{}.part"
 _ABANDONED_SECONDS = 6 * 3600  # without a write: no other run is still saving, verifying or uploading it
 _CHUNK_BYTES = 1024 * 1024
 _CHECKSUMS = "AWS_REQUEST_CHECKSUM_CALCULATION"
-_S3_ADVICE = {  # by words of the error, which for an upload is only a text; the first that fits counts
-    "(?i)checksum|md5|sha256": (
+_S3_ADVICE = {  # by words of the error, in any case; the first that fits counts
+    "virtual.?host|path.?style|SecondLevelDomain": (
+        "If the server wants the bucket in the host name, set addressing_style in the AWS config file: see"
+        " docs/operating/backups.md#s3."
+    ),
+    "region": "Set AWS_DEFAULT_REGION to the bucket's region.",
+    "checksum|md5|content-?sha256": (
         f"Servers differ in the checksums that they take. Try {_CHECKSUMS}=when_required, or, for a bucket"
         " with Object Lock, when_supported."
     ),
-    "(?i)credentials|AccessKey|Signature|Token": "Check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
-    "NoSuchBucket|AccessDenied|Forbidden": (
-        "The bucket must exist, and allow listing, writing, reading and deleting."
+    "credential|AccessKey|Signature|Token": (
+        "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for temporary credentials, AWS_SESSION_TOKEN."
     ),
-    "": "For a server other than Amazon's, check AWS_ENDPOINT_URL and the server's log.",
+    "NoSuchBucket|AccessDenied": "The bucket must exist, and allow listing, writing, reading and deleting.",
+    "SSLError": "Check AWS_ENDPOINT_URL. For a server with a private CA, set AWS_CA_BUNDLE.",
+    "EndpointConnection|ConnectTimeout": "For a server other than Amazon's, check AWS_ENDPOINT_URL.",
 }
 
 
@@ -194,16 +200,41 @@ class Bucket(Target):
             yield
         except (Boto3Error, BotoCoreError, ClientError, ValueError) as error:
             cause = " ".join(str(error).split())
-            advice = next(text for words, text in _S3_ADVICE.items() if re.search(words, cause))
-            raise CommandError(f"could not {action} {self.locate('')}: {cause}", notes=(advice,)) from None
+            cause = re.sub("(Invalid header value).*", r"\1", cause)  # the value has credentials
+            message = f"could not {action} {self.locate('')}: {cause}"
+            raise CommandError(message, notes=_s3_advice(error)) from None
+
+
+def _s3_advice(error: Exception) -> tuple[str, ...]:
+    """Returns the advice for which the environment or an error of boto3 gives evidence, if any."""
+    evidence = _evidence(error)
+    fitting = [text for words, text in _S3_ADVICE.items() if re.search(words, evidence, re.IGNORECASE)]
+    damaged = [
+        f"{name} begins or ends with a newline or a space: remove that."
+        for name, value in os.environ.items()
+        if name.startswith("AWS_") and value != value.strip()
+    ]
+    return (*damaged, *fitting[:1])
+
+
+def _evidence(error: Exception) -> str:
+    """Returns the server's error, or else the class of boto3's, whose text has names that the user chose."""
+    from botocore.exceptions import ClientError
+
+    for candidate in (error, error.__context__):  # a failed upload wraps the server's error
+        if isinstance(candidate, ClientError):
+            answer = candidate.response.get("Error", {})
+            return re.sub(r"arn:\S+", "", f"{answer.get('Code')} {answer.get('Message')}")
+    return type(error).__name__
 
 
 def _client(session: Any) -> Any:
     """Returns an S3 client. It sends boto3's optional checksums only to Amazon, as others may refuse them."""
     from botocore.config import Config
 
-    client = session.client("s3")
+    region = session.region_name or os.environ.get("AWS_REGION") or None  # boto3 ignores that variable
+    client = session.client("s3", region_name=region)
     if _CHECKSUMS in os.environ or re.search(r"\.amazonaws\.com(\.cn)?$", client.meta.endpoint_url):
         return client
     plain = Config(request_checksum_calculation="when_required", response_checksum_validation="when_required")
-    return session.client("s3", config=plain)
+    return session.client("s3", region_name=region, config=plain)
