@@ -99,7 +99,8 @@ _ADVICE: dict[str, tuple[str, ...]] = {
     ),
     errors.NoLeader.message: (
         "The member is up but has no leader: most members are down or cannot reach each other.",
-        "Start the missing members; see which are up with: etcdctl-py endpoint status (all endpoints)",
+        "Start the missing members, or read their logs if they are running.",
+        "See which are up with: etcdctl-py endpoint status (all endpoints)",
     ),
     errors.TimedOut.message: _TIMED_OUT,
     errors.TimedOutLeaderFailure.message: _TIMED_OUT,

@@ -90,4 +90,7 @@ def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
             f"{count} of {len(voters)} members are {state}, but have not elected a leader",
             "Try again. If it lasts, 'miniraft doctor' checks the members.",
         )
-    return LostQuorum(count_words(count, len(voters), state), f"Start or reconnect {', '.join(missing)}.")
+    # A member that waits, as on an empty data directory, answers no client.
+    logs = "If it is running, read its log." if len(missing) == 1 else "If they are running, read their logs."
+    next_step = f"Start or reconnect {', '.join(missing)}. {logs}"
+    return LostQuorum(count_words(count, len(voters), state), next_step)

@@ -14,13 +14,14 @@ def report(number, connected=None, leader=0, cluster_id=1):
 
 
 def test_members_are_counted_by_their_endpoints_or_else_by_their_peers():
-    step = "Start or reconnect n3, n4, n5."
+    step = "Start or reconnect n3, n4, n5. If they are running, read their logs."
     assert explain([report(1), report(2), None, None, None]) == ("2 of 5 members are up; 3 are needed", step)
     assert explain([report(1, {2})]) == ("2 of 5 members are connected; 3 are needed", step)
 
 
 def test_a_leader_that_is_named_but_not_connected_counts_as_missing():
-    assert explain([report(1, {2}, leader=3)]).next_step == "Start or reconnect n3, n4, n5."
+    step = explain([report(1, {2}, leader=3)]).next_step
+    assert step == "Start or reconnect n3, n4, n5. If they are running, read their logs."
 
 
 def test_members_that_are_up_are_not_blamed():

@@ -547,14 +547,15 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
             if "no leader" in stderr:
                 break
             assert time.monotonic() < deadline, stderr
+        step = "  Start or reconnect m2. If it is running, read its log."
         assert stderr.splitlines() == [
             "Error: etcdserver: no leader",
             "  1 of 2 members is connected; 2 are needed.",
-            "  Start or reconnect m2.",
+            step,
         ]
         both = f"{address},{ready[1].result()}"
         stderr, _ = failure("--endpoints", both, "endpoint", "health", "--command-timeout", "200ms")
-        assert stderr.endswith("cluster\n  1 of 2 members is up; 2 are needed.\n  Start or reconnect m2.\n")
+        assert stderr.endswith(f"cluster\n  1 of 2 members is up; 2 are needed.\n{step}\n")
         stale = run_ours("--endpoints", address, "get", "k", "--consistency", "s")
         assert stale.out == b"k\nv\n"
         known = run_ours("--endpoints", address, "member", "list", "--consistency", "s")

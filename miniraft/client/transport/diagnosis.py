@@ -134,7 +134,8 @@ HEALTHY = Cause(
 
 _SILENT = Cause(
     "it accepts connections but does not answer",
-    "The member hangs or is starting: check its log. Or another kind of server listens there.",
+    "The member hangs, is starting or waits for others: check its log. Or another kind of server listens"
+    " there.",
     is_silent=True,
 )
 
@@ -275,7 +276,7 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
     if isinstance(error, TimeoutError):
         return Cause(
             "it accepts connections but the TLS handshake gets no answer",
-            "The member hangs or is starting, or another kind of server listens there.",
+            _SILENT.advice,
             is_silent=True,
         )
     cert = endpoint.files[1]
@@ -305,11 +306,17 @@ def _handshake_cause(endpoint: _Endpoint, error: OSError, *, is_over: bool = Fal
             ),
             is_permanent=True,
         )
-    if is_over:  # only an alert shows that the certificate is the cause
+    if is_over:  # a refusal without an alert looks like a restart
+        refusal = "a proxy wants a client certificate"
+        if cert or endpoint.given_context:
+            refusal = (
+                f"it or a proxy refuses the client certificate {cert or 'in ssl_context'}, which may be"
+                " revoked or have a name that is not allowed"
+            )
         return Cause(
             "it closed the connection after the TLS handshake",
-            f"{endpoint.peer_port_hint}The member is probably restarting: try again. If this lasts, check its"
-            " log, and whether a proxy wants another client certificate.",
+            f"{endpoint.peer_port_hint}Either the member is restarting, or {refusal}. Try again; if this"
+            " lasts, check the member's log.",
         )
     return Cause(f"the TLS handshake failed ({reason})", "Check the member's log for the reason.")
 
@@ -433,7 +440,8 @@ def _health_cause(answer: bytes) -> Cause:
     if b"NO LEADER" in answer:
         return Cause(
             "the member is up but has no leader: most members are down or cannot reach each other",
-            "Start the missing members; see who is up with: etcdctl-py endpoint status (all endpoints)",
+            "Start the missing members, or read their logs if they are running. See who is up with:"
+            " etcdctl-py endpoint status (all endpoints)",
             lacks_quorum=True,
             advises_start=True,
         )

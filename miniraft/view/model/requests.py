@@ -211,7 +211,10 @@ def why_refused(view: ClusterView, name: str) -> str:
     """Explains why a member does not accept connections, and what to do."""
     member = _find(view, name)
     if member.state == "unreachable":
-        return f"{name} cannot be reached from here. Start {name}, or use another member"
+        return (
+            f"{name} cannot be reached from here. Start {name}, read its log if it is running, "
+            "or use another member"
+        )
     if member.state == "running":
         return f"{name} refuses connections: it is starting, or waiting for a leader"
     if member.state == "paused":

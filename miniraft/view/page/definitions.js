@@ -104,7 +104,7 @@ export const DEFINITIONS = [
   },
   {
     name: "Log",
-    forms: "logs?",
+    forms: "(?<!docker compose (?:-f .+ )?)logs?",
     text: "The numbered list of all changes, in the order that the leader gave them. Each member keeps a copy on its disk.",
   },
   {

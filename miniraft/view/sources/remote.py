@@ -19,7 +19,14 @@ if TYPE_CHECKING:
 
 LOOK_SECONDS = 30.0  # for each member to answer or fail, even on a busy machine
 ELECTION_SECONDS = 5.0  # for a leader to be elected, without which no login succeeds
-_COMPOSE_WORDS = {"kill": "kill", "stop": "stop", "pause": "pause", "resume": "unpause", "restart": "start"}
+_COMPOSE_WORDS = {
+    "kill": "kill",
+    "stop": "stop",
+    "pause": "pause",
+    "resume": "unpause",
+    "restart": "start",
+    "logs": "logs",
+}
 
 
 class Remote(LiveSource):

@@ -161,7 +161,7 @@ def test_a_tls_alert_is_read_even_after_a_connection_reset(tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("has_certificate", [True, False])
-def test_a_member_that_stops_after_the_handshake_has_rejected_no_certificate(tmp_path, has_certificate):
+def test_a_close_after_the_handshake_may_be_a_restart_or_a_refusal(tmp_path, has_certificate):
     ca = CertificateAuthority(tmp_path)
     issued = ca.issue("server")
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca.cert_file)
@@ -173,7 +173,9 @@ def test_a_member_that_stops_after_the_handshake_has_rejected_no_certificate(tmp
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
         cause = diagnosis.diagnose(url, (ca.cert_file, *own), PATIENCE_SECONDS)
         stopped.result()
-    assert cause.text.startswith("it closed the connection after the TLS handshake. The member is probably")
+    assert cause.text.startswith("it closed the connection after the TLS handshake. ")
+    assert "the member is restarting" in cause.text
+    assert (f"{issued.cert_file}, which may be revoked" in cause.text) == has_certificate
     assert not cause.is_permanent
 
 

@@ -401,3 +401,19 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         wait_for_text(page, "#leads.warn", "reconnecting")
         page.clock.set_fixed_time(now + 600)
         wait_for_text(page, "#mode.bad", "docker compose -f my.yml ps --all")
+
+
+def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
+    endpoint = status(cluster.directory)["members"][0]["client_url"]
+    words = ("--compose-file=my.yml", f"--endpoints={endpoint}", "--listen=0")
+    with opened(cluster, browser) as page, running(tmp_path, *words, command="view") as viewer:
+        page.goto(viewer.wait_for("^web url=").partition("=")[2])
+        wait_for_text(page, "#quorum-words", "alive 3/3")
+        try:
+            for name in ("n2", "n3"):
+                miniraft(cluster.directory, "pause", name)
+            wait_for_text(page, "#why", "are running, read their output: docker compose -f my.yml logs n2 n3")
+            assert page.locator("#why [data-word=Log]").count() == 0, "that is not Raft's log"
+        finally:
+            for name in ("n2", "n3"):
+                miniraft(cluster.directory, "resume", name)
