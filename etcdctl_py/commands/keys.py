@@ -216,7 +216,7 @@ def put(call: Invocation) -> None:
       put -- key -5
     """
     request = put_request(call.arguments, call.flags, call.console.stdin.read)
-    call.note_ignored(2)
+    call.note_ignored(2, 'A value with spaces needs quotes, as in: put key "two words"')
     show = call.output.formatter(show_done, show_put_fields)
     if "ttl" in call.given:
         show(_put_with_ttl(call, request))

@@ -167,6 +167,9 @@ class Context(NamedTuple):
         is_alone = any(word.partition("=")[0] == written for word in words)  # not the -r of -rev
         if is_client and is_alone and (former := former_flag(unknown)):
             return [*advice, f"{written} {former}"]
+        commands = self.command.list_commands() if isinstance(self.command, Group) else []
+        if unknown in commands:
+            return [f"Did you mean '{self.path} {unknown}'?"]
         similar = most_similar(unknown, [flag.long for flag in (*self.flags, HELP)], cutoff=0.6)
         return advice or ([f"Did you mean --{similar}?"] if similar else [])
 
@@ -190,12 +193,12 @@ def find(root: Group, arguments: list[str]) -> tuple[Context, list[str]]:
 
 def unknown_command(context: Context, name: str) -> CommandError:
     """Returns the error for a word that is not a sub-command of the context's group."""
-    from miniraft.cli.mistakes import former_commands
+    from miniraft.cli.mistakes import former_commands, missing_group
 
     group = context.command
-    former = former_commands(context.path, [name])
-    notes = [f"Run '{context.path} --help' for usage.", *former]
-    if isinstance(group, Group) and not former:
+    advice = former_commands(context.path, [name]) or missing_group(context.path, name)
+    notes = [f"Run '{context.path} --help' for usage.", *advice]
+    if isinstance(group, Group) and not advice:
         similar = [each for each in group.list_commands() if each.startswith(name) or name.startswith(each)]
         if not similar and (found := most_similar(name, group.list_commands(), cutoff=0.6)):
             similar = [found]

@@ -103,10 +103,12 @@ class Invocation(Call):
         known = {name for flag in self.context.flags for name in (flag.long, flag.shorthand) if name}
         return [name for name in map(flag_with_wrong_dash, words) if name in known]
 
-    def note_ignored(self, used: int) -> None:
+    def note_ignored(self, used: int, advice: str = "") -> None:
         """Reports any arguments after the first `used`, which etcdctl silently ignores."""
         if len(self.arguments) > used:
             self.console.error_line(f"Note: ignored: {' '.join(self.arguments[used:])}")
+            if advice:
+                self.console.error_line(f"  {advice}")
 
 
 def run(arguments: list[str], console: Console, root: Group, kind: type[Call] = Invocation) -> int:

@@ -140,6 +140,13 @@ def former_commands(path: str, words: Iterable[str]) -> list[str]:
     return [f"'{word}' {former[word]}" for word in words if word in former][:1]
 
 
+def missing_group(path: str, word: str) -> list[str]:
+    """Returns advice if `word` is a command of `etcdctl-py endpoint` that was typed without that group."""
+    if path == "etcdctl-py" and word in ("hashkv", "health", "status"):
+        return [f"Did you mean 'etcdctl-py endpoint {word}'?"]
+    return []
+
+
 def replacement_of(name: str) -> str:
     """Returns what to write instead of a v2 or server flag, given without dashes; "" if nothing."""
     return _SERVER_FLAGS.get(name) or _V2_FLAGS.get(name, "")

@@ -109,8 +109,20 @@ def test_a_dash_that_changes_the_meaning_is_reported_and_deletes_nothing(member)
         ("-w json members add b --peer-urls=http://b:2380", "Did you mean member?"),
         ("member new b --peer-urls=http://b:2380", 'unknown command "new" for "etcdctl-py member"'),
         ("rm --recursive k", "Use: etcdctl-py del"),
+        ("--version", "Did you mean 'etcdctl-py version'?"),
+        ("member --list", "Did you mean 'etcdctl-py member list'?"),
+        ("status", "Did you mean 'etcdctl-py endpoint status'?"),
+        ("health --cluster", "Did you mean 'etcdctl-py endpoint health'?"),
         ("--prefx get k", "unknown flag: --prefx"),
     ],
 )
 def test_the_first_wrong_word_is_reported(line, said):
     assert said in error_of(line)
+
+
+def test_a_put_of_two_words_stores_the_first_like_etcdctl_and_suggests_quotes(member):
+    ours = run_ours("put", "A", "hello", "world", environment=member)
+    assert (ours.code, ours.out) == (0, b"OK\n")
+    assert "ignored: world\n  A value with spaces needs quotes" in ours.error_text
+    assert run_ours("get", "A", environment=member).out == b"A\nhello\n"
+    assert not run_ours("put", "A", "hello world", environment=member).error_text
