@@ -12,6 +12,7 @@ import pytest
 
 from miniraft.learn.lab.drills.drill import all_drills
 from tests.support.drills import MANIFEST, started
+from tests.support.free_ports import free_port
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require_program
 from tests.support.waiting import until
@@ -249,6 +250,19 @@ def test_undo(tmp_path):
         learner.shell(f"{exports}\n{undo} --yes")
         learner.follow_the_solution()
         learner.solved()
+
+
+@pytest.mark.slow
+def test_a_snapshot_that_is_served_in_the_background_ends_with_the_drill(tmp_path):
+    port = free_port()
+    with started("undo", tmp_path) as learner:
+        learner.shell(f"""
+            miniraft open /opt/backup/etcd.db --listen-client-urls=http://127.0.0.1:{port} &
+            opened=$!
+            until etcdctl --endpoints=127.0.0.1:{port} get a; do kill -0 $opened; sleep 0.1; done
+            miniraft drill stop
+            wait $opened
+        """)
 
 
 def test_rescue(tmp_path):

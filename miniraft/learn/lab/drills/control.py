@@ -89,6 +89,12 @@ def is_running(directory: Path) -> bool:
     return False
 
 
+def wait_for_end(directory: Path) -> None:
+    """Returns once the running drill has ended, at the latest when it has been idle for IDLE_SECONDS."""
+    with contextlib.suppress(FileNotFoundError), (directory / PRIVATE / LOCK_FILE).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_SH)
+
+
 def stop_kubelet(directory: Path) -> None:
     """Ends the kubelet and all its processes, and waits for that. Raises ClusterError."""
     deadline = time.monotonic() + PATIENCE_SECONDS

@@ -40,6 +40,9 @@ class Undo(Drill):
 
             Bring back all Secrets, and keep everything that was written after the accident. This takes
             `miniraft history`, `open` and `revert`.
+
+            `miniraft open` is a server, and takes the terminal until you press Ctrl-C. Put `&` after its
+            command line to run it in the background; it then ends with the drill.
             """
 
     def hints(self) -> list[str]:

@@ -37,6 +37,7 @@ _PROGRAMS = {
 # The same for those in directories that are not on the terminal's PATH
 _HIDDEN = {
     "exec/kubectl": "container",
+    "jobs/open": "jobs",
     **{f"{CONTAINER_PATH}/{name}": "container" for name in ("etcd", "etcdctl", "etcdutl", "locate")},
 }
 

@@ -114,6 +114,10 @@ function _drill_run {
             fi
             set -- kubectl "$@"
             ;;
+        miniraft:open)
+            shift 2
+            set -- "$MINIRAFT_DRILL/.drill/terminal/jobs/open" "$@"
+            ;;
         chown:*)
             if [[ " $* " == *" etcd:etcd "* ]]; then
                 echo "chown: leave this out; a drill's etcd runs as you" >&2
