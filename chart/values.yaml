@@ -82,6 +82,8 @@ restore:
 serviceMonitor:
   enabled: false
   labels: {}
+  # etcd's alerts and dashboard select jobs with "etcd" in their name: [{targetLabel: job, replacement: store-etcd}]
+  relabelings: []
 
 # The web UI that shows the cluster. It acts as root, and only `kubectl port-forward` reaches it.
 view:

@@ -46,4 +46,7 @@ spec:
     matchLabels: {{- $selector | nindent 6 }}
   endpoints:
     - port: metrics
+      {{- with .Values.serviceMonitor.relabelings }}
+      relabelings: {{- toYaml . | nindent 8 }}
+      {{- end }}
 {{- end }}

@@ -119,6 +119,19 @@ def test_the_service_monitor_selects_only_the_service_with_the_metrics(helm):
     assert monitor["metadata"]["labels"]["release"] == "prometheus"
 
 
+def test_the_manuals_values_rename_the_job_for_etcds_alerts_and_the_defaults_do_not(helm):
+    def endpoints(**values):
+        return render(helm, OWN_SECRETS, **values)["ServiceMonitor/store"]["spec"]["endpoints"]
+
+    page = (CHART.parent / "docs/operating/monitoring.md").read_text()
+    (values,) = re.findall(r"```yaml\n(serviceMonitor:.*?)```", page, re.DOTALL)
+    renaming = {"targetLabel": "job", "replacement": "store-etcd"}
+    assert endpoints(text=values) == [{"port": "metrics", "relabelings": [renaming]}]
+    assert endpoints(serviceMonitor={"enabled": True}) == [{"port": "metrics"}]
+    refused = helm("template", "store", OWN_SECRETS, serviceMonitor={"relabelings": renaming})
+    assert "relabelings" in refused.stderr
+
+
 def test_all_pods_take_their_settings(helm):
     objects = render(helm, **EVERYTHING)
     found = pods(objects)
