@@ -125,7 +125,7 @@ class Lease(Handle[Mode]):
             return self._states.report(Occurrence.RENEWAL_END, "the client was closed")
         state = self._states.state
         if state in RENEWED and self._connection.runtime.now() >= self._valid_period.ends_at:
-            return self._states.report(Occurrence.TERM_END, self._obstacle)
+            return self._states.report(Occurrence.PERIOD_END, self._obstacle)
         return state
 
     def _end(self, event: Occurrence, detail: str = "") -> None:

@@ -36,7 +36,7 @@ class Occurrence(Enum):
     GRANT = auto()
     REFUSAL = auto()  # the grant failed or was interrupted
     ENTER = auto()
-    TERM_END = auto()  # a TTL has passed since the last renewal was sent
+    PERIOD_END = auto()  # a TTL has passed since the last renewal was sent
     REVOCATION = auto()  # the cluster no longer has the lease
     KEY_DELETION = auto()
     RENEWAL_END = auto()  # nothing renews it any more: the client was closed, or a renewal was refused
@@ -45,7 +45,7 @@ class Occurrence(Enum):
 
 
 _WHILE_ALIVE: Final = {
-    Occurrence.TERM_END: State.LOST,
+    Occurrence.PERIOD_END: State.LOST,
     Occurrence.REVOCATION: State.LOST,
     Occurrence.KEY_DELETION: State.LOST,
     Occurrence.RENEWAL_END: State.LOST,
@@ -77,7 +77,7 @@ _REASONS: Final = {
     Occurrence.GRANT: "it is still waiting for its turn",
     Occurrence.REFUSAL: "it could not be opened",
     Occurrence.ENTER: "",
-    Occurrence.TERM_END: "it could not be renewed in time",
+    Occurrence.PERIOD_END: "it could not be renewed in time",
     Occurrence.REVOCATION: "it expired or was revoked",
     Occurrence.KEY_DELETION: "its key was deleted, alone or with its lease",
     Occurrence.RENEWAL_END: "it could not be renewed",

@@ -40,7 +40,7 @@ def test_the_first_cause_of_a_loss_is_its_reason():
         Occurrence.GRANT,
         Occurrence.ENTER,
         Occurrence.REVOCATION,
-        Occurrence.TERM_END,
+        Occurrence.PERIOD_END,
         Occurrence.RELEASE,
     ):
         life.report(event)
