@@ -14,6 +14,8 @@ from tests.support.http_client import encoded
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.waiting import until
 
+SIMILAR_NAMES = (b"job2", b"job.", b"job0", b"job", b"jo", b"job22")  # "." and "0" are the neighbours of "/"
+
 
 class Locks:
     """Calls both services over gRPC, as clients with leases."""
@@ -130,6 +132,11 @@ def test_keys_outside_the_lock_prefix_are_ignored(api, locks):
     api.put(b"l.more/a")
     api.put(b"l0")
     assert locks.lock(b"l", locks.lease()).result().key == b"l/a1"
+
+
+def test_locks_whose_names_are_prefixes_of_each_other_are_independent(api, locks):
+    held = [locks.lock(name, locks.lease()).result().key for name in SIMILAR_NAMES]
+    assert api.keys() == sorted(held)
 
 
 def test_revoking_the_lease_frees_the_lock(locks):
@@ -253,6 +260,16 @@ def test_the_first_candidate_wins_and_is_the_leader(locks):
 def test_nobody_leads_before_an_election(api):
     asking = election.LeaderRequest(name=b"e")
     assert api.failure("Election/Leader", asking) == ("UNKNOWN", "election: no leader")
+
+
+def test_elections_whose_names_are_prefixes_of_each_other_are_independent(api, locks):
+    for name in SIMILAR_NAMES:
+        asking = election.LeaderRequest(name=name)
+        assert api.failure("Election/Leader", asking) == ("UNKNOWN", "election: no leader")
+        locks.campaign(name, locks.lease(), name).result()
+        observed = api.responses("Election/Observe", asking)
+        assert next(observed).kv.value == locks.leader(name).value == name
+        observed.cancel()
 
 
 def test_a_successor_waits_until_the_leader_resigns(locks):

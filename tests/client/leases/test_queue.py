@@ -1,6 +1,7 @@
 """Acquiring and releasing locks and leaderships while requests fail or time runs out."""
 
 import asyncio
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -329,6 +330,28 @@ async def test_an_observer_sees_each_leader_once_and_no_other_candidate(client, 
         waiting = await pending(leaders.next())
     assert await waiting is None
     assert not tap.open_streams()
+
+
+SIMILAR_NAMES = ("job2", "job.", "job0", "job", "jo", "job22")  # "." and "0" are the neighbours of "/"
+
+
+@tapped
+async def test_locks_whose_names_are_prefixes_of_each_other_are_independent(client, tap, operator):
+    async with AsyncExitStack() as held:
+        for name in SIMILAR_NAMES:
+            await held.enter_async_context(client.lock(name, timeout=1))
+        assert len(await operator.get_range(prefix("jo"))) == len(SIMILAR_NAMES)
+
+
+@tapped
+async def test_elections_whose_names_are_prefixes_of_each_other_are_independent(client, tap, operator):
+    async with AsyncExitStack() as held:
+        for name in SIMILAR_NAMES:
+            election = client.election(name)
+            assert await election.leader() is None
+            await held.enter_async_context(election.campaign(name, timeout=1))
+            async with election.observe() as leaders:
+                assert (await leaders.next(1)).text == (await election.leader()).text == name
 
 
 @tapped
