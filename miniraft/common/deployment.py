@@ -15,7 +15,7 @@ OPTIONAL_MEMBERS = ("n4", "n5")  # under Compose
 COMPOSE_MEMBERS = ("n1", "n2", "n3", *OPTIONAL_MEMBERS)
 UNKNOWN_NAMESPACE = "NAMESPACE"  # no namespace has capitals, so a command with it changes nothing
 _COMPOSE_RUN = "docker compose run --rm --no-deps"
-_READ = "etcdctl-py --command-timeout=60s get any-key"
+_GET = "etcdctl-py --command-timeout=60s get"
 _WAIT = ("--wait", "--wait-timeout=300")
 
 
@@ -89,10 +89,10 @@ def under_compose(lost: Sequence[str], survivor: str = "") -> Commands:
         "on the host",
         stop=f"docker compose stop {shlex.join(names)}",
         copy=_in_volumes([survivor], f"rm -rf copy && cp -a data copy && {keep} copy old-data"),
-        move_aside=move_aside if survivor else f"{_COMPOSE_RUN} view {_READ} && {move_aside}",
+        move_aside=move_aside if survivor else f"{_COMPOSE_RUN} view {_GET} any-key && {move_aside}",
         force=f"{_in_volumes([survivor], f'touch data/{FORCE_FILE}')} && {compose_up([survivor], *_WAIT)}",
         start=compose_up(lost, *_WAIT),
-        check=f"docker compose exec {shlex.quote(names[0])} {_READ}",
+        check=f"docker compose exec {shlex.quote(names[0])} {_GET} '' --prefix --keys-only --limit=20",
         delete=_in_volumes(names, "rm -r old-data"),
     )
 

@@ -479,9 +479,9 @@ def test_without_quorum_no_volume_is_deleted_and_one_member_forces_a_new_cluster
         return re.search(r"forced or restored.* fix=(.*)", healthy.compose("logs", "n3").stdout)
 
     *replacing, check, delete = re.findall("`(.*?)`", until(advice, "n3 to say what to do")[1])
-    emptied = _paste(healthy, " && ".join(replacing))
+    emptied = _paste(healthy, re.sub(r" --wait\S*", "", " && ".join(replacing)))  # it has no health checks
     assert emptied.returncode == 0, emptied.stderr
-    healthy.up()  # without health checks, `up --wait` has not waited
+    healthy.up()
     deleted = _paste(healthy, f"{check} && {delete}")
     assert deleted.returncode == 0, deleted.stderr
     assert {healthy.get(name, "survives") for name in healthy.members} == {"1"}

@@ -31,10 +31,10 @@ partition() { dc exec view miniraft view partition "$@"; }
 
 def paste(cluster, script):
     """Runs a script in a shell that knows only the first Compose file, and returns the finished process."""
-    files = f"{ROOT / 'docker-compose.yml'}:{cluster.files[-1]}"
+    file = str(ROOT / "docker-compose.yml")
     return subprocess.run(
         ["bash", "-ec", script],
-        env=cluster.environment | {"COMPOSE_PROJECT_NAME": cluster.project, "COMPOSE_FILE": files},
+        env=cluster.environment | {"COMPOSE_PROJECT_NAME": cluster.project, "COMPOSE_FILE": file},
         cwd=cluster.directory,
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -78,11 +78,12 @@ def bring_back(cluster, report):
 
 
 def declare_lost(cluster, report):
+    """Follows the first `doctor --lost`, whose report also covers the other members that are down."""
     for command in commands_in(report)[1]:
         if "--lost" in command:
             bring_back(cluster, report_with(cluster, command, "you have declared the loss"))
-        else:
-            must_work(cluster, command)
+            return
+        must_work(cluster, command)
 
 
 def start_and_then_declare_lost(cluster, report):
@@ -157,7 +158,9 @@ def cluster_of(tmp_path_factory):
             named = dict(zip(NAMES, ports, strict=False))
             directory = tmp_path_factory.mktemp("compose")
             project = f"miniraft-advice-{os.getpid()}"
-            clusters.append(ComposeCluster(project, files, named, page_port, directory, checked=NAMES))
+            clusters.append(
+                ComposeCluster(project, files, named, page_port, directory, has_health_checks=True)
+            )
             clusters[0].up()
         return clusters[0]
 

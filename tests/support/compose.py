@@ -42,14 +42,14 @@ class NotAcknowledged(Exception):
 class ComposeCluster:
     """A Compose project with members n1, n2, ...; `destroy` also removes its volumes.
 
-    Docker's health checks are disabled, because they would use more CPU time than the members. Those of
-    the members in `checked` stay, for commands with `up --wait`.
+    Docker's health checks are disabled, because they would use more CPU time than the members.
+    `has_health_checks` keeps them, for commands with `up --wait`.
     """
 
-    def __init__(self, project, files, ports, page_port, directory, checked=()):
+    def __init__(self, project, files, ports, page_port, directory, *, has_health_checks=False):
         self.project = project
         override = directory / "no-healthchecks.json"
-        unchecked = {*ports, "view"} - set(checked)
+        unchecked = () if has_health_checks else (*ports, "view")
         services = {name: {"healthcheck": {"disable": True}} for name in unchecked}
         override.write_text(json.dumps({"services": services}))
         self.files = [*(ROOT / file for file in files), override]
