@@ -138,7 +138,10 @@ ROWS = [
 
 def has_voters(cluster, size):
     with contextlib.suppress(NotAcknowledged):
-        lists = [cluster.call(name, "/v3/cluster/member/list", {})["members"] for name in NAMES[:size]]
+        lists = [
+            cluster.call(name, "/v3/cluster/member/list", {"linearizable": True})["members"]
+            for name in NAMES[:size]
+        ]
         return all(sum(not member.get("isLearner") for member in listed) == size for listed in lists)
     return False
 

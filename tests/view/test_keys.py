@@ -329,6 +329,7 @@ def test_in_a_browser_on_a_local_cluster_and_on_its_backup(tmp_path):
             member_id = client.call(rpcs.STATUS, pb.StatusRequest()).header.member_id
             client.call(rpcs.ALARM, pb.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=member_id))
             wait_for_text(tab, "#doctor summary", "Doctor: 1 problem")
+            assert tab.locator("#doctor .finding code").last.text_content().endswith("alarm disarm")
             run("etcdctl-py alarm disarm", **variables)
             wait_for_text(tab, "#doctor summary", "Doctor: nothing needs action")
             assert not [url for url in asked if url.endswith("/keys/value")]

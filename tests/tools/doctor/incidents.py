@@ -76,7 +76,7 @@ def restart_once_with_force(patient, member):
 
 
 def update_peer_url(patient, finding, url):
-    (update,) = re.findall("`(.* member update .*)URL`", finding["advice"])
+    (update,) = re.findall("`(.* member update .*)<URL>`", finding["advice"])
     patient.run_line(update + url)
 
 
@@ -196,7 +196,7 @@ def test_a_removed_member_exits_at_each_start_apisix_12141(start):
     assert "permanently removed" in removed.log_file.read_text()
     found = patient.wait_for("bad-endpoint", "even-count")
     assert not found["even-count"]["commands"], "they would remove a second member"
-    (add,) = re.findall("`(.* member add .*)URL`", found["bad-endpoint"]["advice"])
+    (add,) = re.findall("`(.* member add .*)<URL>`", found["bad-endpoint"]["advice"])
     patient.join(removed, patient.run_line(add.replace("NAME", removed.name) + removed.peer_url))
     patient.follow(patient.wait_for("learner")["learner"])
     assert_recovers(patient)

@@ -235,6 +235,15 @@ def test_a_link_that_fails_in_one_direction(facts, named):
     assert [named in finding.sentence for finding in judge(facts).findings] == [True] * bool(named)
 
 
+@pytest.mark.parametrize("faults", [[13, 23, 32], [31]])
+def test_under_compose_a_failing_link_leads_to_healing_the_partition(faults, monkeypatch):
+    """For some seconds after a partition, a member that is cut off still names its leader."""
+    facts = linked(faults)
+    monkeypatch.setattr(Facts, "deployment", Deployment.COMPOSE)
+    (finding,) = judge(facts).findings
+    assert re.findall("`(.*?)`", finding.advice) == ["docker compose exec view miniraft view heal"]
+
+
 def test_a_link_that_has_come_back_is_in_order():
     facts = linked([31, 32])
     facts.answering[2].last = linked().answering[2].last

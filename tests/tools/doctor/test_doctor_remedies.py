@@ -238,7 +238,7 @@ def a_third_voter_has_a_mistyped_url(patient, _heals):
     new = patient.new_member("n3")
     printed = add(patient, new, unused_url())
     found = patient.wait_for("never-started", "no-spare", at=old)["never-started"]
-    patient.run_line(quoted(found, "member update").replace("URL", new.peer_url))
+    patient.run_line(quoted(found, "member update").replace("<URL>", new.peer_url))
     told(found, "--initial-cluster-state=existing and all members in --initial-cluster")
     patient.join(new, printed)
     patient.wait_for()
@@ -277,7 +277,7 @@ def a_member_has_moved(patient, _heals):
     moved.start()
     until(lambda: "peer-url-changed" in moved.log_file.read_text(), "the member to wait")
     found = patient.wait_for("unreachable", "no-spare")["unreachable"]
-    patient.run_line(quoted(found, "member update").replace("URL", moved.peer_url))
+    patient.run_line(quoted(found, "member update").replace("<URL>", moved.peer_url))
     patient.wait_for()
 
 
@@ -290,7 +290,7 @@ def the_first_member_has_moved_before_a_second_joins(patient, _heals):
     new = patient.new_member("n2")
     printed = add(patient, new, new.peer_url, "--learner")
     found = patient.wait_for("peer-url", "never-started", at=urls(first))["peer-url"]
-    patient.run_line(quoted(found, "member update").replace("URL", first.peer_url))
+    patient.run_line(quoted(found, "member update").replace("<URL>", first.peer_url))
     told(found, "Give the new member that URL in --initial-cluster too")
     join_and_promote(patient, new, printed.replace(old_url, first.peer_url))
     patient.wait_for("even-count")

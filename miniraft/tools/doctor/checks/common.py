@@ -78,4 +78,5 @@ def healing_partition(facts: Facts) -> str:
 
 def url_update(facts: Facts, member_id: int) -> str:
     """Returns the `member update` command for a member's peer URL, for use in advice."""
-    return facts.quoted("member", "update", f"{member_id:x}", "--peer-urls=URL")
+    # A shell refuses the brackets. A member would accept a bare placeholder as its peer's new address.
+    return Advice(Shell(facts.line("member", "update", f"{member_id:x}", "--peer-urls") + "=<URL>"))

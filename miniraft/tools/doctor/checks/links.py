@@ -52,13 +52,14 @@ def links(facts: Facts) -> Results:
     for member in facts.members:
         witnesses = [witness.id for witness in working if witness.id != member.ID]
         if len(witnesses) > 1 and all((witness, member.ID) in faults for witness in witnesses):
+            if_moved = " If it has moved, new flags are not enough: also run " + url_update(facts, member.ID)
             yield Finding(
                 "peer-url",
                 True,
                 f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
                 (f"the member list has it at {', '.join(member.peerURLs)}",),
-                "Check its --listen-peer-urls, its peer certificate and the firewall. If it has moved,"
-                " new flags are not enough: also run " + url_update(facts, member.ID) + ".",
+                "Check its --listen-peer-urls, its peer certificate and the firewall."
+                + (healing_partition(facts) or if_moved + "."),
             )
             faults = {pair: fault for pair, fault in faults.items() if member.ID not in pair}
     if faults:
