@@ -79,7 +79,8 @@ _AS_READ = (
     (r"^(\$ docker compose (?:kill(?= n1$)|pause)) n\d$", rf'{_FIND_LEADER}\1 "$LEADER"'),
     (r"unpause n\d$", 'unpause "$LEADER"'),
     (r"kill n2$", 'kill "$([ "$LEADER" = n2 ] && echo n1 || echo n2)"'),
-    (r"^(\$ docker compose (?!exec).*)", r"\1\n…"),  # Compose's progress
+    (r"^(\$ (?:for .*)?docker compose (?!exec).*)", r"\1\n…"),  # Compose's progress
+    (r":23791/", ":$PORT_N1/"),
     (r"^(?=.*\nError: )", _AWAIT_NO_LEADER),  # a surviving leader needs some seconds to step down
     (r"[0-9a-f]{16}", "…"),  # member ids
     (r"kB, (true|false)", "kB, …e"),  # on a busy machine, any member may lead
@@ -89,13 +90,12 @@ _AS_READ = (
 
 def _quick_start(readme):
     """Returns the README's blocks for Docker, changed so that they hold whichever members are elected."""
-    start, *steps = (block for block in blocks(readme) if block.title)
-    steps.insert(0, start._replace(kind="console", text=f"$ {start.text}"))
+    start, *steps = (block for block in blocks(readme) if block.title not in ("", "the tests"))
     for pattern, replacement in _AS_READ:
         rule = re.compile(pattern, re.MULTILINE)
         assert any(rule.search(step.text) for step in steps), pattern
         steps = [step._replace(title="", text=rule.sub(replacement, step.text)) for step in steps]
-    return steps
+    return [start._replace(title=""), *steps]
 
 
 def _events_in(view):
