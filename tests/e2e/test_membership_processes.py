@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 
 import grpc
 import pytest
@@ -187,9 +188,9 @@ def test_membership_changes_that_risk_the_quorum_are_refused(processes):
     add(n1, n2)
     third = MemberAddRequest(peerURLs=["http://127.0.0.1:1"])
     assert n1.fails("Cluster/MemberAdd", third) == not_started
+    before_connection = time.monotonic()
     n2.start(initial_cluster(n1, n2), "existing")
     retry_until(lambda: all(member.name for member in n1.members()), "n2 is up")
-    assert n1.fails("Cluster/MemberAdd", third) == ("UNAVAILABLE", "etcdserver: unhealthy cluster")
     # Learners may be added without a started majority, and removed at any time.
     learner = once_healthy(
         lambda: n1.call(
@@ -198,6 +199,7 @@ def test_membership_changes_that_risk_the_quorum_are_refused(processes):
             MemberAddResponse,
         )
     ).member
+    assert time.monotonic() - before_connection >= 5, "a younger connection does not count as healthy"
     assert n2.fails("Cluster/MemberPromote", MemberPromoteRequest(ID=learner.ID)) == (
         "FAILED_PRECONDITION",
         "etcdserver: can only promote a learner member which is in sync with leader",
@@ -207,4 +209,7 @@ def test_membership_changes_that_risk_the_quorum_are_refused(processes):
         "etcdserver: can only promote a learner member",
     )
     n1.call("Cluster/MemberRemove", MemberRemoveRequest(ID=learner.ID), MemberRemoveResponse)
+    n2.kill()
+    retry_until(lambda: not n1.status().leader, "n1 has noticed the loss")
+    assert n1.fails("Cluster/MemberAdd", third) == ("UNAVAILABLE", "etcdserver: unhealthy cluster")
     assert "refused to add a member, to protect the quorum" in n1.log()
