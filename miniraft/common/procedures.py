@@ -68,7 +68,7 @@ def replace_member(commands: Commands, name: str = "this member") -> list[Step]:
     move = f"if the others still serve a read, move its {_directory(commands)} away"
     return [
         loss,
-        Step(Stage.STOP, "stop it, and keep it from restarting", commands.stop),
+        Step(Stage.STOP, f"stop {name}, and keep it from restarting", commands.stop),
         Step(Stage.COPY, move, commands.move_aside),
         *removal,
         *join(commands),
@@ -117,8 +117,8 @@ def join(commands: Commands, who: str = "it") -> list[Step]:
     flags = "--initial-cluster-state=existing and the --initial-cluster that this prints"
     return [
         Step(Stage.ACT, f"add {who} as a learner", commands.add),
-        Step(Stage.ACT, f"start it with an empty data directory, {flags}"),
-        Step(Stage.ACT, "once it has caught up, promote it", commands.promote),
+        Step(Stage.ACT, f"start it with a new, empty {_directory(commands)}, {flags}"),
+        Step(Stage.ACT, "once the member list shows it as started, promote it", commands.promote),
     ]
 
 

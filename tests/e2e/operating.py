@@ -241,8 +241,8 @@ class Following:
     STEPS: ClassVar = {
         r"etcdctl(?:-py)? (member [^'`;]*)": run,
         r"move (?:it|this data directory|its data directory and any --wal-dir) away": move_away,
-        r"start it with an empty data directory, --initial-cluster-state=existing and the --initial-cluster "
-        r"that this prints": start_as_printed,
+        r"start it with a new, empty data directory and any --wal-dir, --initial-cluster-state=existing and "
+        r"the --initial-cluster that this prints": start_as_printed,
         r"start it with an empty data directory, --initial-cluster-state=existing and all": start_as_existing,
         r"start it with an empty data directory, and it joins by itself": start_empty,
         r"move its data directory away .* start it with the same two flags": start_empty,

@@ -16,7 +16,7 @@ from miniraft.member.identity.ids import format_id
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-PROMOTE = "once it has caught up, promote it ('etcdctl member promote NEW_ID')"
+PROMOTE = "once the member list shows it as started, promote it ('etcdctl member promote NEW_ID')"
 LOST_MAJORITY = "if a majority of the members is lost permanently, " + FORCE_NEWEST
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))

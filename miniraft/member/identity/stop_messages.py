@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 _TO_JOIN = "To join them, if you do not need the writes that only this member has, "
-_KEEP_OWN_DATA = ". To keep this member's data instead, " + FORCE_THIS
+_KEEP_OWN_DATA = ". To keep this member's data instead, save a snapshot of the others, and then " + FORCE_THIS
 CANNOT_RECORD = Advice(
     Cause("disk-error"),
     "its data directory is a stale copy, and it cannot record that in member/identity",
