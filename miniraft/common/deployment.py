@@ -101,10 +101,10 @@ def compose_up(names: Sequence[str], *flags: str) -> str:
     """Returns the command that starts these members, whether or not they have containers.
 
     `start` would create no container, and needs that of `certs`. Without --no-deps, `certs` would run, and
-    retire an optional member that is down.
+    retire an optional member that is down. --no-recreate keeps the ports that a container was started with.
     """
     scales = [f"--scale={name}=1" for name in names if name in OPTIONAL_MEMBERS]
-    return f"docker compose up -d --no-deps {shlex.join([*flags, *scales, *names])}"
+    return f"docker compose up -d --no-deps --no-recreate {shlex.join([*flags, *scales, *names])}"
 
 
 def _in_volumes(names: Sequence[str], script: str) -> str:

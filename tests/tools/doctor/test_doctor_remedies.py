@@ -372,6 +372,6 @@ def test_a_container_of_compose_gets_its_commands(tmp_path):
         patient.environment |= {"MINIRAFT_COMPOSE_DIR": "/cluster", "ETCD_NAME": "n1"}
         patient.members[2].kill()
         found = patient.wait_for("unreachable", "no-spare")["unreachable"]
-        told(found, "`docker compose up -d --no-deps n3`")
+        told(found, "`docker compose up -d --no-deps --no-recreate n3`")
         assert b"docker compose exec n1 env miniraft doctor" in patient.run("doctor", "--sample=0s").out
         told(declare(patient, *found["commands"])["findings"]["unreachable"], "`docker compose stop n3`")
