@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 FORCE_FILE = "force-new-cluster"  # in the data directory: the flag of that name, for one start
 OPTIONAL_MEMBERS = ("n4", "n5")  # under Compose
 COMPOSE_MEMBERS = ("n1", "n2", "n3", *OPTIONAL_MEMBERS)
-UNKNOWN_NAMESPACE = "NAMESPACE"  # no namespace has capitals, so a command with it changes nothing
+UNKNOWN_NAMESPACE = "YOUR_NAMESPACE"  # no namespace has capitals, so a command with it changes nothing
 _COMPOSE_RUN = "docker compose run --rm --no-deps"
 _GET = "etcdctl-py --command-timeout=60s get"
 _WAIT = ("--wait", "--wait-timeout=300")

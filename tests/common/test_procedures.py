@@ -55,7 +55,7 @@ def test_rescue_comes_before_a_backup():
     [
         ("https://db-0.db-members.staging.svc.cluster.local:2380", "staging"),
         ("https://db-0.svc.svc.svc:2380", "svc"),
-        ("https://db-0.db-members:2380", "NAMESPACE"),
+        ("https://db-0.db-members:2380", "YOUR_NAMESPACE"),
     ],
 )
 def test_kubectl_never_acts_on_the_current_namespace(url, namespace):
