@@ -92,8 +92,7 @@ define pytest_and_lint
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
-# More workers than CPUs, because many tests wait for other processes.
-test: WORKERS = 4
+test: WORKERS = $(shell $(BIN)/python -m tests.gate.workers)
 test: $(VENV)/installed-test
 	$(call pytest_and_lint,lint-python)
 
