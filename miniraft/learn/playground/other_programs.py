@@ -27,7 +27,7 @@ _NOT_NEEDED = "not needed here: the cluster runs, and etcdctl uses all members, 
 _ELSEWHERE = "a browser tab has no {}; use a cluster on your machine: make cluster"
 _LACKS = {
     **dict.fromkeys(("etcdutl", "etcdutl-py", "rm", "mv", "cd", "ls", "cat"), "files"),
-    **dict.fromkeys(("export", "unset", "source"), "shell that keeps variables"),
+    **dict.fromkeys(("export", "unset", "source", "for"), "shell that keeps variables"),
     **{name: name for name in ("curl", "docker", "kubectl", "pip", "pipx", "uv", "pytest", "python")},
 }
 CLUSTER_COMMANDS = frozenset(
