@@ -148,12 +148,14 @@ def test_a_member_waits_until_the_service_is_available(tmp_path, retry_reason):
     async def scenario():
         (port,) = free_ports(1)
         url = f"http://127.0.0.1:{port}"
+        config = single_config(tmp_path / "late", listen_client_urls=(url,), advertise_client_urls=(url,))
+        prepared = await start_server(config)  # a member that asked before the size is there would give up
+        await put(prepared, size_key(TOKEN), "1")
+        await prepared.stop(hand_over=False)
         async with members(tmp_path, [url]) as cluster:
             waiting = asyncio.ensure_future(cluster.start("m1"))
             await asyncio.wait_for(asyncio.wrap_future(retry_reason), PATIENCE_SECONDS)
-            config = single_config(tmp_path / "late", listen_client_urls=(url,), advertise_client_urls=(url,))
             late = await start_server(config)
-            await put(late, size_key(TOKEN), "1")
             await waiting
             assert cluster.servers["m1"].node.member.raft.leader
             await late.stop(hand_over=False)

@@ -15,6 +15,7 @@ from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.server.keyspace import snapshot_stream
 from miniraft.storage.store import Bucket
 from tests.server.keyspace.test_disk_faults import SMALL
+from tests.support.patience import PATIENCE_SECONDS
 from tests.support.servers import TestCluster, as_asyncio, get, put
 from tests.support.values import incompressible
 from tests.support.waiting import eventually, run_with_timeout
@@ -37,7 +38,7 @@ def hold_threads(monkeypatch):
 
 def read_again_and_again(url, stop):
     """A long range and a watch that replays its history, each in many steps."""
-    with Client(url) as client:
+    with Client(url, timeout=PATIENCE_SECONDS) as client:
         while not stop.is_set():
             assert {
                 pair.key: pair.value for pair in client.get_range(prefix("key/"), serializable=True)
@@ -72,7 +73,7 @@ def test_all_readers_get_their_answers(tmp_path, monkeypatch, replacement):
     monkeypatch.setattr(snapshot_stream, "free_disk_bytes", lambda _directory: 0)
 
     def fill(url):
-        with Client(url) as client:
+        with Client(url, timeout=PATIENCE_SECONDS) as client:
             puts = [put_operation(key, value) for key, value in PAIRS.items()]
             for first in range(0, len(puts), 100):
                 client.transaction(then=puts[first : first + 100])

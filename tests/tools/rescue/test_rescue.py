@@ -110,7 +110,11 @@ def test_intact_files_in_an_archive(lives, tmp_path):
 
 def test_intact_files_have_their_owner_named(lives):
     data = lives / "first"
-    assert f"{data} belongs to the user {data.owner()};" in str(rescued(data)[1]["steps"])
+    try:
+        owner = data.owner()
+    except KeyError:  # as with `docker run --user 1234`
+        owner = os.getuid()
+    assert f"{data} belongs to the user {owner};" in str(rescued(data)[1]["steps"])
 
 
 def test_a_long_rescue_shows_its_progress(lives, tmp_path, monkeypatch, capsys):
