@@ -54,14 +54,20 @@ class Maker:
             f"openssl x509 -req -in {name}.csr {signer} -days 90 {f'-extfile {name}.ext' if lines else ''}"
             f" {options} -out {name}.crt"
         )
+        if not lines and self._read(name).version is not x509.Version.v1:  # newer OpenSSLs must be asked
+            self.run(f"openssl req -x509v1 -config /dev/null -in {name}.csr {signer} -out {name}.crt")
+            assert self._read(name).version is x509.Version.v1
         if is_expired:
             self._expire(name, by or name)
         return name
 
+    def _read(self, name):
+        return x509.load_pem_x509_certificate((self.directory / f"{name}.crt").read_bytes())
+
     def _expire(self, name, by):
         """Signs a certificate again, with past dates. No option does that in both OpenSSL 3.0 and 3.5."""
         file = self.directory / f"{name}.crt"
-        old = x509.load_pem_x509_certificate(file.read_bytes())
+        old = self._read(name)
         validity = (old.not_valid_before_utc - timedelta(days=days) for days in (2, 1))
         builder = x509.CertificateBuilder(
             old.issuer, old.subject, old.public_key(), old.serial_number, *validity, list(old.extensions)
