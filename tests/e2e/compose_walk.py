@@ -109,7 +109,8 @@ def _walk(walk, seed, directory):
         sizes = _RELEASED_SIZES[seed // 2 % len(_RELEASED_SIZES)]
         archive = subprocess.check_output(["git", "archive", _RELEASE], cwd=ROOT)
         with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-            files.extractall(root, filter="data")
+            files.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
+            files.extractall(root)
     for size in sizes:
         walk.run(size, "up", "-d", "--wait", root=root)
     walk.cluster.load_certificates()

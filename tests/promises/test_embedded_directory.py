@@ -53,7 +53,8 @@ print(folder.undo_trial(), good.id)
 @pytest.fixture
 def directory(tmp_path):
     with tarfile.open(DATA / "embedded" / "702f3490.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none
+        archive.extractall(tmp_path)
     return MemberDirectory(tmp_path / "data")
 
 
