@@ -26,7 +26,8 @@ class Refusing(BaseHTTPRequestHandler):
         self.send_response(200 if is_allowed else 403)
         self.end_headers()
         error = f"<Error><Code>{store.code}</Code><Message>{store.message}</Message></Error>"
-        self.wfile.write(b"<ListBucketResult/>" if is_allowed else error.encode())
+        if store.code:
+            self.wfile.write(b"<ListBucketResult/>" if is_allowed else error.encode())
 
     do_GET = do_PUT = do_DELETE = answer  # noqa: N815
 
@@ -70,6 +71,14 @@ def test_the_servers_error_is_quoted_and_decides_the_advice(store, code, message
     assert f"({code})" in error
     assert message in error
     assert setting in advice
+
+
+def test_a_403_without_a_body_names_both_causes(store):
+    store.code = None
+    error, advice = failed_backup()
+    assert "(403)" in error
+    assert "credentials" in advice
+    assert "allows listing" in advice
 
 
 def test_no_cause_is_guessed_for_an_unknown_error(store):

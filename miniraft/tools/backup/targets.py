@@ -38,6 +38,7 @@ _S3_ADVICE = {  # by words of the error, in any case; the first that fits counts
         "Check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, for temporary credentials, AWS_SESSION_TOKEN."
     ),
     "NoSuchBucket|AccessDenied": "The bucket must exist, and allow listing, writing, reading and deleting.",
+    "Forbidden": "Check the credentials, and that the bucket allows listing, writing, reading and deleting.",
     "SSLError": "Check AWS_ENDPOINT_URL. For a server with a private CA, set AWS_CA_BUNDLE.",
     "EndpointConnection|ConnectTimeout": "For a server other than Amazon's, check AWS_ENDPOINT_URL.",
 }
