@@ -394,6 +394,16 @@ def test_a_member_with_an_open_port_is_not_to_be_started(peer_answer, is_paused)
     assert "Start" not in report
 
 
+@pytest.mark.parametrize("container", [Deployment.COMPOSE, Deployment.STATEFULSET])
+def test_a_container_that_refuses_a_certificate_gets_the_advice_for_that(container):
+    facts = cluster(*(member(n, now=HEALING) for n in (1, 2, 3)), container=container)
+    del facts.answering[2]
+    refused = Cause("expired", "Renew the certificate.", is_permanent=True)
+    facts.failures.append(Failure("https://n3:2379", refused, Metrics(), 3))
+    advice = {finding.name: finding.advice for finding in judge(facts).findings}
+    assert advice["unreachable"] == refused.advice
+
+
 def test_a_pod_need_not_be_stopped_to_be_replaced():
     members = [member(n, now=HEALING, revision=100 - n // 3) for n in (1, 2, 3)]
     (finding,) = judge(cluster(*members, container=Deployment.STATEFULSET)).findings
