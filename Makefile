@@ -73,9 +73,8 @@ $(VENV)/installed-dev: pyproject.toml constraints.txt
 	$(call install_editable,'.[dev]' --constraint $(CONSTRAINTS))
 	@touch $(VENV)/installed-test
 
-$(VENV)/installed-playground: $(VENV)/installed
-	@$(call pip_install,'.[playground]')
-	touch $@
+$(VENV)/installed-playground: pyproject.toml
+	$(call install_editable,'.[playground]')
 
 install: $(VENV)/installed
 
