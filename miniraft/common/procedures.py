@@ -61,7 +61,7 @@ def replace_member(commands: Commands, name: str = "this member") -> list[Step]:
         return [
             loss,
             Step(Stage.COPY, "a pod cannot stay stopped, so no copy is kept"),
-            Step(Stage.CHECK, "check that a majority of the pods is ready without it", commands.check),
+            Step(Stage.CHECK, "check that the other ready pods are a majority of the voters", commands.check),
             Step(Stage.DELETE, "only then delete its volume claim and its pod", commands.delete),
         ]
     removal = [Step(Stage.ACT, "remove it from the member list", commands.remove)] if commands.remove else []
