@@ -16,7 +16,7 @@ from miniraft.cli.flags import DURATION, LIST, Flag, switch
 from miniraft.cli.keys.selection import counted, to_json, wants_json
 from miniraft.cli.options import GLOBAL_FLAGS, Options
 from miniraft.common.advice import Advice, Setting, Shell
-from miniraft.common.deployment import UNKNOWN_NAMESPACE, Deployment, container_deployment
+from miniraft.common.deployment import Deployment, container_deployment
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -63,20 +63,22 @@ def doctor(call: Invocation) -> None:
 
 def _notes_on_commands(call: Invocation) -> list[str]:
     """Returns what a user must know to run the printed commands."""
-    if container_deployment(call.console.environment):
+    if _exec_prefix(call.console.environment):
         return [
             "Run the commands outside this container. Any ETCDCTL_* variables that you set go after 'env'."
         ]
     return note_on_variables(call.console, call.options)
 
 
-def _from_outside(environment: Mapping[str, str], line: str) -> str:
-    """Returns the command that runs `line` in this container, or `line` itself if this is none."""
+def _exec_prefix(environment: Mapping[str, str]) -> str:
+    """Returns the words that run a command in this container from outside, or "" if none are known."""
     container = container_deployment(environment)
-    if container is Deployment.STATEFULSET:
-        namespace = environment.get("MINIRAFT_POD_NAMESPACE", UNKNOWN_NAMESPACE)
-        return f"kubectl --namespace {namespace} exec -it {environment.get('POD_NAME', 'POD')} -- env {line}"
-    return f"docker compose exec {environment.get('ETCD_NAME', 'view')} env {line}" if container else line
+    namespace = environment.get("MINIRAFT_POD_NAMESPACE")  # charts up to 0.11.5 do not set it
+    if container is Deployment.STATEFULSET and namespace:
+        return f"kubectl --namespace {namespace} exec -it {environment.get('POD_NAME', 'POD')} -- env "
+    if container is Deployment.COMPOSE:
+        return f"docker compose exec {environment.get('ETCD_NAME', 'view')} env "
+    return ""
 
 
 def _read_logs(call: Invocation) -> Report:
@@ -99,7 +101,7 @@ def _examine(call: Invocation, *, is_json: bool) -> Report:
 
     def write(fix: Command) -> str:
         line = line_of(call.console, call.options, fix, is_whole=is_json)
-        return line if is_json else _from_outside(call.console.environment, line)
+        return line if is_json else _exec_prefix(call.console.environment) + line
 
     call.take(0, "doctor takes no arguments", "To read a log, give --from-log FILE.")
     settings = _settings(call)

@@ -15,12 +15,14 @@ from tests.support.waiting import until
 pytestmark = pytest.mark.slow
 
 
-def doctor(pods, *flags):
+def doctor(pods, *flags, namespace="shop"):
     """Returns what doctor prints in db-0."""
     with pods.client(0) as client:
         (url,) = client.endpoints
     variables = {"MINIRAFT_POD_REVISION": "first", "POD_NAME": "db-0", "ETCDCTL_ENDPOINTS": url}
-    variables |= {"ETCDCTL_CACERT": str(pods.ca_file), "MINIRAFT_POD_NAMESPACE": "shop"}
+    variables |= {"ETCDCTL_CACERT": str(pods.ca_file)}
+    if namespace:
+        variables["MINIRAFT_POD_NAMESPACE"] = namespace
     command = [sys.executable, "-m", "tests.support.pod", "doctor", "--sample=0s", *flags]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.stdout, done.stderr
@@ -50,6 +52,9 @@ def test_a_member_and_then_a_majority_lose_their_volumes(tmp_path):
         printed = doctor(pods)
         assert "kubectl --namespace shop exec -it db-0 -- env " in printed
         assert "miniraft doctor --lost=db-2" in printed
+        under_older_chart = doctor(pods, namespace=None)
+        assert "miniraft doctor --lost=db-2" in under_older_chart
+        assert not re.search("exec -it|outside this container", under_older_chart)
         advice(pods, "unreachable", "recovery.md#replace-a-member, or on a dead node", "--lost=db-2")
         shutil.rmtree(pods.data(2))
         pods.start(2)
