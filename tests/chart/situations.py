@@ -23,6 +23,7 @@ from tests.chart.release import Release
 from tests.chart.s3 import S3
 from tests.documentation.pages import recipe
 from tests.promises.releases import export
+from tests.promises.test_rolling_upgrade import LAST_RELEASE
 from tests.support.requirements import require
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]
@@ -234,6 +235,29 @@ def test_a_memory_limit_that_is_too_small_is_raised(store):
     assert store.settle(3) == ids
 
 
+def test_an_upgrade_from_the_last_release_is_rolled_back(store, node, tmp_path):
+    last, image = export(LAST_RELEASE, tmp_path / "last"), store.values["image"]
+    node.build_image(last, f"miniraft:{LAST_RELEASE}")
+    create_root_password(store)
+    store.chart = last / "chart"
+    ids = start(store, image={"repository": "miniraft", "tag": LAST_RELEASE})
+    store.chart = CHART
+    store.helm("upgrade", image=image)
+    assert store.settle(3) == ids
+    store.namespace.helm("rollback", "store", "1")
+    assert store.settle(3) == ids
+
+
+def roll_back_too_far_and_return(release):
+    """The image of the first revision refuses today's data format, so the rollout must stop at one pod."""
+    others = release.containers("store-0", "store-1")
+    release.namespace.helm("rollback", "store", "1")
+    release.wait_for_line("store-2", "start the version that wrote it")
+    release.wait_for_write()
+    assert release.containers(*others) == others
+    release.namespace.helm("rollback", "store")
+
+
 def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     earlier, image = export(EARLIER_RELEASE, tmp_path / "earlier"), store.values["image"]
     node.build_image(earlier, f"miniraft:{EARLIER_RELEASE}")
@@ -255,7 +279,7 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     assert store.settle(3) == ids
     store.helm("upgrade", image=image)
     assert store.settle(3) == ids
-    store.namespace.helm("rollback", "store", "1")
+    roll_back_too_far_and_return(store)
     assert store.settle(3) == ids
 
 
@@ -282,7 +306,7 @@ def test_an_upgrade_from_0_6_0(store, node, tmp_path):
     assert store.settle(3) == ids
     assert store.ask("store-0", "auth", "status") == users
     assert "service.headlessName=store-members" in store.refusal("upgrade", service={"headlessName": "other"})
-    store.namespace.helm("rollback", "store", "1")
+    roll_back_too_far_and_return(store)
     assert store.settle(3) == ids
 
 
