@@ -196,7 +196,7 @@ def test_a_removed_member_exits_at_each_start_apisix_12141(start):
     assert "permanently removed" in removed.log_file.read_text()
     found = patient.wait_for("bad-endpoint", "even-count")
     assert not found["even-count"]["commands"], "they would remove a second member"
-    (add,) = re.findall("`(.* member add .*)<URL>`", found["bad-endpoint"]["advice"])
+    (add,) = re.findall("`([^`]* member add [^`]*)URL`", found["bad-endpoint"]["advice"])
     patient.join(removed, patient.run_line(add.replace("NAME", removed.name) + removed.peer_url))
     patient.follow(patient.wait_for("learner")["learner"])
     assert_recovers(patient)
@@ -251,7 +251,7 @@ def test_two_of_five_members_are_lost(start):
     staying = [member.url for member in staying]
     patient.join(second, patient.follow(patient.examine(f"--lost={second.name}", at=staying)["lost"]))
     patient.follow(patient.wait_for("learner")["learner"])
-    (add,) = re.findall("Then run `(.*?)`", lost["advice"])
+    (add,) = re.findall("`([^`]* member add [^`]*)`", lost["advice"])
     patient.members.append(first)
     patient.join(first, patient.run_line(add))
     patient.follow(patient.wait_for("learner")["learner"])

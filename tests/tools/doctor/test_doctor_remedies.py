@@ -169,7 +169,7 @@ def the_data_of_two_of_five_is_lost(patient, heals):
     patient.wait_for("unreachable", "no-spare")
     lost = patient.examine("--lost=n4", timeout_seconds=3)["lost"]
     if heals:
-        told(lost, "Start it with a new, empty data directory and any --wal-dir")
+        told(lost, "Start it with an empty data directory, and it joins by itself")
         first.start()
         second.start()
     else:
