@@ -48,9 +48,11 @@ def test_a_stale_directory_elects_no_peer_that_lacks_a_write_and_then_catches_up
     running.stop(copied)
     shutil.copytree(copied.data, running.directory / "copy")
     running.write(witness)
-    beyond_the_copy = witness.status().raftIndex
     running.start(copied)
-    until(lambda: held_index(copied, witness) >= beyond_the_copy, "the member reports its log")
+    restart = until(lambda: re.search(r'"commit-index":(\d+)', copied.log()), "its restart")
+    copy_index = int(restart[1])
+    # It reports the first later index that it stores, which may be a new leader's entry before the write.
+    until(lambda: held_index(copied, witness) > copy_index, "the member reports its log")
     running.stop(witness)
     running.write(copied)  # only two members have this one
     running.stop(leaving, copied)
