@@ -35,7 +35,7 @@ from miniraft.errors import Code
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http2.client import Http2Client
-from miniraft.http.http2.frames import MAX_WINDOW_BYTES, ErrorCode
+from miniraft.http.http2.frames import MAX_WINDOW_BYTES
 
 if TYPE_CHECKING:
     import socket
@@ -341,7 +341,6 @@ class _Call(GrpcClientCall):
         self._changed = asyncio.Event()
         self.received_bytes = 0
         self.was_lost = False  # because the connection was lost
-        self._was_refused = False  # the server did not process the request
 
     async def receive(self) -> bytes | None:
         """Returns the next message, or None after the last. Raises RpcFailure."""
@@ -354,7 +353,7 @@ class _Call(GrpcClientCall):
             return message
         if self.status is not None and self.status.code:
             kind = ConnectionFailure if self.was_lost else RpcFailure
-            raise kind(self.status.code, self.status.message, sent=not self._was_refused)
+            raise kind(self.status.code, self.status.message, sent=not self.is_unprocessed)
         return None
 
     def _ask_for_more(self) -> None:
@@ -380,7 +379,6 @@ class _Call(GrpcClientCall):
 
     def closed(self, code: int | None, text: str) -> None:
         self.was_lost = code is None
-        self._was_refused = code == ErrorCode.REFUSED_STREAM
         super().closed(code, text)
 
 

@@ -36,7 +36,6 @@ from miniraft.client.transport.socket_link import MIN_STEP_TIMEOUT_SECONDS, Sock
 from miniraft.errors import Code
 from miniraft.http.grpc import GrpcClientCall
 from miniraft.http.http2.connection import Http2Settings
-from miniraft.http.http2.frames import ErrorCode
 
 if TYPE_CHECKING:
     import socket
@@ -399,7 +398,7 @@ class _Stream(LimitedStream):
             self._transport.close_idle(clock())
         if call.status is not None and call.status.code:
             kind = ConnectionFailure if call.was_lost else RpcFailure
-            raise kind(call.status.code, call.status.message, sent=not call.was_refused)
+            raise kind(call.status.code, call.status.message, sent=not call.is_unprocessed)
 
     def cancel(self) -> None:
         self._is_cancelled = True
@@ -441,7 +440,6 @@ class _Call(GrpcClientCall):
 
     received_bytes = 0
     was_lost = False  # because the connection was lost
-    was_refused = False  # the server did not process the request
 
     def __init__(
         self, http: Http2Client, path: str, timeout_ms: int | None, headers: tuple[tuple[bytes, bytes], ...]
@@ -462,7 +460,6 @@ class _Call(GrpcClientCall):
 
     def closed(self, code: int | None, text: str) -> None:
         self.was_lost = code is None
-        self.was_refused = code == ErrorCode.REFUSED_STREAM
         super().closed(code, text)
 
 

@@ -135,6 +135,7 @@ class Http2Client(Http2Connection):
         self.is_closing = True
         for stream in [stream for stream in self.streams.values() if stream.stream_id > last_stream_id]:
             self.forget(stream)
+            stream.is_unprocessed = True
             stream.closed(ErrorCode.REFUSED_STREAM, f"the server is closing the connection {text}".rstrip())
 
     def drain(self) -> None:

@@ -39,6 +39,9 @@ class Http2Stream:
 
     missing_bytes = 0  # until the content-length is reached
     has_response = False  # for clients: the response headers have arrived
+    # For clients: GOAWAY has shown that the request was not processed. A reset with REFUSED_STREAM is no
+    # proof, despite 8.7: HAProxy also sends it if the server fails after receiving the request.
+    is_unprocessed = False
     unconsumed_bytes = 0  # received, but not yet processed by the application
     uncredited_bytes = 0  # processed, but not yet announced by WINDOW_UPDATE
     # The send window, relative to the other end's initial window. The initial window can change for all

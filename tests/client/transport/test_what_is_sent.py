@@ -9,7 +9,7 @@ from miniraft.client import EtcdError, OutcomeUnknownError, rpcs
 from miniraft.client.runtime import loop_thread
 from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.http.grpc import parse_timeout_ms
-from miniraft.http.http2.frames import ErrorCode
+from miniraft.http.http2.frames import ErrorCode, goaway
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest, SnapshotResponse, TxnRequest
 from tests.client.transport.test_transports import ALL, OWN
 from tests.support.client_api import served
@@ -77,15 +77,20 @@ def test_call_sends_a_transaction_without_operations_unchanged(api, client):
     assert [stream.raw for stream in api.streams] == [request.SerializeToString()]
 
 
-@pytest.mark.parametrize("client", OWN, indirect=True)  # grpcio does not tell
 def test_a_write_that_the_member_did_not_accept_is_sent_again(client, monkeypatch):
-    reset_next_call(monkeypatch, ErrorCode.REFUSED_STREAM)
+    def go_away(call, _message):
+        monkeypatch.undo()
+        call.connection.output.append(goaway(0, ErrorCode.NO_ERROR))
+        call.reset(ErrorCode.REFUSED_STREAM)
+
+    monkeypatch.setattr(GrpcUnaryCall, "message_received", go_away)
     assert client.put("a", "1").revision == 2
 
 
 @pytest.mark.parametrize("client", OWN, indirect=True)
-def test_a_write_whose_stream_is_reset_otherwise_is_not_sent_again(api, client, monkeypatch):
-    reset_next_call(monkeypatch, ErrorCode.CANCEL)
+@pytest.mark.parametrize("code", [ErrorCode.CANCEL, ErrorCode.REFUSED_STREAM])
+def test_a_write_whose_stream_is_reset_is_not_sent_again(api, client, monkeypatch, code):
+    reset_next_call(monkeypatch, code)
     with pytest.raises(OutcomeUnknownError):
         client.put("a", "1")
     assert len(api.streams) == 1
