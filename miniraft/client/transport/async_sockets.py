@@ -278,7 +278,7 @@ class _Link(asyncio.Protocol):
         except BaseException:
             self.close()
             raise
-        if not self.http.can_open_stream:
+        if not self.http.can_open_stream and not self.http.streams:  # other tasks may have filled it
             self.close()
             raise ConnectionError("it closed the connection")
 

@@ -45,6 +45,23 @@ def test_concurrent_calls_share_a_connection(use_client):
     use_client(test)
 
 
+@pytest.mark.parametrize("program", ["miniraft", "etcd"])
+def test_a_connection_that_is_full_as_soon_as_it_opens_keeps_its_calls(program, tmp_path):
+    async def test(address):
+        async with AsyncClient(address, timeout=PATIENCE_SECONDS) as client:
+            connecting = asyncio.ensure_future(client.put("a", "1"))
+            # Asking in every turn of the loop finds the connection before the task that opens it resumes.
+            while not client._connection.transport.open_connection(f"http://{address}"):  # noqa: ASYNC110
+                await asyncio.sleep(0)
+            await client.put("b", "1")
+            await connecting
+            assert [(await client.get(key)).version for key in "ab"] == [1, 1]
+
+    flags = (*FAST_ELECTION, "--max-concurrent-streams=1")
+    with running_server(tmp_path, *flags, program=PROGRAMS[program]()) as address:
+        run_with_timeout(test(address))
+
+
 def test_an_unread_stream_holds_the_server_back_and_loses_nothing(use_client):
     value = os.urandom(MEGABYTE)
 
