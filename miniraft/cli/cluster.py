@@ -6,7 +6,7 @@ import math
 import time
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.cli.failure import CommandError, bad_arguments, server_error
 from miniraft.cli.options import DAY_SECONDS
@@ -138,9 +138,12 @@ class Cluster:
         try:
             yield
         except EtcdError as error:
-            self._explain(error)
+            failure = self._explain(error)
+            if isinstance(error, OutcomeUnknownError):
+                failure.notes += (_MAY_BE_APPLIED,)
+            raise failure from None
 
-    def _explain(self, error: EtcdError) -> NoReturn:
+    def _explain(self, error: EtcdError) -> CommandError:
         timed_out = error.code is Code.DEADLINE_EXCEEDED
         unanswered = isinstance(error, UnavailableError | OutcomeUnknownError) and (
             timed_out or isinstance(error.__context__, ConnectionFailure)
@@ -154,15 +157,11 @@ class Cluster:
                 # Scripts may take etcd's own message as proof that a write was not applied.
                 found.message = "no leader" if isinstance(error, OutcomeUnknownError) else NoLeader.message
                 found.notes = (f"{lost.sentence}.", lost.next_step)
-            if isinstance(error, OutcomeUnknownError):
-                found.notes += (_MAY_BE_APPLIED,)
-            raise found from None
+            return found
         failure = server_error(error)
         if failure.lacks_quorum and (lost := self.lost_quorum()):
             failure.notes = (f"{lost.sentence}.", lost.next_step)
-            if isinstance(error, OutcomeUnknownError):
-                failure.notes += (_MAY_BE_APPLIED,)
-        raise failure from None
+        return failure
 
 
 def connect(options: Options, console: Console, prompt: str = "Password: ") -> Cluster:

@@ -88,7 +88,9 @@ LONG_TASKS = {
 _COMPACT, _DEFRAGMENT = (Steps(task, f"{line} --command-timeout={LONG}") for task, line in LONG_TASKS.items())
 _ADVICE: dict[str, tuple[str, ...]] = {
     errors.NoSpace.message: (
-        "The store has reached its quota, and writes are refused until space is freed. Three steps:",
+        "The store has reached its quota. The write that crossed it may have been",
+        "applied despite this error: read the key before you repeat a write.",
+        "Further writes are refused until space is freed. Three steps:",
         Advice("  1. ", _COMPACT),
         "     (drops the history; 'endpoint status -w fields' shows the revision)",
         Advice("  2. ", _DEFRAGMENT),

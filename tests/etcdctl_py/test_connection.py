@@ -133,6 +133,26 @@ def waiting_for_http():
             thread.join()
 
 
+@contextlib.contextmanager
+def failing_puts(code, text):
+    """A gRPC server that ends every put with this status."""
+
+    def refuse(_request, context):
+        context.abort(grpc.StatusCode[code], text)
+
+    server = grpc.server(ThreadPoolExecutor(2))
+    method = grpc.unary_unary_rpc_method_handler(refuse)
+    server.add_generic_rpc_handlers(
+        [grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": method})]
+    )
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        yield f"127.0.0.1:{port}"
+    finally:
+        server.stop(None)
+
+
 def failure(*words, code=1, **more):
     """Runs a command that must fail; returns its error output, and how long it took in seconds."""
     start = time.monotonic()
@@ -455,24 +475,25 @@ def test_a_server_that_is_not_etcd():
 )
 def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
     """Including a server that speaks only gRPC and has no JSON gateway."""
-
-    def refuse(_request, context):
-        context.abort(grpc.StatusCode[code], text)
-
-    server = grpc.server(ThreadPoolExecutor(2))
-    method = grpc.unary_unary_rpc_method_handler(refuse)
-    server.add_generic_rpc_handlers(
-        [grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": method})]
-    )
-    port = server.add_insecure_port("127.0.0.1:0")
-    server.start()
-    try:
-        real, ours = (
-            run("--endpoints", f"127.0.0.1:{port}", "put", "k", "v") for run in (run_real, run_ours)
-        )
-    finally:
-        server.stop(None)
+    with failing_puts(code, text) as address:
+        real, ours = (run("--endpoints", address, "put", "k", "v") for run in (run_real, run_ours))
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
+
+
+@pytest.mark.parametrize(
+    ("code", "text", "is_unknown"),
+    [
+        ("UNAVAILABLE", "answered with HTTP status 502", True),
+        ("INTERNAL", "the other end reset the stream", True),
+        ("UNAVAILABLE", "etcdserver: leader changed", True),
+        ("UNKNOWN", "raft: stopped", True),
+        ("INVALID_ARGUMENT", "etcdserver: key is not provided", False),
+    ],
+)
+def test_every_interrupted_write_may_still_be_applied(code, text, is_unknown):
+    with failing_puts(code, text) as address:
+        stderr, _ = failure("--endpoints", address, "put", "k", "v")
+    assert ("may still be applied" in stderr) == is_unknown
 
 
 def test_an_unanswered_write_may_still_be_applied():
