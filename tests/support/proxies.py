@@ -7,10 +7,14 @@ with running_nginx(tmp_path, nginx_balancer(port, members), port) as nginx:
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import socket
+from pathlib import Path
 
+from tests.documentation.pages import blocks
+from tests.support.certificates import CertificateAuthority
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import launch
 from tests.support.requirements import require
@@ -19,24 +23,55 @@ from tests.support.waiting import until
 _NGINX_TEMPORARY_PATHS = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
-def nginx_balancer(port, members):
-    """Returns a configuration that spreads plaintext gRPC calls over the `HOST:PORT` addresses."""
+def nginx_balancer(port, members, certificates=None, *, for_json=False):
+    """Returns a configuration that spreads gRPC calls, or JSON requests, over the `HOST:PORT` addresses.
+
+    With `certificates`, a directory from `make_certificates`, both sides use TLS.
+    """
     servers = " ".join(f"server {member};" for member in members)
+    module, scheme = ("proxy", "http") if for_json else ("grpc", "grpc")
+    tls = f"""
+        ssl_certificate {certificates}/server.pem;
+        ssl_certificate_key {certificates}/server.pem;
+        {module}_ssl_certificate {certificates}/client.pem;
+        {module}_ssl_certificate_key {certificates}/client.pem;
+    """
     return f"""
         upstream members_{port} {{ {servers} }}
         server {{
-            listen 127.0.0.1:{port} http2;
+            listen 127.0.0.1:{port} {"ssl" if certificates else ""} {"" if for_json else "http2"};
+            {tls if certificates else ""}
             client_max_body_size 0;
-            location / {{ grpc_pass grpc://members_{port}; }}
+            location / {{ {module}_pass {scheme}{"s" if certificates else ""}://members_{port}; }}
         }}
     """
 
 
-def haproxy_balancer(port, members):
-    """Like `nginx_balancer`, for HAProxy in HTTP mode."""
-    lines = [f"listen members_{port}", "mode http", f"bind 127.0.0.1:{port} proto h2"]
-    lines += [f"server member{number} {member} proto h2" for number, member in enumerate(members)]
-    return "\n".join(lines)
+def haproxy_balancer(port, members, certificates=None):
+    """Like `nginx_balancer`, but returns the manual's configuration for HAProxy, for both gRPC and JSON."""
+    page = (Path(__file__).parents[2] / "docs/reference/reliability.md").read_text()
+    (config,) = [block.text for block in blocks(page) if block.title == "haproxy.cfg"]
+    if certificates:
+        config = config.replace("/etc/haproxy", str(certificates))
+    else:
+        (plaintext_options,) = re.findall(r"end `default-server` with\s+`(.*?)`", page)
+        config = re.sub(r" ssl .*", "", config)
+        config = re.sub(r"default-server .*", rf"\g<0> {plaintext_options}", config)
+    config = re.sub(r"bind \S+", f"bind 127.0.0.1:{port}", config)
+    config = re.sub(r"(?m)^ *server .*\n", "", config)
+    return config + "".join(f"server member{number} {member}\n" for number, member in enumerate(members))
+
+
+def make_certificates(directory):
+    """Writes ca.crt, server.pem and client.pem, as the manual names them; returns the directory."""
+    ca = CertificateAuthority(directory)
+    shutil.copy(ca.cert_file, directory / "ca.crt")
+    for name in ("server", "client"):
+        issued = ca.issue(name, ("127.0.0.1",))
+        (directory / f"{name}.pem").write_text(
+            Path(issued.cert_file).read_text() + Path(issued.key_file).read_text()
+        )
+    return directory
 
 
 def running_nginx(directory, config, port):
@@ -63,6 +98,17 @@ class _Proxy:
 
     def log(self):
         return self.log_file.read_text(errors="replace")
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Keeps the process that serves requests off the CPU, as an overloaded machine does."""
+        workers = re.findall(r"start worker process (\d+)", self.log())  # only nginx has them
+        pid = int(workers[-1]) if workers else self.process.pid
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
 
     def is_listening(self):
         assert self.process.poll() is None, self.log()

@@ -67,6 +67,8 @@ class Http2Server(Http2Connection):
         self._last_ping_ms = -_MIN_IDLE_PING_GAP_MS  # of the client
         self._is_draining = False
         self._draining_since_ms: int | None = None
+        # The highest stream id when `drain` was called, or 0 if a stream was still open then.
+        self._answered_before_drain = MAX_STREAM_ID
 
     # Requests ---------------------------------------------------------------------------------
     def _handle_headers(self, flags: int, stream_id: int, block: bytes) -> None:
@@ -156,8 +158,14 @@ class Http2Server(Http2Connection):
         if not self._is_draining and not self.is_over:
             self._is_draining = True
             self._draining_since_ms = self._now_ms
+            self._answered_before_drain = 0 if self.streams else self._last_stream_id
             self.output += (goaway(MAX_STREAM_ID, ErrorCode.NO_ERROR), PING_HEAD + _DRAINING)
             self.schedule_flush()
+
+    @property
+    def was_busy_while_draining(self) -> bool:
+        """Whether responses follow the ping of `drain`, so that nothing shows when the client has them."""
+        return self._last_stream_id > self._answered_before_drain
 
     def _ping_acknowledged(self, payload: bytes) -> None:
         if payload == _DRAINING and self._is_draining:

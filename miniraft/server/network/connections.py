@@ -146,9 +146,12 @@ class SocketConnection(asyncio.Protocol):
         if output:
             self.transport.write(output)
         if http.is_over:
-            self.transport.close()
+            self._close_socket()
         elif http.wants_input is not self._is_reading:
             self._set_reading(http.wants_input and not (self.gate is not None and self.gate.is_full))
+
+    def _close_socket(self) -> None:
+        self.transport.close()
 
     def _set_reading(self, is_reading: bool) -> None:
         if is_reading and not self._is_reading:

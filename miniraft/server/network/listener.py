@@ -55,6 +55,7 @@ HANDSHAKE_SECONDS = 20.0
 _PAUSE_WITHOUT_DESCRIPTORS_SECONDS = 0.2
 _PAUSE_WITHOUT_SLOTS_SECONDS = 0.02
 _TLS_CLOSE_SECONDS, _TLS_CLOSE_CHECKS = 0.2, 8
+_LINGER_SECONDS = 1.0  # how long a busy client has to read its last responses
 _WARNINGS_A_SECOND = 5
 _MAX_HELD_BYTES = 4096  # of a connection; reading pauses after that
 _TLS_RECORD = 22  # the first byte of a handshake (RFC 8446, 5.1)
@@ -386,6 +387,7 @@ class AcceptedConnection(SocketConnection):
         self._early = b""  # not enough bytes yet to determine the version, or the listener holds them
         self.is_draining = False
         self._checks_while_writable = 0  # in a row, while TLS is closing
+        self._linger_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -448,6 +450,24 @@ class AcceptedConnection(SocketConnection):
         if self.is_draining and self.remote.is_secure and self.transport.is_closing():
             self._hasten_tls_close()
 
+    def _close_socket(self) -> None:
+        """Closes the socket, but lets a client that was busy during a graceful shutdown close first.
+
+        An HTTP/2 client writes while it reads, for example WINDOW_UPDATE. A closed socket answers with a TCP
+        reset, and HAProxy then drops the responses that it has not parsed yet.
+        """
+        if not (isinstance(self.http, Http2Server) and self.http.was_busy_while_draining):
+            self.transport.close()
+            return
+        self._set_reading(self.gate is None or not self.gate.is_full)  # `http` discards the input
+        if self._linger_timer is None:
+            self._linger_timer = self._loop.call_later(_LINGER_SECONDS, self._stop_lingering)
+
+    def _stop_lingering(self) -> None:
+        if not self.transport.is_closing():
+            self.transport.close()
+        self.check_timeouts()  # starts `_hasten_tls_close`
+
     def _hasten_tls_close(self) -> None:
         """Aborts a closing TLS connection once all its output is written.
 
@@ -489,5 +509,7 @@ class AcceptedConnection(SocketConnection):
 
     def connection_lost(self, error: Exception | None) -> None:
         super().connection_lost(error)
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
         self._listener.closed(self)
         self.slot = None  # breaks the reference cycle
