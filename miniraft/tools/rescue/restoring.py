@@ -37,6 +37,8 @@ def restore_steps(
 
     The restored members are `new_cluster`, or `voters` if that is empty.
     """
+    # Users go through their machines by name, and a block also succeeds in another member's directory.
+    voters = sorted(voters, key=lambda voter: (not voter.name, voter.name))
     cluster = new_cluster or {voter.name or f"{voter.id:x}": voter.peer_urls for voter in voters}
     snapshot = str(output.absolute())
     check = ["miniraft", "rescue", "member", f"--before-restore={seen_in(outcome.evidence)}"]

@@ -292,6 +292,17 @@ def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tm
     assert "--initial-cluster=n1=http://n1,n2=http://n2,n4=http://n4 instead" in advised[0].sentence
 
 
+def test_the_restore_lists_the_members_by_name(tmp_path):
+    state = state_of("db", [put(2, b"key")])
+    state.buckets[Bucket.MEMBERS] = {
+        b"%x" % number: json.dumps({"id": number, "name": name, "peerURLs": [f"http://{name}"]}).encode()
+        for number, name in enumerate(("n2", "n3", "n1"), 1)
+    }
+    outcome = rescue(Evidence([member_with(state)], [], Log(lambda _: iter(()))), tmp_path)
+    advised = steps(outcome, tmp_path / "out.db", {}, Loss(Permission.RECOVER))
+    assert [step.member for step in advised if step.action == "restore"] == ["n1", "n2", "n3"]
+
+
 def test_overlapping_spans():
     spans = [(2, 4), (6, 7)]
     for start in range(9):

@@ -14,10 +14,12 @@ import pytest
 
 from miniraft.etcd_files.salvage.files import File
 from miniraft.pb import rpc_pb2 as pb
+from miniraft.testing import Etcd
 from miniraft.tools.migrate.restore import RestoreRequest, restore_snapshot
 from miniraft.tools.rescue import RescueError
 from miniraft.tools.rescue.evidence import without
 from tests.promises import stored
+from tests.promises.contents import data_of
 from tests.support.member_processes import Processes, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
@@ -161,11 +163,16 @@ def test_no_file_is_overwritten(lives):
 
 
 @pytest.mark.parametrize("number", stored.FORMATS)
+@pytest.mark.parametrize("name", ["killed", "joined"])
 @pytest.mark.slow
-def test_the_data_of_every_release(tmp_path, number):
-    expected = stored.expected(number, "killed")
-    code, report = rescued(stored.unpack(number, tmp_path) / "killed")
-    assert (code, report["revision"]) == (0, expected.get("data", expected)["revision"]), report
+def test_the_data_of_every_release(tmp_path, number, name):
+    expected = stored.expected(number, name)["data"]
+    snapshot, restored = tmp_path / "rescued.db", tmp_path / "restored"
+    code, report = rescued(stored.unpack(number, tmp_path) / name, "--output", snapshot)
+    assert (code, report["revision"]) == (0, expected["revision"]), report
+    restore_snapshot(RestoreRequest(snapshot, restored))
+    with Etcd(f"--data-dir={restored}", folder=tmp_path) as etcd:
+        assert data_of(etcd.url) == expected
 
 
 def test_a_block_that_the_disk_cannot_read_costs_only_itself(tmp_path, monkeypatch):

@@ -228,9 +228,12 @@ class _Reader:
     def _bucket(self, bucket: Bucket, root: Root) -> dict[bytes, bytes] | None:
         found, last = {}, b""
         for _, node, _ in self._walk(root):
-            for pair in node.pairs if node else [None]:
-                if pair and pair.key == APPLIED_INDEX_KEY and len(pair.value) == 8:
-                    self._pages.has_checksums = False  # miniraft's first format
+            pairs = node.pairs if node else [None]
+            # The format `miniraft 1` has no checksums. Only the length of the applied index shows that, and
+            # other keys sort before it.
+            if any(pair and pair.key == APPLIED_INDEX_KEY and len(pair.value) == 8 for pair in pairs):
+                self._pages.has_checksums = False
+            for pair in pairs:
                 value = pair and self._pages.value(pair, None)
                 if not pair or value is None or pair.key <= last or not is_valid(bucket, pair.key, value):
                     return None
