@@ -15,6 +15,7 @@ from miniraft.certs.make import Member, Request, make
 from miniraft.client.transport import sockets
 from miniraft.compose import health, size
 from miniraft.compose.certificates import issue
+from miniraft.testing import Etcd
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 
@@ -74,6 +75,12 @@ def test_the_size_is_confirmed_by_a_majority(lists, reason):
 
 def test_a_member_that_is_down_has_no_list():
     assert size.read_member_lists([f"http://127.0.0.1:{free_port()}"]) == [None]
+
+
+def test_the_size_check_does_not_wait_for_a_member_that_was_only_added():
+    with Etcd("--name=n1") as etcd:
+        etcd.client.cluster.add(["unix://n4:2380"], learner=True)
+        assert size.read_member_lists([etcd.url]) == [{"n1"}]
 
 
 def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members():
