@@ -84,6 +84,11 @@ def test_members_that_often_fall_silent_do_not_push_out_an_election():
     ]
 
 
+def test_no_punctuation_is_copied_with_the_page_url():
+    local = VIEW._replace(page_url="http://127.0.0.1:2378/", directory="cluster")
+    assert local.page_url in render(local, 80, 24, colour=False)[0].split()
+
+
 def test_the_page_url_is_shown():
     assert "http:" not in render(VIEW, 140, 30, colour=False)[0]
     named = VIEW._replace(page_url="http://127.0.0.1:2378/")
@@ -145,7 +150,7 @@ def test_a_deposed_leader_is_not_shown_with_the_new_term():
 
 def test_the_default_cluster_fits_80_columns():
     view = VIEW._replace(directory="cluster-data", page_url="http://127.0.0.1:2378/")
-    assert render(view, 80, 24, colour=False)[0].endswith("cluster-data")
+    assert render(view, 80, 24, colour=False)[0].endswith("(in cluster-data)")
     assert status_text(view, 80).splitlines()[1].endswith("https://127.0.0.1:12379")
     assert status_text(view).splitlines()[1].endswith(" 101")
 

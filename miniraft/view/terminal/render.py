@@ -99,7 +99,7 @@ def _title(view: ClusterView) -> str:
     count = sum(member.is_listed for member in view.members)
     members = f"1 member{page}" if count == 1 else f"{count} members{page}"
     if view.directory:
-        return f"miniraft cluster: {members}; in {view.directory}"
+        return f"miniraft cluster: {members} (in {view.directory})"
     return f"miniraft view: {members}"
 
 
