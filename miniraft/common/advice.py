@@ -46,12 +46,17 @@ class Shell(NamedTuple):
     line: str
 
 
+class Break(NamedTuple):
+    """Begins a new paragraph of a report. In a log line or JSON it is a space."""
+
+
 class Task(Enum):
     """A maintenance task whose instructions depend on how miniraft is deployed."""
 
     REPLACE_MEMBER = "replace a member whose data is lost"
     RECOVER_MAJORITY = "go on after a majority is lost"
     FORCE_NEW_CLUSTER = "make a new cluster from one chosen member"
+    FIND_QUORUM_RECIPE = "find the section of the manual that forces a new cluster"
     COMPACT = "compact a large keyspace"
     DEFRAGMENT = "defragment large members"
 
@@ -63,7 +68,7 @@ class Steps(NamedTuple):
     by_hand: str
 
 
-Part = str | Setting | Shell | Steps | Cause | Fix
+Part = str | Setting | Shell | Break | Steps | Cause | Fix
 
 
 class Words(NamedTuple):
@@ -84,6 +89,8 @@ class Words(NamedTuple):
             return part.joint
         if isinstance(part, Shell):
             return f"`{part.line}`"
+        if isinstance(part, Break):
+            return " "
         if isinstance(part, Steps):
             return self.tasks.get(part.task, part.by_hand)
         if isinstance(part, Setting):
@@ -138,11 +145,11 @@ def split(text: str) -> Split:
     return Split(cause, Advice(*parts[:end]), Advice(*parts[end + 1 : -1 if is_in_brackets else None]))
 
 
-def prose_and_commands(text: str) -> list[str | Shell]:
-    """Splits a message into its commands and the prose between them."""
-    pieces: list[str | Shell] = []
+def prose_and_commands(text: str) -> list[str | Shell | Break]:
+    """Splits a message into its commands, its paragraph breaks and the prose between them."""
+    pieces: list[str | Shell | Break] = []
     for part in _flattened(Advice(text)):
-        if isinstance(part, Shell):
+        if isinstance(part, Shell | Break):
             pieces.append(part)
         elif pieces and isinstance(pieces[-1], str):
             pieces[-1] += Words().render_part(part)

@@ -33,7 +33,7 @@ class Commands(NamedTuple):
     """A deployment's shell lines for one procedure. A step without a line is only described."""
 
     deployment: Deployment
-    place: str = ""  # where they run
+    place: str = ""  # where the commands run; it begins the sentence of the first one
     stop: str = ""
     copy: str = ""
     move_aside: str = ""
@@ -62,7 +62,7 @@ def by_hand(
     """Returns the commands that add a member, and first remove `member_id` if that is given."""
     return Commands(
         Deployment.BY_HAND,
-        "against a member that is up",
+        "through a running member",
         remove=member_id and etcdctl("member", "remove", member_id),
         add=etcdctl(*learner_addition(name, peer_urls)),
         promote=etcdctl("member", "promote", "NEW_ID"),

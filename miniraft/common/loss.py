@@ -109,11 +109,14 @@ def _check_quorum(lost_ids: frozenset[int], members: Sequence[Observed]) -> Loss
         if any(member.is_serving for member in survivors):
             return Loss(refusal="the cluster still has a leader, so a majority of the members is running")
         return Loss(Permission.RECOVER, lost_ids)
-    down = [member.name for member in survivors if member.is_serving is False]
-    if len(survivors) - len(down) < quorum:
+    out = [member for member in survivors if member.is_serving is False]
+    if len(survivors) - len(out) < quorum:
+        names = ", ".join(member.name for member in out)
+        fix = "They are running, so read their logs"
+        if down := ", ".join(member.name for member in out if not member.sign_of_life):
+            fix = f"First bring back {down}, or add those of them whose data is gone to --lost"
         return Loss(
-            refusal=f"quorum needs {quorum} of the other voters, and these do not serve: {', '.join(down)}. "
-            "Bring them back first, or add those whose data is gone to --lost"
+            refusal=f"quorum needs {quorum} of the other voters, and these do not serve: {names}. {fix}"
         )
     return Loss(Permission.REPLACE, lost_ids)
 

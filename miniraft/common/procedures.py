@@ -2,6 +2,7 @@
 
 Logs, `doctor` and `rescue` take their text from here, and `deployment.py` supplies the commands. Where the
 right command depends on something that the caller cannot see, a procedure links to its recipe instead.
+A message spells out at most one procedure, and names any other with a `LINK_TO_*` phrase.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.advice import Advice, Shell, Steps, Task, Words
+from miniraft.common.advice import Advice, Break, Shell, Steps, Task, Words
 from miniraft.common.deployment import FORCE_FILE, Commands, Deployment, by_hand, for_pod, under_compose
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ CHART_SETTINGS = {
     "--quota-backend-bytes": "--quota-backend-bytes in extraArgs",
     "--quota-uncompressed-bytes": "--quota-uncompressed-bytes in extraArgs",
 }
+_NEWEST = "the member with the newest data"
 
 
 class Stage(IntEnum):
@@ -54,7 +56,7 @@ class Step(NamedTuple):
 
 def replace_member(commands: Commands, name: str = "this member") -> list[Step]:
     """Returns the steps that replace a member while the others have a majority."""
-    loss = _loss(f"replace {name}, which gives up its data", commands)
+    loss = Step(Stage.LOSS, f"replace {name}, which gives up its data")
     if commands.deployment is Deployment.STATEFULSET:
         if not commands.delete:
             return [loss, Step(Stage.ACT, f"follow {REPLACE_RECIPE}, or on a dead node {LOST_NODE_RECIPE}")]
@@ -64,21 +66,24 @@ def replace_member(commands: Commands, name: str = "this member") -> list[Step]:
             Step(Stage.CHECK, "check that the other ready pods are a majority of the voters", commands.check),
             Step(Stage.DELETE, "only then delete its volume claim and its pod", commands.delete),
         ]
-    removal = [Step(Stage.ACT, "remove it from the member list", commands.remove)] if commands.remove else []
     move = f"if the others still serve a read, move its {_directory(commands)} away"
-    return [
+    steps = [
         loss,
-        Step(Stage.STOP, f"stop {name}, and keep it from restarting", commands.stop),
+        Step(Stage.STOP, "stop it, and keep it stopped", commands.stop),
         Step(Stage.COPY, move, commands.move_aside),
-        *removal,
+        *_removal(commands),
         *join(commands),
         *_check_and_delete(commands),
     ]
+    return _with_place(steps, commands)
 
 
-def force_cluster(commands: Commands, name: str = "the member with the newest data") -> list[Step]:
-    """Returns the steps that make a new cluster from the member `name`, after a majority is lost."""
-    loss = _loss(f"force a new cluster from {name}, which loses writes that only the others have", commands)
+def force_cluster(commands: Commands, name: str = _NEWEST, joins: Sequence[Step] | None = None) -> list[Step]:
+    """Returns the steps that make a new cluster from the member `name`, after a majority is lost.
+
+    A caller that knows the other members gives the steps that add them in `joins`.
+    """
+    loss = Step(Stage.LOSS, _forcing_from(name))
     if commands.deployment in CONTAINER_QUORUM_RECIPES and not commands.force:
         return [loss, Step(Stage.ACT, f"follow {CONTAINER_QUORUM_RECIPES[commands.deployment]}")]
     force = f"create the file {FORCE_FILE} in the survivor's data directory, and start it"
@@ -86,15 +91,16 @@ def force_cluster(commands: Commands, name: str = "the member with the newest da
     if commands.deployment is Deployment.BY_HAND:
         force = "start the survivor once with --force-new-cluster, and when it serves, restart it without"
         others += " in turn"
-    return [
+    steps = [
         loss,
         Step(Stage.STOP, "stop all members, or there will be two clusters", commands.stop),
         Step(Stage.COPY, f"copy the survivor's {_directory(commands)}", commands.copy),
         Step(Stage.COPY, "move the others' directories away", commands.move_aside),
         Step(Stage.ACT, force, commands.force),
-        *join(commands, others),
+        *(join(commands, others) if joins is None else joins),
         *_check_and_delete(commands),
     ]
+    return _with_place(steps, commands)
 
 
 def rescue_or_restore() -> list[Step]:
@@ -114,16 +120,48 @@ def join(commands: Commands, who: str = "it") -> list[Step]:
     if commands.deployment is not Deployment.BY_HAND:
         start = f"start {who} with an empty data directory, and it joins by itself"
         return [Step(Stage.ACT, start, commands.start)]
-    flags = "--initial-cluster-state=existing and the --initial-cluster that this prints"
+    flags = "--initial-cluster-state=existing and the printed --initial-cluster"
+    first_start = Step(Stage.ACT, f"start it with {flags}; its {_directory(commands)} must be empty")
+    return [_addition(commands, who), first_start, _promotion(commands)]
+
+
+def join_in_turn(members: Sequence[tuple[str, Commands]]) -> list[Step]:
+    """Returns the steps that add the named members by hand. Only those of the first are spelled out."""
+    steps: list[Step] = []
+    for name, commands in members:
+        repetition = Step(Stage.ACT, f"add {name}, then start and promote it in the same way", commands.add)
+        steps += [repetition] if steps else join(commands, name)
+    return steps
+
+
+def admit(commands: Commands) -> list[Step]:
+    """Returns the steps that add a self-healing member that is running and empty, if its leader does not."""
+    return [*_removal(commands), _addition(commands, "it"), _promotion(commands)]
+
+
+def _removal(commands: Commands) -> list[Step]:
+    return [Step(Stage.ACT, "remove the member", commands.remove)] if commands.remove else []
+
+
+def _addition(commands: Commands, who: str) -> Step:
+    return Step(Stage.ACT, f"add {who} as a learner", commands.add)
+
+
+def _promotion(commands: Commands) -> Step:
+    return Step(Stage.ACT, "once it is listed as started, promote it", commands.promote)
+
+
+def _forcing_from(name: str) -> str:
+    return f"force a new cluster from {name}, which loses writes that only the others have"
+
+
+def _with_place(steps: list[Step], commands: Commands) -> list[Step]:
+    """Says where the commands run, in the first step that has one."""
+    first = next((step for step in steps if step.command and commands.place), None)
     return [
-        Step(Stage.ACT, f"add {who} as a learner", commands.add),
-        Step(Stage.ACT, f"start it with a new, empty {_directory(commands)}, {flags}"),
-        Step(Stage.ACT, "once the member list shows it as started, promote it", commands.promote),
+        step._replace(sentence=f"{commands.place}, {step.sentence}") if step is first else step
+        for step in steps
     ]
-
-
-def _loss(sentence: str, commands: Commands) -> Step:
-    return Step(Stage.LOSS, f"{sentence}. Run the commands {commands.place}" if commands.place else sentence)
 
 
 def _directory(commands: Commands) -> str:
@@ -140,12 +178,30 @@ def _check_and_delete(commands: Commands) -> list[Step]:
 
 def worded(steps: Sequence[Step]) -> Advice:
     """Returns steps as a text that continues a sentence, such as "If it is lost, ". It has no full stop."""
-    text = Advice()
-    for _, sentence, command in steps:
-        text += f". {sentence[0].upper()}{sentence[1:]}" if text else sentence
-        if command:
-            text = Advice(text, ": ", Shell(command))
+    first, *others = steps
+    text = _with_command(first.sentence, first.command)
+    for step in others:
+        text += ". " + _as_sentence(step)
     return text
+
+
+def numbered(steps: Sequence[Step]) -> Advice:
+    """Like `worded`, but for a report: each step after the loss is a numbered paragraph."""
+    actions = [step for step in steps if step.stage is not Stage.LOSS]
+    if len(actions) == 1:
+        return worded(steps)
+    text = Advice(steps[0].sentence if steps[0].stage is Stage.LOSS else "follow these steps")
+    for number, step in enumerate(actions, 1):
+        text = Advice(text, ".", Break(), f"{number}. ", _as_sentence(step))
+    return text
+
+
+def _as_sentence(step: Step) -> Advice:
+    return _with_command(step.sentence[0].upper() + step.sentence[1:], step.command)
+
+
+def _with_command(sentence: str, command: str) -> Advice:
+    return Advice(sentence, ": ", Shell(command)) if command else Advice(sentence)
 
 
 def replacing(commands: Commands) -> Advice:
@@ -161,6 +217,7 @@ def words_in(deployment: Deployment, name: str = "", peer_urls: Sequence[str] = 
     elif deployment is Deployment.STATEFULSET:
         own = for_pod(name, peer_urls)
     tasks = {
+        Task.FIND_QUORUM_RECIPE: CONTAINER_QUORUM_RECIPES.get(deployment, QUORUM_RECIPE),
         Task.REPLACE_MEMBER: worded(replace_member(own)),
         Task.RECOVER_MAJORITY: worded(force_cluster(described)),
         Task.FORCE_NEW_CLUSTER: worded(force_cluster(described, "this member")),
@@ -172,3 +229,9 @@ REPLACE_THIS = replacing(by_hand(member_id="ID"))
 FORCE_THIS = Advice(Steps(Task.FORCE_NEW_CLUSTER, worded(force_cluster(by_hand(), "this member"))))
 FORCE_NEWEST = Advice(Steps(Task.RECOVER_MAJORITY, worded(force_cluster(by_hand()))))
 RESCUE = worded(rescue_or_restore())
+PROMOTE = worded([_promotion(by_hand())])
+
+_SEE_QUORUM_RECIPE = Advice(": see ", Steps(Task.FIND_QUORUM_RECIPE, QUORUM_RECIPE))
+LINK_TO_FORCE_THIS = _forcing_from("this member") + _SEE_QUORUM_RECIPE
+LINK_TO_FORCE_NEWEST = _forcing_from(_NEWEST) + _SEE_QUORUM_RECIPE
+LINK_TO_RESCUE = f"use 'miniraft rescue': see {RESCUE_RECIPE}"

@@ -37,7 +37,7 @@ from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting
-from miniraft.common.procedures import FORCE_THIS, REPLACE_THIS
+from miniraft.common.procedures import LINK_TO_FORCE_THIS, REPLACE_THIS
 from miniraft.datadir import layout
 from miniraft.datadir.disk import (
     LOCK_FILE_NAME,
@@ -220,7 +220,7 @@ class DataDirectory:
                 "Copy the whole directory again; or, if the other members have a leader, ",
                 REPLACE_THIS,
                 ". If it is the only member left, ",
-                FORCE_THIS,
+                LINK_TO_FORCE_THIS,
             )
             advice = Advice(Cause("directory-incomplete"), problem, Fix(". "), remedy)
             raise DataDirectoryError(advice) from error

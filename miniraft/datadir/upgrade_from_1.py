@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import lmdb
 
-from miniraft.common.procedures import REPLACE_RECIPE, RESCUE
+from miniraft.common.procedures import LINK_TO_RESCUE, REPLACE_RECIPE
 from miniraft.common.progress import AtIntervals, percent
 from miniraft.datadir import layout
 from miniraft.datadir.disk import RealDisk, make_directory, sync_directory
@@ -49,7 +49,7 @@ _ENTRIES_AT_ONCE = 32  # each may have a megabyte or more
 _PROGRESS_SECONDS = 2.0
 _REPLACE = (
     f"Nothing was changed. While the other members have a majority, replace this member ({REPLACE_RECIPE}). "
-    f"Otherwise {RESCUE}"
+    f"Otherwise {LINK_TO_RESCUE}"
 )
 
 

@@ -396,7 +396,7 @@ def test_a_damaged_volume(store, node):
     spoil = 'cd "$0"/data/member/wal; echo spoilt | dd of="$(ls *.wal | head -1)" bs=1 seek=200 conv=notrunc'
     node.run("sh", "-ec", spoil, node.volume("data-store-1"))
     store.signal("store-1", "KILL")
-    check, delete, _rescue = commands_in(store.wait_for_line("store-1", "log refused"))
+    check, delete = commands_in(store.wait_for_line("store-1", "log refused"))
     store.wait_for_write()
 
     def report_with(words, line):

@@ -17,7 +17,7 @@ from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.embed.trouble import words_for
 from miniraft.errors import NoSpace
 from miniraft.member.identity import stop_messages
-from miniraft.member.identity.introduction import Introduction
+from miniraft.member.identity.introduction import Introduction, Record
 from miniraft.member.start.bootstrap import BootstrapError
 from miniraft.server.config.load import load
 from miniraft.server.config.remedies import with_remedy
@@ -68,6 +68,23 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
         assert words.tasks[Task.REPLACE_MEMBER] in words.render(text)
         assert not re.search("--(?!namespace)[a-z]", words.render(text))
     assert "member remove" not in words_of("--self-heal").render(text)
+
+
+@pytest.mark.parametrize(
+    "message", [stop_messages.removed, stop_messages.replaced, stop_messages.outnumbered]
+)
+def test_a_second_procedure_is_a_link_to_the_deployments_recipe(message):
+    text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
+    assert "--force-new-cluster" not in text
+    assert text.endswith("recovery.md#recover-from-quorum-loss")
+    assert words_of(*POD).render(text).endswith("helm.md#quorum-loss")
+
+
+@pytest.mark.parametrize(("listed_id", "removals"), [(0, []), (7, ["7"])])
+def test_a_removed_member_is_added_only_after_its_successor_is_removed(listed_id, removals):
+    peer = Introduction(1, 3, "n3", records=(Record(3), Record(7)), expected_id=listed_id)
+    text = stop_messages.removed(Introduction(1, 2, "n2"), peer, ["http://n2:2380"])
+    assert re.findall(r"member remove (\w+)", text) == removals
 
 
 def test_a_forced_start_without_data_names_the_file_for_whoever_has_no_flags(tmp_path):

@@ -216,6 +216,17 @@ class Following:
         (self.reader.data / "force-new-cluster").touch()
         self.operator.start(self.reader)
 
+    def force_as_the_page_says(self):
+        self.stop_all()
+        self.move_others_away()
+        if "--self-heal" in self.operator.flags:
+            self.force_by_file()
+            self.empty_others()
+            return
+        self.force_by_flag()
+        for member in self.others():
+            self.operator.add(member, self.reader)
+
     def empty_others(self):
         for member in self.others():
             self.subject = member
@@ -241,8 +252,8 @@ class Following:
     STEPS: ClassVar = {
         r"etcdctl(?:-py)? (member [^'`;]*)": run,
         r"move (?:it|this data directory|its data directory and any --wal-dir) away": move_away,
-        r"start it with a new, empty data directory and any --wal-dir, --initial-cluster-state=existing and "
-        r"the --initial-cluster that this prints": start_as_printed,
+        r"start it with --initial-cluster-state=existing and the printed --initial-cluster; its data "
+        r"directory and any --wal-dir must be empty": start_as_printed,
         r"start it with an empty data directory, --initial-cluster-state=existing and all": start_as_existing,
         r"start it with an empty data directory, and it joins by itself": start_empty,
         r"move its data directory away .* start it with the same two flags": start_empty,
@@ -250,6 +261,7 @@ class Following:
         r"start the missing members": start_missing,
         r"stop all members": stop_all,
         r"force a new cluster from (this member|the member with the newest data)": choose,
+        r"see docs/operating/recovery.md#recover-from-quorum-loss": force_as_the_page_says,
         r"move the others' directories away": move_others_away,
         r"start the survivor once with --force-new-cluster, and when it serves, restart it": force_by_flag,
         r"create the file force-new-cluster in the survivor's data directory, and start it": force_by_file,

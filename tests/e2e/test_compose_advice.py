@@ -26,6 +26,8 @@ FUNCTIONS = """
 dc() { docker compose "$@"; }
 wipe() { dc rm --stop --force "$@" && for N; do docker volume rm "${COMPOSE_PROJECT_NAME}_$N"; done; }
 partition() { dc exec view miniraft view partition "$@"; }
+retry() { for _ in $(seq 30); do "$@" && return; sleep 1; done; return 1; }
+add() { retry dc exec n1 etcdctl-py member add "$1" --peer-urls="https://$1:2380"; }
 """
 
 
@@ -86,18 +88,39 @@ def declare_lost(cluster, report):
         must_work(cluster, command)
 
 
-def start_and_then_declare_lost(cluster, report):
+def start_and_then_follow_the_link(cluster, report):
     bring_back(cluster, report)
-    report = report_with(cluster, DOCTOR, "n1 runs, but", "n2 runs, but")
+    report = report_with(cluster, DOCTOR, "n1 runs, but", "n3 runs, but")
+    assert "--lost" not in report
     assert "Start" not in report
     read_log = commands_in(report)[0][0]
     until(lambda: "this directory is empty" in must_work(cluster, read_log), "n1 to say why it waits")
-    declare_lost(cluster, report)
+    follow_the_link(cluster, report)
 
 
 def follow_the_link(cluster, report):
     assert "docker.md#quorum-loss" in report
     must_work(cluster, recipe("docker.md", "force-new-cluster"))
+
+
+def compare_the_survivors(cluster, report):
+    """n2 waits, and has a write that n3 lacks."""
+    assert "--lost" not in report
+    report_with(cluster, f"{DOCTOR} --lost=n1", "docker.md#quorum-loss")
+    must_work(cluster, "docker compose stop")
+    outputs = [
+        paste(cluster, recipe("docker.md", "rescue data").replace("n2", name)) for name in ("n2", "n3")
+    ]
+    newer, older = (int(re.search(r": revision (\d+)", output.stdout)[1]) for output in outputs)
+    assert newer > older
+    follow_the_link(cluster, report)
+    assert cluster.get("n3", "late") == "write"
+
+
+def start_the_added_member_and_shrink(cluster, report):
+    bring_back(cluster, report)
+    report_with(cluster, DOCTOR, "has 4 voting members", "Nothing needs action")
+    must_work(cluster, "docker compose up -d --wait")
 
 
 class Row(NamedTuple):
@@ -109,6 +132,10 @@ class Row(NamedTuple):
 
 
 HAS_LEADER, NO_LEADER = r"leader n\d.*", "The cluster has no leader"
+ADD_N4 = "add n4; dc stop view; dc up -d --wait --wait-timeout=120"
+RESTART_NEWEST = (
+    "partition n3 n1,n2; retry dc exec n2 etcdctl-py put late write; dc kill n1 n2; wipe n1; dc start n2"
+)
 ROWS = [
     Row(3, "dc kill n1", f"{HAS_LEADER}n1 does not"),
     Row(3, "dc kill n1 n2", NO_LEADER),
@@ -122,8 +149,11 @@ ROWS = [
     Row(3, "wipe n1", f"{HAS_LEADER}n1 does not"),
     Row(3, "dc rm -f certs; wipe n3", f"{HAS_LEADER}n3 does not", declare_lost, is_usual=True),
     Row(3, "dc kill n2 n3", NO_LEADER, declare_lost),
-    Row(3, "wipe n1 n2", NO_LEADER, start_and_then_declare_lost),
+    Row(3, "wipe n1 n3", NO_LEADER, start_and_then_follow_the_link),
     Row(3, "wipe n1 n3; dc stop n2; dc up -d --no-deps n1 n2 n3", "quorum-loss", follow_the_link),
+    Row(3, RESTART_NEWEST, f"n2 runs, but.*{NO_LEADER}", compare_the_survivors),
+    Row(3, ADD_N4, "was added", declare_lost),
+    Row(3, ADD_N4, "was added", start_the_added_member_and_shrink),
     Row(5, "dc kill n1 n2", f"{HAS_LEADER}n1 does not.*n2 does not"),
     Row(5, "dc stop n3 n4 n5", NO_LEADER),
     Row(5, "partition n1,n2 n3,n4,n5", "n1 is cut off"),

@@ -68,7 +68,12 @@ def start_forced(operator, member):
 
 # A member's data is lost ----------------------------------------------------------------------
 def wiped(operator, state="new"):
-    *_, lost = run(operator)
+    run(operator)
+    return wipe_last(operator, state)
+
+
+def wipe_last(operator, state):
+    *_, lost = operator.members
     wipe(operator, lost)
     lost.start(initial_cluster(*operator.members), state)
     return lost, part_of(last_words(lost), "is lost, ")
@@ -76,6 +81,23 @@ def wiped(operator, state="new"):
 
 def wiped_and_started_as_existing(operator):
     return wiped(operator, "existing")
+
+
+def wiped_twice(operator):
+    """Its flags give the id that the first replacement has removed."""
+    operator.follow(*wiped(operator))
+    return wipe_last(operator, "new")
+
+
+def replaced_and_started_on_its_former_directory(operator):
+    *_, member = run(operator)
+    operator.stop(member)
+    back_up(member)
+    operator.follow(*wipe_last(operator, "new"))
+    operator.stop(member)
+    roll_back(member)
+    operator.start(member)
+    return member, last_words(member, exit_code=0)
 
 
 def wiped_first_member(operator):
@@ -112,7 +134,7 @@ def joins_a_leader_that_does_not_list_it(operator):
     first, new = operator.members = operator.members[:2]
     run_alone(operator, first)
     operator.start(new)
-    return new, part_of(fix_in_log(new, "the leader has to add"), "Or run")
+    return new, part_of(fix_in_log(new, "the leader has to add"), "Or add")
 
 
 def unusable(operator, damage, start, end=None):
@@ -457,6 +479,8 @@ BOTH = (
 BY_HAND_ONLY = (
     wiped,
     wiped_and_started_as_existing,
+    wiped_twice,
+    replaced_and_started_on_its_former_directory,
     wiped_first_member,
     the_others_were_wiped_and_formed_a_cluster_anew,
     removed_while_down,

@@ -24,10 +24,10 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Shell, Steps, Task
-from miniraft.common.deployment import Commands, Deployment, kubectl
-from miniraft.common.procedures import REPLACE_THIS, force_cluster, worded
+from miniraft.common.deployment import Commands, Deployment, by_hand, kubectl
+from miniraft.common.procedures import REPLACE_THIS, admit, force_cluster, worded
 from miniraft.member.identity.ids import format_id, is_healed_member_id
-from miniraft.member.identity.remedies import IF_DATA_IS_SAFE, PROMOTE, add_learner
+from miniraft.member.identity.remedies import IF_DATA_IS_SAFE
 from miniraft.member.membership.member_list import Cluster, voters_of
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import RESTORED_INDEX
@@ -292,11 +292,11 @@ def place_for_empty(
         return Place(Start.WAIT, reason=reason, fix=LOST_MAJORITY)
     reason = f"this directory is empty: the leader has to {'replace' if has_run else 'add'} this member"
     fix = "see the leader's log; it needs --self-heal too"
-    add = f"'{add_learner(name, desired.members[name])}'; {PROMOTE}"
+    add = worded(admit(by_hand(name, desired.members[name], format_id(own.id) if own else "")))
     if own is None:
-        fix += f", and {name} among its desired members. Or run {add}"
+        fix += f", and {name} among its desired members. Or " + add
     elif own.is_learner and not is_healed_member_id(own.id):  # desired only if the leader's flags list it
-        fix = f"it was added by hand, so run 'etcdctl member remove {format_id(own.id)}' and then {add}"
+        fix = "it was added by hand, so " + add
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 

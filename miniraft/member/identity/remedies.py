@@ -5,18 +5,16 @@ tests/e2e/test_printed_remedies.py follows the messages that are made from these
 
 from __future__ import annotations
 
-from shlex import quote
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Setting
 from miniraft.common.deployment import by_hand
-from miniraft.common.procedures import FORCE_NEWEST, replacing
+from miniraft.common.procedures import FORCE_NEWEST, LINK_TO_FORCE_NEWEST, replacing
 from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-PROMOTE = "once the member list shows it as started, promote it ('etcdctl member promote NEW_ID')"
 LOST_MAJORITY = "if a majority of the members is lost permanently, " + FORCE_NEWEST
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
@@ -30,11 +28,6 @@ def quote_urls(urls: Sequence[str]) -> str:
     """Returns URLs as one shell word, quoted if needed: zsh would take the brackets of IPv6 for a pattern."""
     text = ",".join(urls)
     return f'"{text}"' if "[" in text else text
-
-
-def add_learner(name: str, peer_urls: Sequence[str]) -> str:
-    """Returns the command that adds a member as a learner."""
-    return f"etcdctl member add {quote(name)} --learner --peer-urls={quote_urls(peer_urls)}"
 
 
 def add_again(name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
@@ -52,7 +45,7 @@ def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_l
 def once_there_is_a_leader(steps: str) -> str:
     """Returns `steps`, which change the member list, for a cluster that has no leader now."""
     first = "first start the missing members, because the cluster has no leader. Once it has one, "
-    return Advice(first, steps, ". But ", LOST_MAJORITY)
+    return Advice(first, steps, ". But if a majority is lost permanently, ", LINK_TO_FORCE_NEWEST)
 
 
 def update_member(member_id: int, peer_urls: Sequence[str]) -> str:

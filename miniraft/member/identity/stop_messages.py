@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
-from miniraft.common.procedures import FORCE_THIS
+from miniraft.common.procedures import LINK_TO_FORCE_THIS
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from miniraft.member.identity.introduction import Introduction
 
 _TO_JOIN = "To join them, if you do not need the writes that only this member has, "
-_KEEP_OWN_DATA = ". To keep this member's data instead, save a snapshot of the others, and then " + FORCE_THIS
+_KEEP_OWN_DATA = (
+    ". To keep this member's data instead, save a snapshot of the others, and then " + LINK_TO_FORCE_THIS
+)
 CANNOT_RECORD = Advice(
     Cause("disk-error"),
     "its data directory is a stale copy, and it cannot record that in member/identity",
@@ -31,12 +33,15 @@ CANNOT_RECORD = Advice(
 
 def removed(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     """Returns the message for a member that has been removed from the cluster."""
+    steps = remedies.add_again(own.name, urls, has_leader=peer.has_leader)
+    if successor := peer.record_of(peer.expected_id):  # `member add` refuses an address that is listed
+        steps = remedies.replace_member(successor.member_id, own.name, urls, has_leader=peer.has_leader)
     return Advice(
         Cause("removed"),
         f"{own} has been removed from cluster {format_id(own.cluster_id)}, and ids are not reused",
         Fix(),
         f"{remedies.IF_DATA_IS_SAFE}, ",
-        remedies.add_again(own.name, urls, has_leader=peer.has_leader),
+        steps,
     )
 
 

@@ -129,6 +129,10 @@ def check_objections(
         if peer.cluster_id == first.cluster_id:
             # A member list that lacks an initial member has removed it.
             is_removed = peer.record_of(first.member_id) is None
+            if is_removed and any(set(member.peer_urls) == set(own_urls) for member in members):
+                # The flags give the first id, but the lost data was that of its successor at this address.
+                # This raises if the successor has run, with steps that remove it.
+                find_own_member(members, name, own_urls, has_leader=peer.has_leader)
             reason = objection(own, own_urls, peer._replace(is_receiver_removed=is_removed))
         else:
             # Other flags give other ids: what counts is that cluster's member at this address.

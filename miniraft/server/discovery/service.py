@@ -19,11 +19,11 @@ from miniraft.client.rpcs import RANGE, WATCH
 from miniraft.client.transport.certificates import TlsFiles, make_context
 from miniraft.client.transport.endpoints import address
 from miniraft.client.transport.sockets import SocketGrpc
+from miniraft.common.procedures import PROMOTE
 from miniraft.common.urls import parse_initial_cluster
 from miniraft.errors import Code
 from miniraft.http.http2 import Http2Settings
 from miniraft.member.identity.ids import bootstrap_member_id, format_id
-from miniraft.member.identity.remedies import PROMOTE
 from miniraft.pb.rpc_pb2 import RangeRequest, RangeResponse, WatchCreateRequest, WatchRequest
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.reporting import log
@@ -156,7 +156,7 @@ def check_place(members: Sequence[KeyValue], size: int, own_key: str) -> None:
         raise DiscoveryError(
             "discovery: cluster is full: all its members have already registered. Use another "
             "--discovery-token with a larger size, or join the running cluster with "
-            f"'etcdctl member add --learner' and --initial-cluster-state=existing; {PROMOTE}"
+            f"'etcdctl-py member add --learner' and --initial-cluster-state=existing; {PROMOTE}"
         )
 
 
@@ -206,7 +206,7 @@ class ServiceClient:
         return await asyncio.to_thread(self._client.call, RANGE, request)
 
     async def put(self, key: str, value: str) -> None:
-        """Sets a key."""
+        """Sets the member's own key. A late attempt changes neither its value nor its creation order."""
         await asyncio.to_thread(self._client.idempotent().put, key, value)
 
     async def wait_for_change(self, start: str, start_revision: int) -> None:

@@ -20,9 +20,9 @@ from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.procedures import PROMOTE
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.ids import format_id, new_identity
-from miniraft.member.identity.remedies import PROMOTE
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import (
     BootstrapError,
@@ -114,7 +114,7 @@ async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
                 Fix(". "),
                 "Add the name to DNS, or write the URLs in --initial-cluster as "
                 "'etcdctl member list' shows them; if this member is not listed, add it with "
-                f"'etcdctl member add --learner'; {PROMOTE}",
+                f"'etcdctl-py member add --learner'; {PROMOTE}",
             )
         )
     if match.position is not None:

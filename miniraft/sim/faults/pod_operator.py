@@ -158,7 +158,7 @@ class PodOperator:
             return  # the leader knows all desired members, and needs no command
         elif removal := re.search(r"member remove ([0-9a-f]+)", advice):
             self._request(MemberRemoveRequest(ID=int(removal[1], 16)))
-        elif addition := re.search(r"member add \S+ --learner --peer-urls=([^']+)", advice):
+        elif addition := re.search(r"member add \S+ --learner --peer-urls=([^`]+)", advice):
             self._request(MemberAddRequest(peerURLs=[addition[1]], isLearner=True))
 
     def _finish_addition(self, member: MemberInfo) -> None:

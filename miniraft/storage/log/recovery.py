@@ -44,7 +44,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.deployment import by_hand
-from miniraft.common.procedures import RESCUE, replacing
+from miniraft.common.procedures import LINK_TO_RESCUE, replacing
 from miniraft.raft.entry import decode_entries
 from miniraft.raft.state import HardState
 from miniraft.storage.log.records import (
@@ -120,7 +120,7 @@ def _advice(case: Case, metadata: WalMetadata | None) -> str:
         " the other members have a majority, ",
         replacing(by_hand(member_id=member)),
         ". Without a majority, ",
-        RESCUE,
+        LINK_TO_RESCUE,
     )
 
 

@@ -163,7 +163,7 @@ def line_of(console: Console, options: Options, fix: Command, *, is_whole: bool 
 def _lines(report: Report, notes: list[str]) -> Iterator[str]:
     width = min(shutil.get_terminal_size((_WIDTH, 0)).columns, _WIDTH)
     wrap = partial(textwrap.wrap, width=width, break_long_words=False, break_on_hyphens=False)
-    yield report.summary
+    yield from wrap(report.summary)
     if any(isinstance(piece, Shell) for finding in report.findings for piece in finding.instructions()):
         yield from notes
     for finding in report.findings:

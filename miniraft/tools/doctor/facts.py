@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Shell
@@ -109,6 +110,20 @@ class Failure(NamedTuple):
         return self.cause.is_silent
 
 
+class MemberState(Enum):
+    """Whether a member of the list runs, as far as doctor can see."""
+
+    ANSWERING = auto()
+    # It runs, but serves no clients yet, as after a restart without quorum. It may have no data, or the
+    # newest of all: so advice neither starts it nor offers it for --lost.
+    WAITING = auto()
+    # Its client port is open, but neither that nor its peer URL answers, as for a paused process.
+    SILENT = auto()
+    # Another member is connected to it, but this machine gets no status from it.
+    HIDDEN = auto()
+    DOWN = auto()
+
+
 class Seen(NamedTuple):
     """A certificate, and where it was found."""
 
@@ -211,6 +226,15 @@ class Facts:
     def is_connected(self, member_id: int) -> bool:
         """Whether a member that works with the leader reports a connection to this one."""
         return any(member.reaches(member_id) for member in self.answering if member.status.leader)
+
+    def state_of(self, member: pb.Member) -> MemberState:
+        """Returns whether a member runs. Silence outweighs its connections, which a hung process keeps."""
+        if self.find(member.ID):
+            return MemberState.ANSWERING
+        if any(failure.is_silent for failure in self.failures if failure.member_id == member.ID):
+            return MemberState.WAITING if self.peer_answers.get(member.ID) else MemberState.SILENT
+        is_reached = any(peer.reaches(member.ID) for peer in self.answering)
+        return MemberState.HIDDEN if is_reached else MemberState.DOWN
 
     def has_started(self, member: pb.Member) -> bool:
         """Whether a member has run. During an upgrade to etcd 3.6, a serving one can lack its name."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypeVar
 
 from miniraft.cli.command_lines import shell_line, spelled
-from miniraft.common.advice import Shell, prose_and_commands
+from miniraft.common.advice import Break, Shell, prose_and_commands
 
 Line = TypeVar("Line")
 
@@ -40,6 +40,7 @@ class Finding(Generic[Line]):
         pieces = [
             piece if isinstance(piece, Shell) else piece.lstrip(".,:;").strip()
             for piece in prose_and_commands(self.advice)
+            if not isinstance(piece, Break)
         ]
         commands = [Shell(str(line)) for line in self.commands]
         return [*filter(None, pieces), *(command for command in commands if command not in pieces)]

@@ -29,7 +29,7 @@ def _is_undesired_by_some(operator, member):
 
 def _asks_to_be_added(member):
     last_wait = member.process.output().rpartition("self-heal waits")[2] if member.process else ""
-    return f"etcdctl member add {member.name}" in last_wait
+    return f"etcdctl-py member add {member.name}" in last_wait
 
 
 def _wait_for_new_voter(operator, member):

@@ -99,7 +99,8 @@ def test_an_empty_bootstrap_member_does_not_pass_for_itself_by_the_first_member_
 def test_a_wiped_learner_is_told_to_be_removed_only_if_it_was_added_by_hand(member_id, is_by_hand):
     learner = member(2, is_learner=True)._replace(id=member_id)
     place = place_for_empty("db-2", desired(3), {"db-0": cluster([*voters(2), learner])}, may_bootstrap=True)
-    assert (f"member remove {member_id:x}' and then 'etcdctl member add db-2 " in place.fix) == is_by_hand
+    steps = f"member remove {member_id:x}`. Add it as a learner: `etcdctl-py member add db-2 "
+    assert (steps in place.fix) == is_by_hand
 
 
 def test_a_directory_is_disowned_only_by_a_leader_that_knows_better():

@@ -77,13 +77,13 @@ def test_a_wiped_or_twice_restored_member_stops_and_its_peer_does_not(lineage):
         "`etcdctl-py member remove 1`. Add it as a learner: "
         "`etcdctl-py member add n1 --learner --peer-urls=http://n1:2380`" in wiped.verdict.text
     )
-    assert "--force-new-cluster" not in wiped.verdict.text
+    assert "force a new cluster" not in wiped.verdict.text
 
 
 def test_without_a_leader_a_wiped_member_stops_and_a_restored_one_waits_for_the_rest_of_the_restore():
     wiped, restored = new(1), new(1, lineage=7)
     assert wiped.meet(One(2, has_leader=False)) == (Difference.DIRECTORY, True)
-    assert "--force-new-cluster" in wiped.verdict.text
+    assert "recovery.md#recover-from-quorum-loss" in wiped.verdict.text
     assert restored.meet(One(2, lineage=7, has_leader=False)) == (Difference.DIRECTORY, False)
     removal = One(2, RUNNING[1:], lineage=7, has_leader=False).rule.introduce(1)
     assert restored.rule.meet(removal._replace(is_receiver_removed=True), is_listed=True) is None

@@ -3,10 +3,17 @@
 import pytest
 
 from miniraft.common.urls import parse_initial_cluster
-from miniraft.member.identity.ids import format_id
+from miniraft.member.identity.ids import DirectoryIdentity, format_id
+from miniraft.member.identity.introduction import Introduction, records_of
 from miniraft.member.membership.member_list import Cluster, MemberInfo
 from miniraft.member.position import load_position
-from miniraft.member.start.bootstrap import BootstrapError, find_own_member, new_cluster, seed_store
+from miniraft.member.start.bootstrap import (
+    BootstrapError,
+    check_objections,
+    find_own_member,
+    new_cluster,
+    seed_store,
+)
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
 
@@ -93,9 +100,18 @@ def test_the_error_for_a_member_that_lost_its_data_explains_how_to_rejoin():
         find_own_member([old], "old", ["http://old:2380"])
     assert f"etcdctl-py member remove {format_id(0xDEF)}" in str(caught.value)
     assert "etcdctl-py member add old --learner --peer-urls=http://old:2380" in str(caught.value)
-    assert "--force-new-cluster" not in str(caught.value)
-    with pytest.raises(BootstrapError, match="--force-new-cluster"):
+    assert "force a new cluster" not in str(caught.value)
+    with pytest.raises(BootstrapError, match="#recover-from-quorum-loss"):
         find_own_member([old], "old", ["http://old:2380"], has_leader=False)
+
+
+def test_a_second_replacement_removes_the_member_that_is_listed_now():
+    first = new_cluster(parse_initial_cluster(THREE), "a", "token")
+    members = [member for member in first.members if member.name != "a"]
+    members.append(MemberInfo(0xDEF, "a", ("http://a:2380",), ("http://a:2379",), False))
+    peer = Introduction(first.cluster_id, members[0].id, "b", has_leader=True, records=records_of(members))
+    with pytest.raises(BootstrapError, match=r"member remove def`.*member add a "):
+        check_objections(first, "a", DirectoryIdentity(), [(peer, members)])
 
 
 def test_an_initial_member_that_has_never_run_may_join_as_existing():
@@ -111,4 +127,4 @@ def test_a_mistyped_url_is_fixed_by_member_add_only_if_there_can_be_a_leader(is_
         find_own_member([first, mistyped], "n2", ["http://n2:2380"], has_leader=has_leader)
     text = str(refused.value)
     assert ("member add n2" in text) == is_learner
-    assert ("--force-new-cluster" in text) != (is_learner and has_leader)
+    assert ("force a new cluster" in text) != (is_learner and has_leader)

@@ -253,7 +253,7 @@ def test_the_flag_gives_a_new_lineage_and_fixes_a_lost_identity(tmp_path):
         assert after.lineage != before.lineage
         (tmp_path / "m1" / "member" / "identity").unlink()
         m1.directory = DataDirectory(tmp_path / "m1")
-        with pytest.raises(DataDirectoryError, match=r"identity is missing.*--force-new-cluster"):
+        with pytest.raises(DataDirectoryError, match=r"identity is missing.*#recover-from-quorum-loss"):
             await m1.start()
         m1.close()
         assert (await force_again(m1)).is_established

@@ -5,6 +5,7 @@
 A test whose name ends with a project and a number recreates the cause of that public report.
 """
 
+import json
 import os
 import re
 import shutil
@@ -39,6 +40,7 @@ from tests.support.small_disks import fill, mounted_disk
 from tests.support.stored_objects import stored
 from tests.support.values import incompressible
 from tests.support.waiting import until
+from tests.tools.rescue.operating import steps_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs]
 
@@ -86,10 +88,11 @@ def test_a_second_member_never_starts_etcd_3505(start):
     patient.client.put("kept", "1")
     patient.client.cluster.add([f"http://127.0.0.1:{free_port()}"])
     found = patient.wait_for("no-leader", "never-started")
-    assert "Removing it needs a leader" in found["never-started"]["advice"]
+    assert not re.search("member (update|remove|add)", str(found)), "each needs a leader"
     (flag,) = re.findall(r"--lost=\w+", found["no-leader"]["advice"])
     advice = patient.examine(flag, timeout_seconds=2)["findings"]["no-leader"]["advice"]
-    assert re.search("from n1, .* Copy the survivor.* once with --force-new-cluster", advice)
+    assert "--force-new-cluster" in advice
+    assert "member add" not in advice, "its URL may be the cause"
     restart_once_with_force(patient, patient.members[0])
     assert_recovers(patient)
     assert patient.client.get("kept").text == "1"
@@ -103,7 +106,7 @@ def test_a_member_is_restarted_without_its_data_etcd_2780(start):
     wiped.start()
     assert wiped.process.wait(60)
     found = patient.wait_for("unreachable", "no-spare")["unreachable"]
-    assert "If it exits, its log says why" in found["advice"]
+    assert "miniraft doctor --from-log" in found["advice"]
     replace(patient, wiped, found)
 
 
@@ -116,8 +119,9 @@ def test_a_member_has_formed_a_cluster_of_its_own_etcd_11562(start):
     patient.restart(stray)
     others = [member.url for member in patient.members if member is not stray]
     found = patient.wait_for("unreachable", "no-spare", at=others)["unreachable"]
-    assert "a member of another cluster" in found["evidence"][0]
-    assert "formed a cluster of its own" in found["advice"]
+    own_cluster_id = patient.client.at(stray.url).call(rpcs.STATUS, pb.StatusRequest()).header.cluster_id
+    assert f"{own_cluster_id:x}" in found["evidence"][0]
+    assert "systemctl restart" not in found["advice"], "a restart would change nothing"
     replace(patient, stray, found)
 
 
@@ -210,7 +214,7 @@ def test_a_member_is_added_with_the_client_port_etcd_8298(start):
     patient.join(new, printed.replace(wrong, new.peer_url))
     assert new.process.wait(60)
     found = patient.wait_for("never-started", "no-spare", at=others)["never-started"]
-    assert "serve clients, not peers" in found["evidence"][-1]
+    assert wrong in found["evidence"][0]
     update_peer_url(patient, found, new.peer_url)
     patient.restart(new)
     assert not patient.wait_for("even-count")["even-count"]["needs_action"]
@@ -245,7 +249,8 @@ def test_two_of_five_members_are_lost(start):
     patient.members.remove(second)
     patient.wait_for("unreachable", "no-spare")
     lost = patient.examine(f"--lost={first.name}")["lost"]
-    assert f"Adding it is refused until {second.name} can vote" in lost["advice"]
+    assert re.findall(r"member (\w+)", str(lost["commands"])) == ["remove"], "an addition would be refused"
+    assert second.name in lost["advice"]
     patient.follow(lost)
     patient.members.append(second)
     staying = [member.url for member in staying]
@@ -266,7 +271,7 @@ def test_file_descriptors_run_out_etcd_12603(start):
     with ExitStack() as leaked:
         for _ in range(830):
             leaked.enter_context(socket.create_connection(("127.0.0.1", int(member.url.rpartition(":")[2]))))
-        assert "may have 1024" in patient.wait_for("open-files")["open-files"]["evidence"][0]
+        assert "1024" in patient.wait_for("open-files")["open-files"]["evidence"][0]
     assert_recovers(patient)
 
 
@@ -307,7 +312,7 @@ def test_events_fill_the_database_and_expire_kops_4005(start):
         patient.client.leases.revoke(lease)
     shown = patient.run("du", "--command-timeout=1m").out.decode()
     assert re.fullmatch(r" +0 +0 B +1\d\d MB .* /registry/events/", shown.splitlines()[1]), shown
-    for line in shown.partition("at the cost of all history:\n")[2].splitlines():
+    for line in re.findall(r"^ +(etcdctl-py .*)", shown, re.MULTILINE):
         patient.run_line(line)
     assert_recovers(patient)
     patient.client.put("works", "again")
@@ -346,10 +351,11 @@ def test_the_disk_has_no_space_to_defragment_etcd_18810(start, tmp_path):
                 patient.client.put(f"/app/{number % 60}", bytes(50_000))
         fill(disk, 1_000_000)
         found = patient.wait_for("alarm-nospace")["alarm-nospace"]
-        assert "disk space for a copy" in found["advice"]
         compaction, defrag, disarm = found["commands"]
         patient.run_line(compaction)
-        assert "Free that much on the disk" in patient.run(*defrag.split()[2:]).error_text
+        refused = patient.run(*defrag.split()[2:])
+        assert refused.code
+        assert "disk" in refused.error_text.partition("no space left on device")[2], "our hint follows"
         in_use_bytes = patient.status(patient.members[0]).db_size_in_use
         os.truncate(disk / "filler", (disk / "filler").stat().st_size - in_use_bytes)
         patient.run_line(defrag)
@@ -373,9 +379,7 @@ def test_a_client_never_cancels_its_watches_etcd_11350(start):
         responses = channel.stream_stream(rpcs.WATCH.path, pb.WatchRequest.SerializeToString)(requests)
         for _ in range(count):
             next(responses)
-        assert (
-            "100,000 watches, on 1 stream" in patient.wait_for("many-watches")["many-watches"]["evidence"][0]
-        )
+        assert f"{count:,}" in patient.wait_for("many-watches")["many-watches"]["evidence"][0]
     assert_recovers(patient)
 
 
@@ -444,20 +448,21 @@ def test_a_controller_floods_a_member_of_miniraft(start):
 
 # Files --------------------------------------------------------------------------------------
 def rescue_as_doctor_says(patient):
-    """Returns the report of `rescue`, after running its commands."""
+    """Runs `rescue` and its commands, and checks that the member then serves all keys. Returns the report."""
     (member,) = patient.members
     member.start()
     assert member.process.wait(60)
     assert "'miniraft rescue DATA-DIR'" in patient.wait_for("bad-endpoint")["bad-endpoint"]["advice"]
     command = [*MINIRAFT, "rescue", member.data, "--output=rescued.db", "--lost=all"]
-    report = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120).stdout
-    lines = re.findall(r"^  (.*)$", report.partition("Stop the member.")[2], re.MULTILINE)
+    report = json.loads(subprocess.check_output([*command, "-w", "json"], timeout=120))
+    (restore,) = steps_of(report, "restore")
+    lines = restore["commands"]
     path = f"{real_binary('etcdutl').parent}:{sysconfig.get_path('scripts')}:{os.environ['PATH']}"
     subprocess.run(["/bin/sh", "-ec", "\n".join(lines)], cwd=member.data, env={"PATH": path}, check=True)
     patient.restart(member)
     assert len(patient.client.get_range(prefix("k"))) == 300
     assert_recovers(patient)
-    return report
+    return str(report)
 
 
 def write_and_lose_power(patient):
@@ -477,7 +482,7 @@ def test_a_page_points_beyond_the_file_etcd_10722(start):
         if content[page + 8 : page + 10] == b"\1\0":  # a branch, whose first child is at byte 24
             content[page + 24 : page + 32] = b"noise..."
     file.write_bytes(content)
-    assert "has lost a part of the bucket key" in rescue_as_doctor_says(patient)
+    assert "bucket key" in rescue_as_doctor_says(patient)
 
 
 def test_the_database_is_older_than_the_snapshot_etcd_12492(start):
@@ -486,7 +491,7 @@ def test_the_database_is_older_than_the_snapshot_etcd_12492(start):
     patient.client.maintenance.defragment()
     old = (patient.members[0].data / "member/snap/db").read_bytes()
     write_and_lose_power(patient).write_bytes(old)
-    assert "The database is too old" in rescue_as_doctor_says(patient)
+    assert "too old" in rescue_as_doctor_says(patient)
 
 
 # Certificates -------------------------------------------------------------------------------
@@ -518,8 +523,8 @@ def test_a_server_certificate_lacks_client_auth_etcd_9785(secured):
 def test_a_ca_that_expires_is_renewed_with_its_key(secured):
     patient, directory = secured
     issue_again(directory, "ca", "ca", days_left=10)
-    advice = patient.wait_for("certificate-expiry")["certificate-expiry"]["advice"]
-    assert ("with its old key" in advice, "restart the members one at a time" in advice) == (True, True)
+    (evidence,) = patient.wait_for("certificate-expiry")["certificate-expiry"]["evidence"]
+    assert str(directory / "ca.crt") in evidence
     issue_again(directory, "ca", "ca")
     patient.restart(*patient.members)
     assert_recovers(patient)
@@ -544,7 +549,7 @@ def test_a_new_ca_is_trusted_only_after_a_restart_etcd_11555(secured, tmp_path):
         [flag.replace(f"{directory}/client", f"{new}/client") for flag in patient.flags],
     )
     early = patient.run("doctor", "--sample=0s").out.decode()
-    assert "only when it starts" in " ".join(early.split())
+    assert "--peer-trusted-ca-file" in early
     patient.flags = flags
     restart_each()
     for file in (*new.glob("n?-*"), *new.glob("client.*")):

@@ -244,6 +244,11 @@ def test_under_compose_a_failing_link_leads_to_healing_the_partition(faults, mon
     assert re.findall("`(.*?)`", finding.advice) == ["docker compose exec view miniraft view heal"]
 
 
+def test_a_shell_refuses_the_placeholder_for_a_moved_peers_url():
+    (finding,) = judge(linked([31])).findings
+    assert "member update ID --peer-urls=<URL>`" in finding.advice
+
+
 def test_a_link_that_has_come_back_is_in_order():
     facts = linked([31, 32])
     facts.answering[2].last = linked().answering[2].last
@@ -257,6 +262,57 @@ def test_the_only_survivor_is_never_to_be_removed(survivor, leader):
     facts.answering = [facts.find(survivor)]
     (even,) = (finding for finding in judge(facts).findings if finding.name == "even-count")
     assert ("remove" in even.advice, even.commands) == (False, ())
+
+
+@pytest.mark.parametrize(("indexes", "chosen"), [((60, 50), "n1"), ((50, 60), "n2")])
+def test_of_two_survivors_the_one_with_the_longer_log_is_forced(indexes, chosen):
+    survivors = [member(n, now=HEALING, leader=0, raftIndex=index) for n, index in enumerate(indexes, 1)]
+    facts = cluster(*survivors, count=5, lost="n3,n4,n5", container=Deployment.COMPOSE)
+    del facts.answering[2:]
+    assert re.findall(r"(n\d) sh -c 'touch data/force-new-cluster", judge(facts).findings[-1].advice) == [
+        chosen
+    ]
+
+
+def test_forcing_has_numbered_steps_that_name_the_lost_members():
+    facts = cluster(member(1, leader=0), lost="n2,n3")
+    del facts.answering[1:]
+    text = "\n".join(_lines(judge(facts), []))
+    assert re.findall(r"^  (\d+)\. [A-Z]", text, re.MULTILINE) == [str(number) for number in range(1, 11)]
+    assert re.findall("member add (.*)", text) == [
+        f"n{n} --learner --peer-urls=http://n{n}:2380" for n in (2, 3)
+    ]
+
+
+def with_restarted_survivor(**more):
+    """Of five members, n1 answers, and n2 only accepts connections at its client URL."""
+    facts = cluster(member(1, now=HEALING, leader=0), count=5, **more)
+    del facts.answering[1:]
+    facts.failures.append(Failure("https://n2:2379", Cause("silent", "", is_silent=True), Metrics(), 2))
+    return judge(facts)
+
+
+@pytest.mark.parametrize("lost", ["", "n3,n4,n5", "n2,n3,n4,n5"])
+@pytest.mark.parametrize("container", [None, Deployment.COMPOSE, Deployment.STATEFULSET])
+def test_a_survivor_that_waits_is_neither_started_nor_given_up(container, lost):
+    report = with_restarted_survivor(container=container, lost=lost, peer_answers={2: "a server answers"})
+    assert report.summary.endswith("2 of 5 members are up; 3 are needed. n2 runs, but waits.")
+    advice = " ".join(finding.advice for finding in report.findings)
+    assert not re.search("--lost|force|(start|bring back|recreate|stop) n2", advice, re.IGNORECASE)
+    assert report.findings[-1].advice.endswith("quorum-loss.")
+
+
+def test_a_survivor_whose_peer_url_is_out_of_reach_is_not_offered_as_lost():
+    assert "--lost" not in str(with_restarted_survivor())
+
+
+@pytest.mark.parametrize(
+    ("url", "starts"), [("https://n4:2380", ["--scale=n4=1 n4"]), ("http://n4:2380", [])]
+)
+def test_under_compose_an_added_member_is_started_by_its_peer_url(url, starts):
+    facts = cluster(*(member(n, now=HEALING) for n in (1, 2, 3)), container=Deployment.COMPOSE)
+    facts.members.append(pb.Member(ID=4, peerURLs=[url]))
+    assert re.findall("`docker compose up .* --no-recreate (.*?)`", judge(facts).findings[0].advice) == starts
 
 
 def test_a_learner_is_not_the_one_to_go_on_alone():
@@ -288,8 +344,9 @@ def test_serving_members_without_names_are_left_alone(answering_count, lost):
         ("n6", 4, 1, "The members are n1, n2"),
         ("n5", 2, 1, "these do not serve: n3, n4"),
         ("n3,n4,n5", 2, 1, "still has a leader"),
-        ("n3,n4,n5", 1, 0, "First start n2"),
+        ("n3,n4,n5", 1, 0, "no status from n2"),
         ("n2", 1, 0, "n2 is running: at its peer URL"),
+        ("n4,n5", 1, 0, "First bring back n3, or add"),
     ],
 )
 def test_a_declared_loss_is_checked(lost, answering_count, leader, said):
@@ -515,6 +572,7 @@ def test_short_lived_certificates_and_unused_cas_are_in_order():
     assert found(cluster(certificates=[server, renewed, old, unused])) == {}
     assert found(cluster(certificates=[server, old])) == {"certificate-expiry": True}
     assert "restart the members" in judge(cluster(certificates=[server, old])).findings[0].advice
+    assert "with its old key" in judge(cluster(certificates=[server, old])).findings[0].advice
     ours = member(1, now='miniraft_version{version="1"} 1')
     assert "without a restart" in judge(cluster(ours, count=1, certificates=[server, old])).findings[0].advice
 
@@ -556,6 +614,18 @@ def test_a_local_peer_url_matters_only_to_a_new_member_elsewhere():
     assert found(facts) == {"never-started": True}
     facts.members[1].peerURLs[:] = ["http://n2:2380"]
     assert found(facts) == {"peer-url": True, "never-started": True}
+
+
+def test_a_peer_url_with_the_client_port_is_pointed_out():
+    facts = cluster()
+    facts.members[0].clientURLs.append("http://n1:2379")
+    facts.members.append(pb.Member(ID=4, peerURLs=["http://n4:2379"]))
+    assert "serve clients, not peers" in judge(facts).findings[0].evidence[-1]
+
+
+def test_a_defragmentation_comes_with_its_need_for_disk_space():
+    facts = cluster(member(1, errors=["memberID:2 alarm:NOSPACE "], dbSize=2 << 30))
+    assert "disk space for a copy" in judge(facts).findings[0].advice
 
 
 def test_a_members_name_stays_text():

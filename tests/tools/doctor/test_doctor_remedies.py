@@ -96,7 +96,7 @@ def force(patient, heals, finding, *others):
     survivor.flags.pop()
     patient.restart(survivor)
     for member in others:
-        add = quoted(finding, "member add").replace("NAME", member.name).replace("URL", member.peer_url)
+        add = quoted(finding, f"member add {member.name} ")
         join_and_promote(patient, member, patient.run_line(add))
 
 
@@ -197,9 +197,14 @@ def a_majority_has_lost_its_data(patient, heals):
     lose_data(*others)
     for member in others:
         member.start()
-    found = until(lambda: patient.examine(timeout_seconds=1)["findings"].get("no-leader"), "no leader")
-    told(found, "make sure that they are stopped")
+    if heals:
+        until(
+            lambda: "n2 and n3 run, but wait" in patient.examine(timeout_seconds=1)["summary"], "both to wait"
+        )
+        told(patient.wait_for("no-leader", "unreachable")["no-leader"], "#recover-from-quorum-loss")
     lose_data(*others)
+    found = patient.wait_for("no-leader", "unreachable")["no-leader"]
+    told(found, "make sure that they are stopped")
     force(patient, heals, declare(patient, quoted(found, "--lost"))["findings"]["no-leader"], *others)
     patient.wait_for()
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from miniraft.cli.keys.selection import counted
-from miniraft.common.advice import Advice, Shell, prose_and_commands
+from miniraft.common.advice import Advice, Break, Shell, prose_and_commands
 from miniraft.common.gotext import humanize_bytes
 from miniraft.common.terminal import printable
 from miniraft.tools.doctor.checks import certificates, clients, data, links, members, speed
@@ -59,7 +59,7 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
             sentence, advice = printable(result.sentence), _printable_advice(result.advice)
             findings.append(Finding(result.name, result.needs_action, sentence, evidence, advice, commands))
     return Report(
-        printable(_summary(facts)),
+        printable(f"{_summary(facts)} {members.who_waits(facts)}".rstrip()),
         tuple(
             sorted(findings, key=lambda finding: (not finding.needs_action, finding.name in _CONSEQUENCES))
         ),
@@ -68,11 +68,13 @@ def judge(facts: Facts, write: Callable[[Command], str] = str) -> Report:
 
 
 def _printable_advice(advice: str) -> Advice:
-    pieces = [
-        Shell(printable(piece.line)) if isinstance(piece, Shell) else printable(piece)
-        for piece in prose_and_commands(advice)
-    ]
-    return Advice(*pieces)
+    return Advice(*map(_printable_piece, prose_and_commands(advice)))
+
+
+def _printable_piece(piece: str | Shell | Break) -> str | Shell | Break:
+    if isinstance(piece, Shell):
+        return Shell(printable(piece.line))
+    return printable(piece) if isinstance(piece, str) else piece
 
 
 def _summary(facts: Facts) -> str:

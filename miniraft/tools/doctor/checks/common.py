@@ -76,7 +76,8 @@ def healing_partition(facts: Facts) -> str:
     return Advice(" If you have partitioned the network, as in the web UI, heal it: ", heal, ".")
 
 
-def url_update(facts: Facts, member_id: int) -> str:
-    """Returns the `member update` command for a member's peer URL, for use in advice."""
+def url_update(facts: Facts, member_id: int | None) -> str:
+    """Returns the `member update` command for a member's peer URL. With None, the user fills in the ID."""
     # A shell refuses the brackets. A member would accept a bare placeholder as its peer's new address.
-    return Advice(Shell(facts.line("member", "update", f"{member_id:x}", "--peer-urls") + "=<URL>"))
+    shown_id = "ID" if member_id is None else f"{member_id:x}"
+    return Advice(Shell(facts.line("member", "update", shown_id, "--peer-urls") + "=<URL>"))

@@ -82,7 +82,7 @@ def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
         for member in facts.members
         if member.ID in ends
     )
-    update = facts.quoted("member", "update", "ID", "--peer-urls=URL")
+    update = url_update(facts, None)
     return Finding(
         "peer-link",
         True,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from miniraft.cli.keys.selection import counted
 from miniraft.cli.quorum import count_words
 from miniraft.common.advice import Advice, Shell
+from miniraft.common.deployment import Deployment, compose_up
 from miniraft.common.loss import Loss, Observed, Permission, declare
 from miniraft.common.procedures import REPLACE_RECIPE
 from miniraft.common.urls import Reach, reach_of
@@ -20,6 +21,7 @@ from miniraft.tools.doctor.checks.common import (
     quorum_recipe,
     url_update,
 )
+from miniraft.tools.doctor.facts import MemberState
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
 from miniraft.tools.doctor.upgrades import PREREQUISITES
 
@@ -46,10 +48,8 @@ def _failures(facts: Facts, member: pb.Member) -> list[Failure]:
 
 
 def _is_hidden(facts: Facts, member: pb.Member) -> bool:
-    """Whether a member is connected to its peers, but cannot be reached from this machine."""
-    if _is_silent(facts, member):
-        return False  # a process that hangs keeps its connections
-    return facts.find(member.ID) is None and facts.is_connected(member.ID)
+    """Whether a member is connected to a working cluster, but cannot be reached from this machine."""
+    return facts.state_of(member) is MemberState.HIDDEN and facts.is_connected(member.ID)
 
 
 def _is_working(facts: Facts, member: pb.Member) -> bool:
@@ -78,13 +78,17 @@ def _sign_of_life(facts: Facts, member: pb.Member) -> str:
     return facts.peer_answers.get(member.ID, "")
 
 
-def _is_silent(facts: Facts, member: pb.Member) -> bool:
-    return any(failure.is_silent for failure in _failures(facts, member))
+def _names(facts: Facts, members: Iterable[pb.Member], *states: MemberState) -> list[str]:
+    """Returns the names of those `members` that are in one of the `states`."""
+    return sorted(facts.name_of(member.ID) for member in members if facts.state_of(member) in states)
 
 
-def _is_waiting(facts: Facts, member: pb.Member) -> bool:
-    """Whether a member runs, but serves no clients yet. A paused one is silent at its peer URL too."""
-    return _is_silent(facts, member) and bool(facts.peer_answers.get(member.ID))
+def who_waits(facts: Facts) -> str:
+    """Returns a sentence such as "n2 runs, but waits.", or "" if no member does."""
+    names = _names(facts, facts.members, MemberState.WAITING)
+    if not names:
+        return ""
+    return f"{listed(names)} {'run, but wait' if len(names) > 1 else 'runs, but waits'}."
 
 
 def declared_loss(facts: Facts) -> Loss:
@@ -126,14 +130,8 @@ def _may_be_removed(facts: Facts, failure: Failure) -> bool:
 
 
 def _down_voters(facts: Facts) -> list[str]:
-    """Returns the names of the voters that neither answer nor are connected to a member that does."""
-
-    def is_up(voter: pb.Member) -> bool:
-        return bool(facts.find(voter.ID)) or (
-            not _is_silent(facts, voter) and any(peer.reaches(voter.ID) for peer in facts.answering)
-        )
-
-    return sorted(facts.name_of(voter.ID) for voter in facts.voters if not is_up(voter))
+    """Returns the names of the voters that are not known to run."""
+    return _names(facts, facts.voters, MemberState.DOWN, MemberState.SILENT)
 
 
 def lost_quorum(facts: Facts) -> str:
@@ -222,7 +220,7 @@ def no_leader(facts: Facts) -> Results:
     if facts.leader_id or not without:
         return
     evidence = [f"no leader is known to {listed(without)}"]
-    missing = _down_voters(facts)
+    missing, waiting = _down_voters(facts), _names(facts, facts.voters, MemberState.WAITING)
     if facts.voters:
         count = len(facts.voters)
         evidence.append(f"{count - len(missing)} of {count} voters are up; a leader needs {count // 2 + 1}")
@@ -231,21 +229,30 @@ def no_leader(facts: Facts) -> Results:
     ) + healing_partition(facts)
     if facts.loss.permission is Permission.RECOVER:
         advice = remedies.forcing(facts)
-    elif 2 * len(missing) >= len(facts.voters):
-        advice = _regaining_quorum(facts, missing)
+    elif 2 * len(missing + waiting) >= len(facts.voters):
+        advice = _regaining_quorum(facts, missing, waiting)
     yield Finding(
         "no-leader", True, "The cluster has no leader, so it takes no writes.", tuple(evidence), advice
     )
 
 
-def _regaining_quorum(facts: Facts, missing: list[str]) -> str:
-    """Returns the advice for a cluster that lacks a majority without the voters named in `missing`."""
+def _regaining_quorum(facts: Facts, missing: list[str], waiting: list[str]) -> str:
+    """Returns the advice for a cluster that lacks a majority without the `missing` and `waiting` voters."""
+    if waiting:
+        first = f"Bring back {listed(missing)}, and read" if missing else "Read"
+        return (
+            f"{first} the {'logs' if len(waiting) > 1 else 'log'} of {listed(waiting)}, as described above. A"
+            " member that waits may have no data, or the latest writes. Only if a majority has permanently"
+            f" lost its data, follow {quorum_recipe(facts)}."
+        )
     names = listed(missing or ["the other members"])
-    may_run = facts.is_in_containers or any(failure.is_silent for failure in facts.failures)
+    has_open_port = any(failure.is_silent for failure in facts.failures)
+    may_run = facts.is_in_containers or has_open_port
     advice = f"Bring back {names}, as described above." if may_run and missing else f"Start {names}."
     advice += " Only if their data is permanently lost, or they can never join, "
+    # An open port may be that of a waiting survivor, whose peer URL this machine cannot reach.
     # A pod that has lost its volume runs, so --lost would be refused.
-    if not (missing and can_stop_members(facts)):
+    if has_open_port or not (missing and can_stop_members(facts)):
         return f"{advice}follow {quorum_recipe(facts)}."
     advice += "make sure that they are stopped"
     if services := [name for name in missing if remedies.is_service(facts, name)]:
@@ -260,7 +267,8 @@ def _bringing_back(facts: Facts, member: pb.Member, on_cause: str) -> str:
     if any(failure.other_cluster_id for failure in failures):
         return f"{_OF_ANOTHER_CLUSTER} If its own data is gone, this command shows how to replace it:"
     # Whatever the cause seems to be: the name of a stopped container or pod has no address.
-    advice = remedies.starting_container(facts, member.name, is_silent=_is_silent(facts, member))
+    is_silent = facts.state_of(member) is MemberState.SILENT
+    advice = remedies.starting_container(facts, member.name, is_silent=is_silent)
     if not advice:
         advice = _START if failures and failures[0].cause.advises_start else f"{_START} {on_cause}"
         # miniraft serves nobody until the list has its address.
@@ -290,13 +298,13 @@ def unreachable_members(facts: Facts) -> Results:
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
         elif member.ID in facts.loss.member_ids:
             yield Finding("unreachable", True, sentence, evidence, "You have declared it lost.")
-        elif _is_waiting(facts, member):
+        elif facts.state_of(member) is MemberState.WAITING:
             sentence = f"Member {member.name} runs, but serves no clients."
             evidence += (facts.peer_answers[member.ID],)
             advice = "Its log says what it waits for" + remedies.reading_log(facts, member.name)
             yield Finding("unreachable", True, sentence, evidence, advice)
         elif not facts.working_urls() or _sign_of_life(facts, member):
-            is_silent = _is_silent(facts, member)
+            is_silent = facts.state_of(member) is MemberState.SILENT
             if is_silent or not _sign_of_life(facts, member):
                 advice = remedies.starting_container(facts, member.name, is_silent=is_silent) or advice
             yield Finding("unreachable", True, sentence, evidence, advice or _OF_ANOTHER_CLUSTER)
@@ -400,10 +408,12 @@ def first_peer_url(facts: Facts) -> Results:
 
 def _first_start(facts: Facts, member: pb.Member) -> str:
     """Returns how to start a member that has been added."""
-    if facts.is_in_containers:
-        return (
-            "If that URL is a container's, start the container: it joins by itself, or its log says why not."
-        )
+    if service := remedies.service_at(facts, member):
+        return Advice(f"Start {service}, and it joins by itself: ", Shell(compose_up([service])), ".")
+    if facts.deployment is Deployment.COMPOSE:
+        return "No service of the Compose file has that peer URL: theirs are like https://n4:2380."
+    if facts.deployment is Deployment.STATEFULSET:
+        return "If that URL is a pod's, it joins once 'replicas' includes that pod, or its log says why not."
     advice = (
         "If it runs, give its client URL in --endpoints. Otherwise start it at that peer URL, with"
         " --initial-cluster-state=existing and all members in --initial-cluster, on a new --data-dir."
@@ -436,13 +446,15 @@ def never_started(facts: Facts) -> Results:
                 "move its old data directory and any --wal-dir away, and start it with"
                 " --initial-cluster-state=existing and all members in --initial-cluster"
             )
-            if facts.is_in_containers:
-                joins = "start its container"
             advice = f"You have declared it lost. If it is still to join, {joins}. Otherwise remove it:"
+            if facts.is_in_containers:
+                advice = "As you have declared the loss, remove it:"
             commands = facts.command("member", "remove", f"{member.ID:x}")
         elif member.ID in facts.loss.member_ids:
             advice = "You have declared it lost."
             commands = ()
+        elif commands and facts.is_in_containers:
+            advice += " Only if it will never run, this shows how to remove it:"
         elif commands:
             advice += " If it has an old directory that you give up, or will never run, this shows the steps:"
         else:
@@ -464,7 +476,7 @@ def no_spare(facts: Facts) -> Results:
             False,  # each member that is out has a finding of its own
             "No member is spare: if one more fails, the cluster stops.",
             (f"{count - len(out)} of {count} voting members work, and a leader needs {needed}",),
-            f"Bring back or replace {listed(out)} before you restart any other member.",
+            f"Do not restart any other member until you have dealt with {listed(out)}.",
         )
 
 

@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.common import procedures
-from miniraft.common.advice import Advice, Shell
+from miniraft.common.advice import Advice, Break, Shell
 from miniraft.common.deployment import (
     COMPOSE_MEMBERS,
     Commands,
@@ -17,7 +17,7 @@ from miniraft.common.deployment import (
     learner_addition,
     under_compose,
 )
-from miniraft.common.procedures import LOST_NODE_RECIPE, REPLACE_RECIPE, worded
+from miniraft.common.procedures import LOST_NODE_RECIPE, REPLACE_RECIPE, numbered
 from miniraft.tools.doctor.checks.common import listed, quorum_recipe
 from miniraft.tools.doctor.report import Command
 
@@ -31,6 +31,12 @@ _DECLARED = "As you have declared the loss, "
 def is_service(facts: Facts, name: str) -> bool:
     """Whether Compose runs a member of this name."""
     return facts.deployment is Deployment.COMPOSE and name in COMPOSE_MEMBERS
+
+
+def service_at(facts: Facts, member: pb.Member) -> str:
+    """Returns the Compose service that has a member's peer URL, or "". A new member has no name yet."""
+    names = (name for name in COMPOSE_MEMBERS if list(member.peerURLs) == [f"https://{name}:2380"])
+    return next((name for name in names if is_service(facts, name)), "")
 
 
 def _kubectl(facts: Facts, *words: str) -> Shell:
@@ -65,7 +71,7 @@ def starting_container(facts: Facts, name: str, *, is_silent: bool = False) -> s
 
 def adding(facts: Facts, who: str) -> str:
     """Returns etcd's steps to add a member, which continue a sentence."""
-    return worded(procedures.join(by_hand(etcdctl=facts.line), who)) + "."
+    return numbered(procedures.join(by_hand(etcdctl=facts.line), who)) + "."
 
 
 def adding_for_odd_count(facts: Facts) -> str:
@@ -83,9 +89,9 @@ def replacement(facts: Facts, member: pb.Member) -> tuple[str, tuple[Command, ..
     if not facts.is_self_healing:
         return _replacement_by_hand(facts, member)
     commands = under_compose([member.name]) if is_service(facts, member.name) else Commands(facts.deployment)
-    advice = _DECLARED + worded(procedures.replace_member(commands, member.name)) + "."
+    advice = _DECLARED + numbered(procedures.replace_member(commands, member.name)) + "."
     if not facts.is_in_containers:
-        advice += f" If it cannot return at {', '.join(member.peerURLs)}, remove it instead: "
+        advice += Advice(Break(), f"If it cannot return at {', '.join(member.peerURLs)}, remove it instead: ")
         advice += facts.quoted("member", "remove", f"{member.ID:x}", without=member.ID)
         advice += f". See {REPLACE_RECIPE}."
     return advice, ()
@@ -93,7 +99,8 @@ def replacement(facts: Facts, member: pb.Member) -> tuple[str, tuple[Command, ..
 
 def _replacement_by_hand(facts: Facts, member: pb.Member) -> tuple[str, tuple[Command, ...]]:
     commands = by_hand(member.name, member.peerURLs, f"{member.ID:x}", partial(facts.line, without=member.ID))
-    advice = _DECLARED + worded(procedures.replace_member(commands, member.name))
+    steps = procedures.replace_member(commands._replace(place=""), member.name)  # they have --endpoints
+    advice = Advice(_DECLARED, numbered(steps), ".", Break())
     remove = facts.command("member", "remove", f"{member.ID:x}", without=member.ID)
     # etcd takes one learner at a time, and adds no member while a voter is out.
     obstacles = [
@@ -103,9 +110,9 @@ def _replacement_by_hand(facts: Facts, member: pb.Member) -> tuple[str, tuple[Co
         and (other.isLearner or not (facts.find(other.ID) or facts.is_connected(other.ID)))
     ]
     if obstacles:
-        advice += f". Adding it is refused until {listed(obstacles)} can vote, or is removed too."
+        advice += f"Adding it is refused until {listed(obstacles)} can vote, or is removed too."
         return advice, remove
-    advice += ". If a command fails with 'unhealthy cluster', repeat it after five seconds."
+    advice += "If a command fails with 'unhealthy cluster', repeat it after five seconds."
     return advice, remove + facts.command(*learner_addition(member.name, member.peerURLs), without=member.ID)
 
 
@@ -113,17 +120,25 @@ def forcing(facts: Facts) -> str:
     """Returns the steps that make a new cluster from the surviving voter with the longest log."""
     facts.loss.check(["--force-new-cluster"])
     survivor_ids = [voter.ID for voter in facts.voters if voter.ID not in facts.loss.member_ids]
-    if silent := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
-        return f"First start {listed(silent)}, which may have the latest writes, or add that to --lost."
+    if unknown := [facts.name_of(member_id) for member_id in survivor_ids if not facts.find(member_id)]:
+        # Starting such a survivor would not help: it gives no status until there is a majority.
+        return (
+            f"The survivors cannot be compared: there is no status from {listed(unknown)}, which may have the"
+            f" latest writes. To choose one and go on with its data, follow {quorum_recipe(facts)}."
+        )
     survivors = [member for member in facts.answering if member.id in survivor_ids]
     if not survivors:
-        return "No voter is left, so " + procedures.RESCUE + "."
+        return "No voter is left, so " + numbered(procedures.rescue_or_restore()) + "."
     furthest = max(survivors, key=lambda member: member.status.raftIndex)
-    others = [member.name for member in facts.members if furthest.id != member.ID]
-    commands = Commands(facts.deployment)
+    others = [member for member in facts.members if furthest.id != member.ID]
+    commands, joins = Commands(facts.deployment), None
     if not facts.is_self_healing:
-        commands = by_hand(etcdctl=lambda *words: facts.write(Command(words, (furthest.url,))))
+        at_survivor = partial(by_hand, etcdctl=lambda *words: facts.write(Command(words, (furthest.url,))))
+        # A member without a name has never started, perhaps because its URL is wrong.
+        joins = procedures.join_in_turn(
+            [(member.name, at_survivor(member.name, member.peerURLs)) for member in others if member.name]
+        )
     elif all(is_service(facts, member.name) for member in facts.members):
-        commands = under_compose(others, furthest.name)
-    advice = _DECLARED + worded(procedures.force_cluster(commands, furthest.name)) + "."
-    return advice if facts.is_in_containers else advice + f" See {quorum_recipe(facts)}."
+        commands = under_compose([member.name for member in others], furthest.name)
+    advice = _DECLARED + numbered(procedures.force_cluster(commands, furthest.name, joins)) + "."
+    return advice if facts.is_in_containers else Advice(advice, Break(), f"See {quorum_recipe(facts)}.")

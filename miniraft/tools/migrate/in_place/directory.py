@@ -11,7 +11,7 @@ from contextlib import closing
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.procedures import REPLACE_THIS, RESCUE
+from miniraft.common.procedures import LINK_TO_RESCUE, REPLACE_THIS
 from miniraft.common.progress import OnProgress, no_progress
 from miniraft.datadir import layout
 from miniraft.datadir.directory import DataDirectoryError, new_directory, remove_undecided
@@ -76,7 +76,7 @@ def migrate_in_place(
     except (BoltError, UnusableError) as error:
         raise MigrationError(
             f"cannot migrate etcd's data in {root}: {error}. Nothing was changed. If the other members "
-            "are a majority, start those, then " + REPLACE_THIS + ". Without a majority, " + RESCUE
+            "are a majority, start those, then " + REPLACE_THIS + ". Without a majority, " + LINK_TO_RESCUE
         ) from error
     except SnapshotError as error:
         remedy = f". {error.remedy}" if error.remedy else ""
