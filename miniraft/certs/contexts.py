@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from miniraft.certs.hosts import is_address, names_cover
 from miniraft.certs.remedies import ADDRESS_MISMATCH, EXCLUDED_NAME, HOST_MISMATCH
+from miniraft.certs.standard_context import StandardContext
 from miniraft.common.system import is_pipe, read_named_file
 
 if TYPE_CHECKING:
@@ -76,7 +77,7 @@ class _Socket(_Handshake, ssl.SSLSocket):
     pass
 
 
-class EtcdContext(ssl.SSLContext):
+class EtcdContext(StandardContext):
     """A context for one end of connections. Call `trust`, and `examine_chains` for all that Go accepts."""
 
     sslobject_class = Connection
@@ -171,7 +172,7 @@ class EtcdContext(ssl.SSLContext):
             return self
         context = self._anchored.get(anchor)
         if context is None:
-            context = ssl.SSLContext(self.protocol)
+            context = StandardContext(self.protocol)
             self._set_up(context)
             _trust_for_tls(context, anchor)
             if len(self._anchored) >= _MAX_ANCHORS:
@@ -253,7 +254,7 @@ def as_file(data: bytes) -> Iterator[str]:
 
 @cache
 def _without_callback(protocol: int) -> ssl.SSLContext:
-    return ssl.SSLContext(protocol)
+    return StandardContext(protocol)
 
 
 def _sni(host: str | None) -> str | None:

@@ -27,6 +27,7 @@ ONLY_ENCIPHERS = x509.KeyUsage(False, False, True, False, False, False, False, F
 UNKNOWN_CRITICAL = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.99999.1"), b"\5\0")
 LOCALHOST, DOMAIN, WILDCARD = map(x509.DNSName, ("localhost", "b.a.test", "*.a.test"))
 LOOPBACK = x509.IPAddress(ip_network("127.0.0.0/8"))
+CONSTRAINED_CA = (CA, x509.NameConstraints(None, [x509.DNSName("unrelated.test")]))
 
 
 class Certificate:
@@ -112,6 +113,7 @@ VALID = {
     "longest-allowed-path": {"middle": (LAST_CA,)},
     "permitted-subdomain": permitting(DOMAIN, x509.DNSName("C.B.a.test")),
     "permitted-address": permitting(LOOPBACK, address("127.0.0.1")),
+    "two-constrained-cas": {"root": CONSTRAINED_CA, "middle": CONSTRAINED_CA, "names": [WILDCARD]},
     "name-not-excluded": excluding(DOMAIN, x509.DNSName("c.a.test")),
 }
 INVALID = {
@@ -141,6 +143,10 @@ INVALID = {
     # OpenSSL alone would accept these.
     "wildcard-over-excluded": excluding(DOMAIN, WILDCARD) | {"leaf": ()},
     "dot-after-excluded": excluding(DOMAIN, x509.DNSName("b.a.test."), "middle") | {"leaf": ()},
+    "excluded-by-upper-of-two-constrained-cas": excluding(DOMAIN, WILDCARD)
+    | {"leaf": (), "middle": CONSTRAINED_CA},
+    "excluded-by-lower-of-two-constrained-cas": excluding(DOMAIN, WILDCARD, "middle")
+    | {"leaf": (), "root": CONSTRAINED_CA},
 }
 
 

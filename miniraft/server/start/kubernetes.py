@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+from miniraft.certs.standard_context import StandardContext
 from miniraft.common.fetch import Request
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ class Kubernetes:
         account = self._account
         try:
             token, namespace = ((account / file).read_text().strip() for file in ("token", "namespace"))
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context = StandardContext(ssl.PROTOCOL_TLS_CLIENT)
             context.load_verify_locations(account / "ca.crt")
         except (OSError, ValueError) as error:
             raise KubernetesError(
