@@ -95,25 +95,28 @@ def _show_hexadecimal_json(output: Output, answer: pb.MemberListResponse) -> Non
 )
 def add(call: Invocation) -> None:
     """Add a member."""
-    from miniraft.common.urls import parse_url
-
-    arguments, peer_urls = call.arguments, call.flags["peer-urls"]
+    arguments = call.arguments
     if not arguments:
         raise bad_arguments("member name not provided")
     if len(arguments) > 1:
         url = next((argument for argument in arguments if argument.startswith("http")), "")
         raise bad_arguments("too many arguments" + (f", did you mean --peer-urls={url}" if url else ""))
-    if not peer_urls:
+    urls = _peer_urls(call)
+    show = call.output.formatter(lambda output, answer: _show_added(output, arguments[0], answer))
+    show(call.send(rpcs.MEMBER_ADD, pb.MemberAddRequest(peerURLs=urls, isLearner=call.flags["learner"])))
+
+
+def _peer_urls(call: Invocation) -> list[str]:
+    """Returns the URLs in --peer-urls. Raises CommandError if they are missing or malformed."""
+    from miniraft.common.urls import check_peer_urls
+
+    if not call.flags["peer-urls"]:
         raise bad_arguments("member peer urls not provided")
-    urls = peer_urls.split(",")
     try:
-        for url in urls:
-            parse_url(url.strip())
+        return check_peer_urls(call.flags["peer-urls"].split(","))
     except ValueError as error:
         hint = "Write peer URLs as http://host:2380 or https://host:2380, separated by commas."
         raise CommandError(str(error), notes=(hint,)) from None
-    show = call.output.formatter(lambda output, answer: _show_added(output, arguments[0], answer))
-    show(call.send(rpcs.MEMBER_ADD, pb.MemberAddRequest(peerURLs=urls, isLearner=call.flags["learner"])))
 
 
 def _show_added(output: Output, name: str, answer: pb.MemberAddResponse) -> None:
@@ -145,10 +148,7 @@ def remove(call: Invocation) -> None:
 def update(call: Invocation) -> None:
     """Change the peer URLs of a member."""
     member_id = _only_member(call)
-    peer_urls = call.flags["peer-urls"]
-    if not peer_urls:
-        raise bad_arguments("member peer urls not provided")
-    request = pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls.split(","))
+    request = pb.MemberUpdateRequest(ID=member_id, peerURLs=_peer_urls(call))
     _change(call, member_id, "updated in", rpcs.MEMBER_UPDATE, request)
 
 

@@ -75,8 +75,15 @@ def _member(message: pb.Member) -> Member:
     )
 
 
+def _url_list(urls: Iterable[str]) -> Iterable[str]:
+    return urls.split(",") if isinstance(urls, str) else urls
+
+
 class Cluster(Part[Mode]):
-    """The cluster's members. `remove`, `update` and `promote` return the members after the change."""
+    """The cluster's members. `remove`, `update` and `promote` return the members after the change.
+
+    `peer_urls` is a list, or a string with commas. A malformed URL raises InvalidRequestError.
+    """
 
     @sync_or_async
     async def members(self) -> tuple[Member, ...]:
@@ -88,7 +95,7 @@ class Cluster(Part[Mode]):
     @sync_or_async
     async def add(self, peer_urls: Iterable[str], *, learner: bool = False) -> Member:
         """Adds a member, which is started afterwards. A learner does not vote until it is promoted."""
-        request = pb.MemberAddRequest(peerURLs=peer_urls, isLearner=learner)
+        request = pb.MemberAddRequest(peerURLs=_url_list(peer_urls), isLearner=learner)
         return _member((await self._connection.call(rpcs.MEMBER_ADD, request)).member)
 
     @sync_or_async
@@ -100,7 +107,7 @@ class Cluster(Part[Mode]):
     @sync_or_async
     async def update(self, member_id: int, peer_urls: Iterable[str]) -> tuple[Member, ...]:
         """Changes a member's peer URLs."""
-        request = pb.MemberUpdateRequest(ID=member_id, peerURLs=peer_urls)
+        request = pb.MemberUpdateRequest(ID=member_id, peerURLs=_url_list(peer_urls))
         return _members(await self._connection.call(rpcs.MEMBER_UPDATE, request))
 
     @sync_or_async

@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
 _SCHEMES = ("http", "https", "unix", "unixs")
+# Go's `url.Parse` refuses these characters in a host. Python's parser accepts them, or silently drops them.
+_INVALID_CHARACTER = r"[\x00-\x20\x7f\\^`{|}]|%(?!25)"
+_HOST_AND_PORT = r"(?:\[(?P<ipv6>[0-9a-fA-F:.]+)(?:%25[\w.-]+)?\]|[^\[\]:@]*)(?::[0-9]*)?"
 
 
 class Url(NamedTuple):
@@ -41,6 +48,37 @@ def parse_url(text: str) -> Url:
     if parts.username is not None:
         raise ValueError(f"URL must not contain a user: {text}")
     return Url(text, parts.hostname, port, "", is_secure)
+
+
+def check_peer_urls(urls: Iterable[str]) -> list[str]:
+    """Returns a member's new peer URLs without the white space around them. Raises ValueError.
+
+    It refuses every URL that etcd's Go client refuses. etcd 3.5 relies on that check: it commits an update
+    with a malformed URL, and its members then panic at every start. `parse_url` is more lenient, because it
+    also reads the URLs that a cluster has already stored.
+    """
+    trimmed = [url.strip(" \t\r\n") for url in urls]
+    if not trimmed:
+        raise ValueError("no valid URLs given")
+    for url in trimmed:
+        if invalid := re.search(_INVALID_CHARACTER, url):
+            raise ValueError(f"invalid character {invalid[0]!r} in URL: {url!r}")
+        parse_url(url)
+        if not _is_host_and_port(urlsplit(url).netloc):
+            raise ValueError(f'URL address does not have the form "host:port": {url}')
+    return trimmed
+
+
+def _is_host_and_port(address: str) -> bool:
+    from ipaddress import IPv6Address
+
+    match = re.fullmatch(_HOST_AND_PORT, address)
+    if match and match["ipv6"]:
+        try:
+            IPv6Address(match["ipv6"])
+        except ValueError:
+            return False
+    return match is not None
 
 
 class Reach(Enum):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import unary
-from miniraft.member.identity.ids import parse_peer_urls
+from miniraft.member.identity.ids import parse_peer_urls, valid_peer_urls
 from miniraft.pb import rpc_pb2 as rpc
 
 if TYPE_CHECKING:
@@ -46,9 +46,10 @@ async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemo
 @unary(_CLUSTER + "MemberUpdate", json="cluster/member/update")
 async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpdateResponse:
     """Changes a member's peer URLs."""
+    urls = valid_peer_urls(request.peerURLs)
     await call.require_root()
     await confirm_root(call)
-    members = await call.service.changes.update(request.ID, list(request.peerURLs))
+    members = await call.service.changes.update(request.ID, urls)
     return rpc.MemberUpdateResponse(header=call.header(revision=0), members=_members(members))
 
 

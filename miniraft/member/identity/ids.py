@@ -12,7 +12,7 @@ import hashlib
 import zlib
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.urls import parse_url
+from miniraft.common.urls import check_peer_urls, parse_url
 from miniraft.errors import MemberUrlsInvalid
 
 if TYPE_CHECKING:
@@ -112,17 +112,16 @@ def parse_peer_urls(urls: Iterable[str]) -> tuple[str, ...]:
 
     Raises MemberUrlsInvalid.
     """
-    parsed = sorted(_checked(url.strip()) for url in urls)
-    if not parsed:
+    checked = valid_peer_urls(urls)
+    # unix://n1:1 is allowed: a socket in the members' working directory.
+    if any("/" in parse_url(url).path for url in checked):
         raise MemberUrlsInvalid
-    return tuple(parsed)
+    return tuple(sorted(checked))
 
 
-def _checked(url: str) -> str:
+def valid_peer_urls(urls: Iterable[str]) -> list[str]:
+    """Returns the URLs of a request, trimmed. Raises MemberUrlsInvalid if one is malformed."""
     try:
-        parsed = parse_url(url)
+        return check_peer_urls(urls)
     except ValueError:
         raise MemberUrlsInvalid from None
-    if "/" in parsed.path:  # unix://n1:1 is allowed: a socket in the members' working directory
-        raise MemberUrlsInvalid
-    return url

@@ -94,7 +94,7 @@ class MembershipChanges:
         return await self._propose(change)
 
     async def update(self, member_id: int, peer_urls: Sequence[str]) -> Sequence[MemberInfo]:
-        """Changes a member's peer URLs; returns the member list. As in etcd, their syntax is unchecked."""
+        """Changes a member's peer URLs; returns the member list. The caller checks their syntax."""
         change = ConfigChange(kind=ConfigChange.UPDATE, member_id=member_id, peer_urls=peer_urls)
         return await self._propose(change)
 
