@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import secrets
+import signal
 import statistics
 import time
+from contextlib import contextmanager, suppress
 from itertools import count
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,9 +18,12 @@ from miniraft.cli.failure import CommandError, ExitCode, SilentExit
 from miniraft.cli.flags import string, switch
 from miniraft.client import EtcdError, prefix, rpcs
 from miniraft.client import messages as pb
+from miniraft.client.runtime.threads import ThreadEvent
 from miniraft.common.gotext import quote
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from miniraft.cli.invocation import Invocation
 
 
@@ -78,7 +83,8 @@ def _load_name(call: Invocation) -> str:
 
 def _must_be_unused(call: Invocation, start: bytes) -> None:
     keys = prefix(start)
-    if call.send(rpcs.RANGE, pb.RangeRequest(key=keys.start, range_end=keys.end, limit=1)).kvs:
+    request = pb.RangeRequest(key=keys.start, range_end=keys.end, limit=1)
+    if call.send(rpcs.RANGE, request, limited=False).kvs:
         word = shell_word(to_text(start))
         raise CommandError(
             f"prefix {quote(start)} has keys. Delete with 'etcdctl del --prefix {word}' first",
@@ -86,10 +92,64 @@ def _must_be_unused(call: Invocation, start: bytes) -> None:
         )
 
 
-def _clean_up(call: Invocation, start: bytes) -> None:
+@contextmanager
+def _test_keys(call: Invocation, start: bytes) -> Iterator[ThreadEvent]:
+    """Deletes the keys with a prefix however the block ends. Yields an event that tells writers to stop."""
+    try:
+        with _deferring_signals(call) as stopped:
+            yield stopped
+    except BaseException:
+        with suppress(CommandError):  # the first error is the one to report
+            _delete(call, start, limited=True)
+        raise
+    _free_space(call, _delete(call, start, limited=False))
+
+
+@contextmanager
+def _deferring_signals(call: Invocation) -> Iterator[ThreadEvent]:
+    """Yields an event that SIGINT and SIGTERM set, and ends the command after the block if one has arrived.
+
+    The writers finish their puts meanwhile, which could otherwise arrive after the deletion. A second signal
+    does not wait.
+    """
+    stopped = ThreadEvent()
+    endings: list[BaseException] = []
+
+    def stop(number: int, _frame: object) -> None:
+        endings.append(KeyboardInterrupt() if number == signal.SIGINT else SilentExit(128 + number))
+        stopped.set()
+        restore_handlers()
+
+    def restore_handlers() -> None:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+
+    numbers = (signal.SIGINT, signal.SIGTERM) if call.console.uses_process_streams else ()
+    handlers = {number: signal.getsignal(number) for number in numbers}
+    for number in numbers:
+        signal.signal(number, stop)
+    try:
+        yield stopped
+    finally:
+        stopped.set()
+        restore_handlers()
+    if endings:
+        raise endings[0]
+
+
+def _delete(call: Invocation, start: bytes, *, limited: bool) -> int:
+    """Deletes the keys with a prefix, and returns the revision. Says how to do that if it fails."""
     keys = prefix(start)
     request = pb.DeleteRangeRequest(key=keys.start, range_end=keys.end)
-    revision = call.send(rpcs.DELETE_RANGE, request, limited=False).header.revision
+    try:
+        return call.send(rpcs.DELETE_RANGE, request, limited=limited).header.revision
+    except (CommandError, KeyboardInterrupt):
+        call.console.error_line("The test's keys may be left. Once the cluster serves, delete them with:")
+        call.console.error_line(f"  etcdctl-py del --prefix {shell_word(to_text(start))}")
+        raise
+
+
+def _free_space(call: Invocation, revision: int) -> None:
     if call.flags["auto-compact"]:
         call.send(rpcs.COMPACT, pb.CompactionRequest(revision=revision, physical=True), limited=False)
         call.console.line(f"Compacted with revision {revision}")
@@ -122,7 +182,7 @@ def perf(call: Invocation) -> None:
         for number in range(first, puts, load.clients):
             time.sleep(max(start_seconds + number / load.rate - time.perf_counter(), 0))
             sent_seconds = time.perf_counter()
-            if sent_seconds > start_seconds + duration_seconds:
+            if stopped.is_set() or sent_seconds > start_seconds + duration_seconds:
                 return
             try:
                 client.put(start + b"%d" % number, value)
@@ -132,10 +192,9 @@ def perf(call: Invocation) -> None:
                 took_seconds.append(time.perf_counter() - sent_seconds)
             progress(next(sent), puts)
 
-    with call.console.progress("Writing") as progress:
+    with _test_keys(call, start) as stopped, call.console.progress("Writing") as progress:
         in_parallel(put_at_rate, range(load.clients))
-    total_seconds = max(time.perf_counter() - start_seconds, duration_seconds)
-    _clean_up(call, start)
+        total_seconds = max(time.perf_counter() - start_seconds, duration_seconds)
     _report(call, load, took_seconds, total_seconds, errors)
 
 
@@ -190,12 +249,14 @@ def datascale(call: Invocation) -> None:
 
     def put_share(first: int) -> None:
         for number in range(first, load.keys, load.clients):
-            call.send(rpcs.PUT, pb.PutRequest(key=start + b"%d" % number, value=value))
+            if stopped.is_set():
+                return
+            # `call.send` would set a signal handler on a terminal, which only the main thread may do.
+            call.cluster.send(rpcs.PUT, pb.PutRequest(key=start + b"%d" % number, value=value))
             progress(next(sent), load.keys)
 
-    with call.console.progress("Writing") as progress:
+    with _test_keys(call, start) as stopped, call.console.progress("Writing") as progress:
         in_parallel(put_share, range(load.clients))
-    after = call.send(rpcs.STATUS, pb.StatusRequest())
-    _clean_up(call, start)
+        after = call.cluster.send(rpcs.STATUS, pb.StatusRequest())
     grown = (after.dbSize - before.dbSize) / 1024 / 1024
     call.console.line(f"PASS: Approximate store size used : {grown:.2f} MB.")
