@@ -105,7 +105,8 @@ def list_leases(call: Invocation) -> None:
         ),
         protobuf=Output.header_as_protobuf,
     )
-    show(_send(call, rpcs.LEASE_LEASES, pb.LeaseLeasesRequest()))
+    # As with etcdctl, a member without a leader lists the leases that it knows.
+    show(_send(call, rpcs.LEASE_LEASES._replace(needs_leader=False), pb.LeaseLeasesRequest()))
 
 
 def _show_leases(output: Output, answer: pb.LeaseLeasesResponse) -> None:

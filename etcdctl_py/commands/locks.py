@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from etcdctl_py.commands.keys import show_pairs, show_range_fields
+from miniraft.cli.cluster import UnreachableError
 from miniraft.cli.command import command
 from miniraft.cli.console import to_bytes
 from miniraft.cli.failure import CommandError, SilentExit, bad_arguments
@@ -80,6 +81,7 @@ def elect(call: Invocation) -> None:
     else:
         _interrupt_on_signals(call)
         with suppress(KeyboardInterrupt), call.cluster.explaining(), election.observe() as leaders:
+            _wait_for_quorum(call, name)
             for leader in leaders:
                 answer = _read(call, leader.key)
                 show(pb.RangeResponse(header=answer.header, kvs=answer.kvs))
@@ -91,6 +93,12 @@ def _interrupt_on_signals(call: Invocation) -> None:
     if call.console.uses_process_streams:
         for name in (signal.SIGINT, signal.SIGTERM):
             signal.signal(name, signal.default_int_handler)
+
+
+def _wait_for_quorum(call: Invocation, name: bytes) -> None:
+    """Waits as etcdctl does, by a linearizable read in the queue. The client alone would time out."""
+    with suppress(UnreachableError):  # the next request gives the members --command-timeout to start
+        call.send(rpcs.RANGE, pb.RangeRequest(key=name + b"/", count_only=True), limited=False)
 
 
 def _read(call: Invocation, key: bytes) -> pb.RangeResponse:
@@ -122,6 +130,7 @@ def _held(call: Invocation, place: Place[Sync]) -> Iterator[pb.RangeResponse]:
     _interrupt_on_signals(call)
     is_held = False
     try:
+        _wait_for_quorum(call, place.name)
         with call.cluster.explaining(), _reporting_loss(), place:
             is_held = True
             answer = _read(call, place.key)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.cli.failure import CommandError, bad_arguments, server_error
 from miniraft.cli.options import DAY_SECONDS
+from miniraft.cli.retrying import keeps_retrying
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
 from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.client.transport.endpoints import connect as open_socket
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from miniraft.cli.console import Console
     from miniraft.cli.options import Options
     from miniraft.cli.quorum import LostQuorum
-    from miniraft.client.connection import Answer
+    from miniraft.client.connection import Answer, FailedAttempt
     from miniraft.client.rpcs import Rpc
     from miniraft.client.transport.certificates import TlsFiles
     from miniraft.client.transport.diagnosis import Cause
@@ -42,6 +43,7 @@ _SHORTEST_KEEPALIVE_SECONDS = 10.0  # as in etcdctl: servers close connections w
 _KEEPALIVE_TIMEOUT_SECONDS = 20.0  # gRPC's, for a --keepalive-timeout of 0
 _COUNT_SECONDS = 2.0  # for each question that counts the members
 _QUICK_COUNT_SECONDS = 0.5  # the same, if a member may really hang
+_QUIET_RETRY_SECONDS = 2.0  # an ordinary election ends sooner, and needs no notice
 _MAY_BE_APPLIED = "The write was sent and may still be applied. Repeating it may apply it twice."
 _HTTP2_GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"  # preface, empty SETTINGS
 _HTTP2_TYPE_AT, _HTTP2_SETTINGS = 3, b"\4\0"
@@ -51,7 +53,13 @@ class Cluster:
     """A command's connection to the cluster: sends requests, and turns failures into CommandError."""
 
     def __init__(
-        self, client: Client, urls: dict[str, str], options: Options, *, in_this_thread: bool = False
+        self,
+        client: Client,
+        urls: dict[str, str],
+        options: Options,
+        console: Console,
+        *,
+        in_this_thread: bool = False,
     ) -> None:
         """Wraps a client. `urls` maps each endpoint as the user wrote it to its URL.
 
@@ -63,6 +71,7 @@ class Cluster:
         self.now: Callable[[], float] = time.perf_counter
         self._urls = urls
         self._options = options
+        self._console = console
         self._may_count_members = not in_this_thread
 
     @property
@@ -74,7 +83,11 @@ class Cluster:
         """Returns a cluster that sends to one member only."""
         url = self._urls.get(endpoint) or url_of(endpoint, self._options, may_probe=not self.in_this_thread)
         member = Cluster(
-            self.client.at(url), {endpoint: url}, self._options, in_this_thread=self.in_this_thread
+            self.client.at(url),
+            {endpoint: url},
+            self._options,
+            self._console,
+            in_this_thread=self.in_this_thread,
         )
         member._may_count_members = False  # or a command for each endpoint would repeat the count
         return member
@@ -104,22 +117,24 @@ class Cluster:
         It says why on the console. For long-running commands. Raises CommandError.
         """
         deadline = self.now() + timeout_seconds
+        client = self._reporting_retries(console, give_up_seconds=math.inf)
         try:
             with self.explaining():
-                return self.client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
+                return client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
         except UnreachableError as error:
             if self.now() >= deadline or all(cause.is_permanent for cause in error.causes.values()):
                 raise
             console.error_line(f"{error.message}; retrying.")
         with self.explaining():
             left_seconds = max(deadline - self.now(), _SHORTEST_REQUEST_SECONDS)
-            return self.client.within(left_seconds).call(rpc, request)
+            return client.within(left_seconds).call(rpc, request)
 
     @contextmanager
     def requesting(self, *, limited: bool = True) -> Iterator[Client]:
         """Yields a client for several requests, whose errors become CommandError as in `send`.
 
-        `limited` applies --command-timeout to each request.
+        `limited` applies --command-timeout to each request. Otherwise a request that a member has accepted
+        may take any time, and `retrying.py` decides how long a refused one is retried.
         """
         timeout_seconds = self._options["command-timeout"] if limited else math.inf
         if timeout_seconds < _SHORTEST_REQUEST_SECONDS:
@@ -129,8 +144,33 @@ class Cluster:
                 " leaves no time. For a long wait, give it as 1h.",
             )
             raise CommandError("context deadline exceeded", notes=(advice,))
+        client = self.client
+        if not limited:
+            client = self._reporting_retries(self._console, self._options.start_timeout_seconds)
         with self.explaining():
-            yield self.client.within(timeout_seconds, wait_for_ready=False)
+            yield client.within(timeout_seconds, wait_for_ready=False)
+
+    def _reporting_retries(self, console: Console, give_up_seconds: float) -> Client:
+        """Returns a client that says once why it retries.
+
+        Where etcdctl would not keep retrying, its request fails after `give_up_seconds`.
+        """
+        is_reported = False
+
+        def before_retry(attempt: FailedAttempt) -> None:
+            nonlocal is_reported
+            if not attempt.failure.sent:  # a member that can be reached knows more about the cause
+                return
+            error = UnavailableError(attempt.failure.code, attempt.failure.message)
+            if attempt.failing_seconds >= give_up_seconds and not keeps_retrying(attempt, len(self._urls)):
+                raise error
+            if attempt.failing_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
+                is_reported = True
+                console.error_line(f"{error.message}; retrying.")
+                if server_error(error).lacks_quorum and (lost := self.lost_quorum()):
+                    console.error_line(f"  {lost.sentence}.\n  {lost.next_step}")
+
+        return self.client._with(before_retry=before_retry)
 
     @contextmanager
     def explaining(self) -> Iterator[None]:
@@ -189,7 +229,7 @@ def connect(options: Options, console: Console, prompt: str = "Password: ") -> C
         transport=transport,
         runtime=runtime,
     )
-    cluster = Cluster(client, urls, options, in_this_thread=runtime is not None)
+    cluster = Cluster(client, urls, options, console, in_this_thread=runtime is not None)
     if runtime is not None:  # its time passes only while it waits
         cluster.sleep = lambda seconds: runtime.run(runtime.event().wait(seconds))
         cluster.now = runtime.now

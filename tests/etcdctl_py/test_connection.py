@@ -134,8 +134,8 @@ def waiting_for_http():
 
 
 @contextlib.contextmanager
-def failing_puts(code, text):
-    """A gRPC server that ends every put with this status."""
+def failing_writes(code, text):
+    """A gRPC server that ends every put and transaction with this status."""
 
     def refuse(_request, context):
         context.abort(grpc.StatusCode[code], text)
@@ -143,7 +143,7 @@ def failing_puts(code, text):
     server = grpc.server(ThreadPoolExecutor(2))
     method = grpc.unary_unary_rpc_method_handler(refuse)
     server.add_generic_rpc_handlers(
-        [grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": method})]
+        [grpc.method_handlers_generic_handler("etcdserverpb.KV", {"Put": method, "Txn": method})]
     )
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
@@ -475,7 +475,7 @@ def test_a_server_that_is_not_etcd():
 )
 def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
     """Including a server that speaks only gRPC and has no JSON gateway."""
-    with failing_puts(code, text) as address:
+    with failing_writes(code, text) as address:
         real, ours = (run("--endpoints", address, "put", "k", "v") for run in (run_real, run_ours))
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
 
@@ -491,9 +491,15 @@ def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
     ],
 )
 def test_every_interrupted_write_may_still_be_applied(code, text, is_unknown):
-    with failing_puts(code, text) as address:
+    with failing_writes(code, text) as address:
         stderr, _ = failure("--endpoints", address, "put", "k", "v")
     assert ("may still be applied" in stderr) == is_unknown
+
+
+def test_a_command_without_a_timeout_ends_if_its_only_endpoint_is_a_learner():
+    with failing_writes("UNAVAILABLE", "etcdserver: rpc not supported for learner") as address:
+        stderr, _ = failure("--endpoints", address, "--command-timeout=200ms", "txn", stdin=b"\ndel k\n\n\n")
+    assert "Add a voting member" in stderr
 
 
 def test_an_unanswered_write_may_still_be_applied():

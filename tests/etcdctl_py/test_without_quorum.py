@@ -1,0 +1,138 @@
+"""Without quorum, each command ends where etcdctl's ends. The others keep retrying, and say why."""
+
+import contextlib
+import io
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from etcdctl_py.cli import run
+from miniraft.cli.console import Console
+from miniraft.client import get
+from miniraft.testing import EtcdCluster
+from tests.etcdctl_py.test_all_commands import COMMANDS
+from tests.support.etcdctl import running
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.real_etcd import real_binary
+from tests.support.waiting import until
+
+# The text after `<` is the standard input.
+ANSWERED = [
+    "get a --consistency=s",
+    "txn <\nget a --consistency=s\n\n\n",
+    "lease list",
+    "endpoint status",
+    "endpoint hashkv",
+    "defrag",
+    "snapshot save {directory}/saved.db",
+]
+ENDING = [
+    *("get a", "put a b", "del a", "txn <\nget a\n\n\n", "watch a"),
+    *("compaction 1", "compaction 1 --physical"),
+    *("lease grant 5", "lease revoke 12", "lease keep-alive 12", "lease keep-alive 12 --once"),
+    "member add new --peer-urls=http://127.0.0.1:1",
+    "member update 12 --peer-urls=http://127.0.0.1:1",
+    *("member remove 12", "member promote 12", "member list", "move-leader 12"),
+    *("endpoint health", "alarm list", "alarm disarm", "auth enable", "auth disable", "auth status"),
+    *("downgrade validate 3.6", "downgrade enable 3.6", "downgrade cancel"),
+    *("user list --user=ann:secret", "lock a --user=ann:secret", "txn --user=ann:secret <\nput a b\n\n\n"),
+]
+RETRYING = [
+    *("txn <\nput a b\n\n\n", "lease timetolive 12"),
+    *("user add ann:secret", "user get ann", "user delete ann", "user list"),
+    *("user grant-role ann r", "user revoke-role ann r", "user passwd ann --interactive=false <secret\n"),
+    *("role add r", "role get r", "role delete r", "role list"),
+    *("role grant-permission r read a", "role revoke-permission r a"),
+    *("lock a", "elect a me", "elect a --listen", "check perf", "check datascale"),
+    "make-mirror {endpoint} --prefix=a --dest-prefix=b",
+]
+OFFLINE = ("snapshot status", "snapshot restore", "version", "options", "completion", "help")
+CAUSE = b"etcdserver: no leader; retrying.\n"
+
+
+@contextlib.contextmanager
+def without_quorum(program=None):
+    """Yields a cluster of two members, of which only n1 runs."""
+    with EtcdCluster(2, "--election-timeout=300", program=program) as cluster:
+        cluster.client.put("a", "b")
+        survivor = cluster.client.at(cluster.endpoint("n1"))
+        survivor.get("a")
+        cluster.kill("n2")
+        until(lambda: not survivor.maintenance.status().leader, "the loss of the leader")
+        yield cluster
+
+
+def parse(line, cluster, directory):
+    """Returns the arguments and the standard input for a line of the tables."""
+    endpoint = cluster.endpoint("n1")
+    words, _, stdin = line.format(endpoint=endpoint, directory=shlex.quote(str(directory))).partition("<")
+    timeout = f"{PATIENCE_SECONDS}s" if line in ANSWERED else "1s"
+    return ["--endpoints", endpoint, "--command-timeout", timeout, *shlex.split(words)], stdin.encode()
+
+
+class InThread:
+    """etcdctl-py in a thread of this process, which is much cheaper than a process for each line."""
+
+    def __init__(self, pool, words, stdin):
+        self._console = Console(io.BytesIO(stdin), io.BytesIO(), io.BytesIO(), {})
+        self.exit_code = pool.submit(run, words, self._console)
+
+    def error_output(self):
+        return self._console.stderr.getvalue()
+
+    def is_retrying(self):
+        until(lambda: CAUSE in self.error_output() or self.exit_code.done(), self.error_output)
+        return not self.exit_code.done()
+
+
+def test_the_tables_have_every_command():
+    lines = ANSWERED + ENDING + RETRYING
+    online = [name for name in COMMANDS if not name.startswith(OFFLINE)]
+    assert [name for name in online if not any(line.startswith(name) for line in lines)] == []
+
+
+@pytest.mark.slow
+def test_every_command(tmp_path):
+    lines = ANSWERED + ENDING + RETRYING
+    # The cluster is closed first, which ends the commands that still retry.
+    with ThreadPoolExecutor(len(lines)) as pool, without_quorum() as cluster:
+        runs = {line: InThread(pool, *parse(line, cluster, tmp_path)) for line in lines}
+        for line in ANSWERED + ENDING:
+            until(runs[line].exit_code.done, line)
+            assert (runs[line].exit_code.result() == 0) == (line in ANSWERED), runs[line].error_output()
+        assert [line for line in RETRYING if not runs[line].is_retrying()] == []
+
+
+@pytest.mark.slow
+@pytest.mark.programs
+def test_the_tables_describe_etcdctl(tmp_path):
+    with without_quorum(real_binary("etcd")) as cluster, contextlib.ExitStack() as stack:
+        runs = {}
+        for number, line in enumerate(ANSWERED + ENDING + RETRYING):
+            words, stdin = parse(line, cluster, tmp_path)
+            file = tmp_path / f"input{number}"
+            file.write_bytes(stdin)
+            with file.open() as opened:
+                runs[line] = stack.enter_context(running(tmp_path, *words, real=True, stdin=opened))
+        for line in ANSWERED:
+            assert runs[line].process.wait(PATIENCE_SECONDS) == 0, line
+        for line in ENDING:
+            runs[line].process.wait(PATIENCE_SECONDS)
+        for line in RETRYING:
+            runs[line].wait_for(b'"attempt":1')
+
+
+def test_a_command_says_why_it_waits_and_succeeds_when_quorum_returns(tmp_path):
+    with ThreadPoolExecutor(2) as pool, without_quorum() as cluster:
+        write, read = (
+            InThread(pool, *parse(f"txn <\n{operation}\n\n\n", cluster, tmp_path))
+            for operation in ("put new value", "get a")
+        )
+        assert cluster.client.transaction(then=[get("a", serializable=True)]).results[0].text == "b"
+        assert read.exit_code.result(PATIENCE_SECONDS) == 1
+        until(lambda: b"Start or reconnect n2" in write.error_output(), write.error_output)
+        cluster.restart("n2")
+        assert write.exit_code.result(PATIENCE_SECONDS) == 0
+        assert write.error_output().count(CAUSE) == 1
+        assert cluster.client.get("new").version == 1
