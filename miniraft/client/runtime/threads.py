@@ -79,12 +79,14 @@ class ThreadEvent:
 
 
 def _block(gate: threading.Lock, timeout: float | None) -> None:
-    if WAIT_SLICE_SECONDS is None:
+    if threading.get_ident() != threading.main_thread().ident:  # only the main thread handles signals
         gate.acquire(timeout=-1 if timeout is None else min(max(timeout, 0), threading.TIMEOUT_MAX))
         return
-    deadline = clock() + (math.inf if timeout is None else timeout)
-    while (left := deadline - clock()) > 0 and not gate.acquire(timeout=min(left, WAIT_SLICE_SECONDS)):
-        pass
+    left = math.inf if timeout is None else timeout
+    deadline = clock() + left
+    while left > 0 and not gate.acquire(timeout=min(left, WAIT_SLICE_SECONDS)):
+        # Counting the slices also ends the wait if a program's tests have frozen the clock.
+        left = min(left - WAIT_SLICE_SECONDS, deadline - clock())
 
 
 def _open(gates: set[threading.Lock]) -> None:
