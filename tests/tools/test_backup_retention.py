@@ -3,6 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from miniraft.tools.backup.retention import Backup, Keep, backups_in, parse_keep, parse_period, prune
 
@@ -29,6 +31,37 @@ def test_the_new_backup_stays_although_the_clock_went_back():
 def test_backups_of_other_clusters_and_with_later_revisions_stay_and_do_not_count():
     found = [NEW, earlier(1, cluster_id=8), earlier(2, revision=101), earlier(3), earlier(4)]
     assert prune(found, NEW, Keep(2)) == ([earlier(4)], [earlier(2, revision=101)])
+
+
+def steps_of_run(stored, new, keep, is_intact):
+    """Changes `stored` as one run changes its target, and yields wherever another run can get in between."""
+    stored.add(new)
+    yield
+    # A bucket lists an upload before it is read back. If it is damaged, its run deletes it and fails.
+    for backup in prune(stored, new, keep).expired if is_intact else [new]:
+        yield
+        stored.discard(backup)
+
+
+BACKUPS = st.builds(earlier, days=st.integers(-3, 3), revision=st.integers(1, 3))
+KEEPS = st.sampled_from(["1", "2", "3", "1d", "2,2d"]).map(parse_keep)
+
+
+@given(
+    runs=st.dictionaries(BACKUPS, st.tuples(KEEPS, st.booleans()), min_size=2, max_size=6),
+    turns=st.lists(st.integers(0, 5), max_size=30),
+)
+@example(runs={earlier(1): (Keep(1), True), earlier(0): (Keep(1), True)}, turns=[])
+def test_overlapping_runs_leave_an_intact_backup_of_the_highest_revision(runs, turns):
+    stored, highest_revision = set(), 0
+    intact = {new for new, (_, is_intact) in runs.items() if is_intact}
+    running = [steps_of_run(stored, new, *settings) for new, settings in runs.items()]
+    until_all_end = [*range(len(runs))] * (len(runs) + 2)
+    for turn in turns + until_all_end:
+        next(running[turn % len(runs)], None)
+        revision = max((backup.revision for backup in stored & intact), default=0)
+        assert revision >= highest_revision
+        highest_revision = revision
 
 
 def test_only_our_own_names_are_backups():

@@ -132,7 +132,8 @@ def _back_up(call: Invocation, target: Target, show: Callable[[Saved], None]) ->
         if ahead:
             call.console.error_line(
                 f"Warning: {ahead[0].name} has a later revision than the cluster: was the cluster restored, "
-                f"or started empty? Such backups are not deleted ({len(ahead)} of them)."
+                "or started empty? Or did another run overlap with this one? "
+                f"Such backups are not deleted ({len(ahead)} of them)."
             )
         _delete(call, target, expired)
 

@@ -86,7 +86,10 @@ def prune(found: Iterable[Backup], new: Backup, keep: Keep) -> Pruning:
     own = sorted(
         (backup for backup in found if backup.cluster_id == new.cluster_id and backup != new), reverse=True
     )
-    older = [backup for backup in own if backup.revision <= new.revision][keep.newest - 1 :]
+    # All runs share this strict order, and each deletes only backups that precede its own. So the last one
+    # stays however runs overlap, and whatever their clocks say.
+    preceding = [backup for backup in own if (backup.revision, backup.time) < (new.revision, new.time)]
+    older = preceding[keep.newest - 1 :]
     return Pruning(
         [
             backup

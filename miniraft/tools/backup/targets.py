@@ -89,7 +89,7 @@ class DirectoryTarget(Target):
         # Not the parents: they may be a disk that is not mounted.
         with self._explaining("use the directory"):
             if not path.is_dir():
-                path.mkdir(0o700)
+                path.mkdir(0o700, exist_ok=True)  # another run may just have made it
                 system.sync_name(path)
 
     def locate(self, name: str) -> str:
