@@ -115,6 +115,24 @@ def other_programs():
 
 
 @pytest.fixture
+def tmp_path(tmp_path, request):
+    """pytest's directory; or one in build/, if the test executes files there and the mount forbids that."""
+    noexec = getattr(os, "ST_NOEXEC", 0)  # only Linux reports it
+    if (
+        noexec
+        and request.node.get_closest_marker("executes_tmp_path")
+        and os.statvfs(tmp_path).f_flag & noexec
+    ):
+        # Other tests stay out of the checkout, whose path may be too long for a Unix socket.
+        build = request.config.rootpath / "build"
+        build.mkdir(exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=build) as directory:
+            yield Path(directory)
+    else:
+        yield tmp_path
+
+
+@pytest.fixture
 def ipv6(other_programs):
     """Requires the address ::1, which most containers lack."""
     try:

@@ -9,6 +9,8 @@ from benchmarks.clusters import spawn
 from benchmarks.environment import find_etcd, missing, unpack
 from tests.support.requirements import require_program
 
+pytestmark = pytest.mark.executes_tmp_path
+
 
 @pytest.fixture
 def programs(tmp_path, monkeypatch):

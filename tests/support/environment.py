@@ -18,6 +18,8 @@ _UNWANTED = re.compile(
     # These change what programs print.
     | (FORCE|NO)_COLOR | CLICOLOR.* | PYTHON_COLORS | COLUMNS | LINES
     | PYTHON(DEVMODE|IOENCODING|WARNINGS) | GRPC_.* | SSLKEYLOGFILE
+    # Programs that tests start import modules from their working directory.
+    | PYTHONSAFEPATH
     """,
     re.VERBOSE,
 )

@@ -29,6 +29,8 @@ from tests.support.kubernetes import components, is_running
 from tests.support.local_cluster import miniraft, running, status
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.executes_tmp_path
+
 NAMES = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl", "haproxy")
 # Notes its arguments and environment, and fails while the file `broken` exists.
 SCRIPT = """#!/bin/sh

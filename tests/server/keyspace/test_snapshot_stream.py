@@ -129,6 +129,7 @@ def test_a_client_that_goes_away_leaves_no_files(tmp_path):
     assert names(tmp_path) == {"db"}
 
 
+@pytest.mark.executes_tmp_path
 def test_cancelling_kills_the_export_process(tmp_path, monkeypatch):
     program = tmp_path / "program"
     program.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/started\nexec sleep 60\n")
