@@ -10,7 +10,7 @@
 # make test-changed  the tests that your changes affect; ARGS=--list names them
 # make test-all      also those that are slow, or need etcd, Docker or a browser
 #                    ARGS=--help lists its stages; ARGS=--resume continues
-# make test-long     further variations of tests, and fresh seeds for MINUTES=30
+# make test-long     tests too long for test-all, and fresh seeds for MINUTES=30
 # make test-drills   every drill with each of its causes
 # make test-lowest   the quick start with the lowest versions of dependencies
 # make test-chart    the Helm chart: see docs/internals/how-it-is-tested.md
@@ -31,6 +31,8 @@ help:
 unexport ARGS
 # With cached bytecode, members start three times as fast.
 unexport PYTHONDONTWRITEBYTECODE
+# `python -m tests.gate` and others are found in the working directory.
+unexport PYTHONSAFEPATH
 # Nothing is written outside the checkout and the temporary directory.
 export PIP_NO_CACHE_DIR = 1
 # The markers of the tests that `make test` leaves out
@@ -55,7 +57,7 @@ REPAIR := $(if $(wildcard $(UNFINISHED)),--force-reinstall pip)
 define install_editable
 	@$(PYTHON) -c 'import sys; sys.exit("Python 3.11 or newer is needed, this is %s; try: make PYTHON=python3.13" % sys.version.split()[0] if sys.version_info < (3, 11) else 0)'
 	@mkdir -p $(VENV) && touch $(UNFINISHED)
-	$(if $(wildcard $(VENV)/installed),,$(PYTHON) -m venv $(VENV))
+	@[ -e $(VENV)/installed ] || $(PYTHON) -m venv $(VENV)
 	@echo 'Installing miniraft into $(VENV). This takes a minute, the first time only.'
 	@$(call pip_install,$(1) $(REPAIR))
 	@rm $(UNFINISHED)
@@ -91,7 +93,7 @@ define pytest_and_lint
 	wait $$!; lint=$$?; cat build/lint.txt; exit $$((tests + lint))
 endef
 
-test: WORKERS = $(shell $(BIN)/python -m tests.gate.workers)
+test: WORKERS = $(shell PYTHONSAFEPATH= $(BIN)/python -m tests.gate.workers)
 test: $(VENV)/installed-test
 	$(call pytest_and_lint,lint-python)
 
@@ -103,7 +105,7 @@ test-all: $(VENV)/installed-dev
 
 MINUTES = 30
 test-long: $(VENV)/installed-dev
-	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-slow more-browser more-kubernetes); variations=$$?; \
+	$(if $(ARGS),true,$(BIN)/python -m tests.gate more-slow more-browser more-kubernetes incidents first-release); variations=$$?; \
 	$(BIN)/python -m tests.gate.long_runs $(MINUTES) $(ARGS) && exit $$variations
 
 # Every drill with each of its causes, typed into zsh. test-all has a part of it.
@@ -130,6 +132,17 @@ $(LOWEST)/installed: pyproject.toml
 	$(LOWEST)/bin/pip install --quiet --disable-pip-version-check --no-compile \
 		--constraint $(LOWEST)/versions.txt --editable . hypothesis pytest pytest-timeout
 	touch $@
+
+# An environment holds absolute paths: in a moved clone it is broken, and in a copy it runs the original's code.
+# If pyvenv.cfg says that it was created elsewhere, the next installation begins by removing it.
+if_moved = $(shell origin=$$(sed -n 's|^command = .* -m venv [^/]*||p' $(1)/pyvenv.cfg 2>/dev/null); \
+	[ -z "$$origin" ] || [ "$$origin" -ef $(1) ] || echo $(1)/moved)
+$(addprefix $(VENV)/,installed installed-test installed-dev installed-playground): $(call if_moved,$(VENV))
+$(LOWEST)/installed: $(call if_moved,$(LOWEST))
+.PHONY: $(VENV)/moved $(LOWEST)/moved
+$(VENV)/moved $(LOWEST)/moved:
+	@echo 'This clone was moved or copied, so $(@D) is installed again.'
+	rm -rf $(@D)
 
 test-lowest: $(LOWEST)/installed
 	$(LOWEST)/bin/pytest tests/test_dependencies.py 'tests/documentation/test_commands.py::test_the_readme[bash]' \

@@ -110,6 +110,20 @@ def all_stages() -> list[Stage]:
             (needs.windows_python,),
             is_default=False,
         ),
+        Stage(
+            "incidents",
+            "doctor's advice in incidents on the real etcd; only if it is named",
+            (PYTEST, "tests/tools/doctor/incidents.py"),
+            (needs.etcd, needs.root),
+            is_default=False,
+        ),
+        Stage(
+            "first-release",
+            "the upgrade from the first release; only if it is named",
+            (PYTEST, "tests/promises/first_release.py"),
+            (needs.history,),
+            is_default=False,
+        ),
     ]
     return stages + [
         _variations_of(stage) for stage in stages if stage.name in ("slow", "browser", "kubernetes")
