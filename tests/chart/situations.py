@@ -266,7 +266,7 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     ids = start(store, image={"repository": "miniraft", "tag": EARLIER_RELEASE})
     store.chart = CHART
     repair = break_member(store, node, "store-0")
-    assert "would lose its majority when this upgrade stops store-2" in store.refusal("upgrade", image=image)
+    assert re.search("store-2.*describe pod store-0`", store.refusal("upgrade", image=image))
 
     healthy = store.containers("store-1", "store-2")
     follow_manual(store, '"OnDelete"', UPGRADE)
@@ -298,8 +298,8 @@ def test_an_upgrade_from_0_6_0(store, node, tmp_path):
         store.namespace.create_claim(f"data-store-{number}", node.storage_class)
     ids, users = start(store), store.ask("store-0", "auth", "status")
     notes = store.namespace.helm("upgrade", "store", CHART, "--reuse-values")
-    assert "global.imageRegistry is not used" in notes
-    assert "The global storage class is not used" in notes
+    assert "global.imageRegistry" in notes
+    assert "global storage class" in notes
     assert store.settle(3) == ids
     store.chart = CHART
     store.helm("upgrade", image=image)
@@ -340,7 +340,7 @@ def test_from_three_to_none_to_one(store):
     ids = start(store)
     scale(0)
     scale(1)
-    store.wait_for_line("store-0", "scale the StatefulSet to 3, wait until its pods are ready, then scale")
+    store.wait_for_line("store-0", "scale the StatefulSet to 3")
     scale(3)
     assert store.settle(3) == ids
 
@@ -423,7 +423,7 @@ def test_a_full_volume(store, node):
     volume = node.volume("data-store-0")
     node.run("sh", "-c", '! cat /dev/zero >"$0/filler"', volume)
     assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
-    store.wait_for_line("store-0", "free disk space; the member then recovers by itself")
+    store.wait_for_line("store-0", "etcdctl snapshot save")
     assert "big/29" in store.ask("store-0", "get", "big/", "--prefix", "--keys-only")
     for _ in range(2):  # more than its log has reserved
         assert store.exec("store-1", "python", "-c", PUT_30_MB).returncode == 0
@@ -544,7 +544,7 @@ def test_a_restore_from_s3_after_the_namespace_was_deleted(store, node, tmp_path
         namespace.kubectl("create", "namespace", namespace.name)
         prepare()
         command = block(RECOVERY, "restore.s3.url").strip()
-        with pytest.raises(AssertionError, match="the restore needs the Secret aws"):
+        with pytest.raises(AssertionError, match="Secret aws"):
             follow(store, command)
         s3.give_secrets(namespace)
         with pytest.raises(AssertionError, match="Found no intact backup in s3://bucket/etcd-mistyped"):

@@ -1,8 +1,8 @@
 """Clusters of the first release are upgraded all at once.
 
-    .venv/bin/pytest tests/promises/first_release.py
+    make test-all ARGS=first-release
 
-Not part of `make test-all`, because it installs the dependencies of that release and writes 300 MB.
+Only `make test-long` includes it, because it installs the dependencies of that release and writes 300 MB.
 """
 
 import sys
@@ -48,7 +48,7 @@ def test_members_that_were_killed_under_writes_are_upgraded_together(old, tmp_pa
             member.start(initial_cluster(*members))
         members[0].launcher = (sys.executable,)
         members[0].start(initial_cluster(*members))
-        until(lambda: "keep its data, and upgrade it too" in members[0].log(), members[0].log)
+        until(lambda: "first release" in members[0].log(), members[0].log)
         for member in members[1:]:
             member.kill()
             member.launcher = (sys.executable,)

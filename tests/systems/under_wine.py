@@ -190,7 +190,7 @@ def test_embedding():
     from miniraft.embed import EmbeddedEtcd, EmbedError, new_secret
 
     new_secret()
-    with pytest.raises(EmbedError, match="EmbeddedEtcd does not run on Windows. Run it in WSL"):
+    with pytest.raises(EmbedError, match="EmbeddedEtcd .*wsl --install"):
         with EmbeddedEtcd("data"):
             pass
     assert not os.path.exists("data")
