@@ -42,13 +42,18 @@ if TYPE_CHECKING:
 class Candidacy:
     """This member's current or last campaign."""
 
-    term: int = 0  # for which votes are requested; in a pre-vote, one more than the current term
-    is_transfer: bool = False  # the leader asked for it
-    start_reason: str = ""  # only reported: see `ElectionStarted`
+    # The term for which votes are requested. In a pre-vote, that is one more than the current term.
+    term: int = 0
+    # Whether the leader has asked for this election, to transfer its leadership.
+    is_transfer: bool = False
+    # Why the election began. It is only reported, in `ElectionStarted`.
+    start_reason: str = ""
     votes: dict[int, bool] = field(default_factory=dict)  # the first reply of each voter: granted or not
     recovering_voters: set[int] = field(default_factory=set)  # their votes count only if all voters agree
-    early_request: RequestVote | None = None  # of a rival that saw the leader disconnect first; unanswered
-    early_request_ticks: int = 0  # for how long that has waited
+    # The unanswered request of a rival that saw the leader disconnect before this member did.
+    early_request: RequestVote | None = None
+    # The ticks for which `early_request` has waited.
+    early_request_ticks: int = 0
 
     def full_votes(self) -> int:
         """Returns the number of granted votes, without those of recovering voters."""

@@ -33,7 +33,8 @@ class Following:
     """What a follower has accepted from its leader, and has yet to acknowledge or install."""
 
     pending_ack: int | None = None  # the index to acknowledge in the next Ready
-    installing: SnapshotMetadata | None = None  # meanwhile no entries are accepted
+    # The snapshot that is being installed. No entries are accepted meanwhile.
+    installing: SnapshotMetadata | None = None
     is_handed_out: bool = False  # a Ready has given that snapshot to the application
 
     def drop_ack(self) -> None:

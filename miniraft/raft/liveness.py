@@ -58,9 +58,12 @@ class Liveness:
     """What this member remembers of leaders whose entries did not arrive."""
 
     handover_count: int = 0  # how often leaders have given way lately, as far as this member knows
-    forget_handovers_at: int = 0  # tick
-    starved_until: int = 0  # only reported; before this tick, the leader's entries count as not arriving
-    blocked_until: int = 0  # the same for the writes that this member forwards
+    # The tick from which `handover_count` counts as 0 again.
+    forget_handovers_at: int = 0
+    # Until this tick, the member reports that the leader's entries do not arrive.
+    starved_until: int = 0
+    # Until this tick, the member reports that its forwarded writes do not reach the leader.
+    blocked_until: int = 0
 
     def leader_changed(self) -> None:
         """Forgets what did not get through to or from the previous leader, so that the next is not blamed."""

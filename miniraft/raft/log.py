@@ -52,9 +52,11 @@ class RaftLog:
         self.last_index = compacted_index
         self.last_term = compacted_term
         self.committed = compacted_index  # commitIndex
-        self.delivered = compacted_index  # returned in a Ready to be applied
+        # The last entry that a Ready has handed to the application, which may not have applied it yet.
+        self.delivered = compacted_index
         self.applied = compacted_index  # lastApplied: reported as applied
-        self.newest_config_change = 0  # upper bound: no later entry is a membership change
+        # No entry after this index is a membership change.
+        self.newest_config_change = 0
         self._entries: list[Entry] = []
         self._ends = [0]  # _ends[n] - _ends[0]: the size of the first n entries' data
         self._slice: Sequence[Entry] = ()  # cache: the entries _slice_first.._slice_last
@@ -270,7 +272,8 @@ class Durability:
         self.written_term = term
         self.written_vote = vote
         self.written_commit = commit
-        self.sequence = 0  # of the newest write
+        # The sequence number of the newest write to the disk.
+        self.sequence = 0
         self.stalled_ticks = 0  # the time since a write last completed, while any are in progress
         # Writes in progress: the sequence, and the state once it is durable (last index, term, vote, commit).
         self._writes: deque[tuple[int, int, int, int, int]] = deque()

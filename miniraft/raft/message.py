@@ -137,7 +137,8 @@ class Heartbeat(Message):
     commit: int  # the commit index, limited to what the follower has acknowledged
     read_round: int = 0  # the newest unconfirmed read-index round, or 0 (see read_index.py)
     match_index: int = 0  # the last entry that the follower has acknowledged; a stale one may lack it
-    match_term: int = 0  # of that entry; 0: unknown
+    # The term of the entry at `match_index`, or 0 if it is unknown.
+    match_term: int = 0
 
 
 @dataclass(slots=True)
@@ -157,7 +158,8 @@ class RequestVote(Message):
     is_transfer: bool = False  # leadership transfer: voters do not refuse because the leader is alive
     commit: int = 0  # the last entry that the candidate knows to be committed: see `election.learn_commit`
     commit_term: int = 0
-    start_id: int = 0  # of the candidate's process
+    # Identifies the candidate's process. It differs after each restart.
+    start_id: int = 0
     saw_disconnect: bool = False  # it campaigns because the leader's connections closed: see succession.py
 
 
@@ -173,7 +175,8 @@ class RequestVoteReply(Message):
     result: int = VoteResult.GRANTED
     commit: int = 0
     commit_term: int = 0
-    start_id: int = 0  # of the request
+    # Repeats the request's `start_id`.
+    start_id: int = 0
 
     @property
     def granted(self) -> bool:
@@ -190,16 +193,19 @@ class TimeoutNow(Message):
 class Reception(IntEnum):
     """A follower's explanation for not having acknowledged the leader's entries."""
 
-    STARVED = 0  # they do not arrive
+    # The leader's entries do not arrive.
+    STARVED = 0
     RECEIVING = 1  # a large message is arriving
-    STORING = 2  # they wait for the follower's disk
+    # The entries have arrived, and wait for the follower's disk.
+    STORING = 2
 
 
 @dataclass(slots=True)
 class ProgressQuery(Message):
     """The leader asks why the follower acknowledges nothing. Releases up to 0.9.0 do not answer."""
 
-    starved_ticks: int  # for how long the answer has been STARVED
+    # The ticks for which the follower has been answering STARVED.
+    starved_ticks: int
 
 
 @dataclass(slots=True)
@@ -223,7 +229,8 @@ class ForwardsMissing(Message):
 class Handover(Message):
     """The leader steps down because entries do not get through between it and a majority."""
 
-    count: int  # of such handovers lately, including this one
+    # The number of recent handovers, including this one.
+    count: int
 
 
 # Recovery ------------------------------------------------------------------------------------
@@ -254,7 +261,8 @@ class ForwardProposals(Message):
     number: int
     applied: int = 0  # the follower's applied index when it validated a membership change
     entries: Sequence[Entry] = ()
-    start_id: int = 0  # of the follower's process; each process numbers its own messages
+    # Identifies the follower's process, because each process numbers its own messages.
+    start_id: int = 0
 
 
 @dataclass(slots=True)

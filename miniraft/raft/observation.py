@@ -71,7 +71,8 @@ class LeaderChanged(NamedTuple):
 class SteppedDown(NamedTuple):
     """This leader or candidate became a follower."""
 
-    term: int  # in which it is a follower; after a "higher term", not the one in which it had its role
+    # The term in which the member now follows. After a "higher term", it had its role in an earlier one.
+    term: int
     role: str
     reason: str  # "higher term", "quorum lost", "leader found", "election lost", "removed", ...
 
@@ -97,7 +98,8 @@ class TransferStarted(NamedTuple):
 
     term: int
     target: int
-    stalled_ticks: int = 0  # if not 0, the reason: how long the leader's disk has completed no write
+    # If a stalled disk caused the transfer, the ticks for which it has completed no write. Otherwise 0.
+    stalled_ticks: int = 0
 
 
 class TransferAborted(NamedTuple):
@@ -124,7 +126,8 @@ class RecoveryFinished(NamedTuple):
 class MajorityForgot(NamedTuple):
     """This member was elected by all voters, most of which may have forgotten entries."""
 
-    last_index: int  # of the most up-to-date log, which is its own
+    # The last index of this member's log, which is the most up-to-date one.
+    last_index: int
     members: tuple[int, ...]
 
 

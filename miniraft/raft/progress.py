@@ -42,14 +42,20 @@ _NEVER_TICKS = 1 << 29
 class Contact:
     """What a leader has heard from a follower, and how many ticks ago. See `liveness.py`."""
 
-    silent_ticks: int = _NEVER_TICKS  # since its last reply
-    data_silent_ticks: int = _NEVER_TICKS  # since it last forwarded entries, or a part of them
-    blocked_ticks: int = 0  # since it has been saying that it forwards writes, and none arrive; 0: they do
-    query_silent_ticks: int = _NEVER_TICKS  # since it last said so
-    match: int = 0  # at the last tick
+    # The ticks since the follower's last reply.
+    silent_ticks: int = _NEVER_TICKS
+    # The ticks since forwarded entries, or a part of them, last arrived from the follower.
+    data_silent_ticks: int = _NEVER_TICKS
+    # The ticks for which the follower's forwarded writes have not arrived, or 0 if they do.
+    blocked_ticks: int = 0
+    # The ticks since the follower last said that it has forwarded writes.
+    query_silent_ticks: int = _NEVER_TICKS
+    # The follower's match index at the last tick, which shows whether it makes progress.
+    match: int = 0
     # Since its last progress
     stalled_ticks: int = 0
-    starved_ticks: int = 0  # since it has been reporting that no entries arrive; 0: it does not
+    # The ticks for which the follower has reported that no entries arrive, or 0 if they do.
+    starved_ticks: int = 0
     is_storing: bool = False  # it has reported that it waits for its disk
     has_missed_snapshot: bool = False
 
@@ -93,13 +99,18 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.state = ProgressState.PROBE
-        self.paused = False  # probe: waits for a reply before sending again
+        # In the state PROBE, whether the leader waits for a reply before it sends again.
+        self.paused = False
         self.needs_reply = False  # an AppendEntries is due, even an empty one, to learn the match index
         self.commit_sent = 0  # the commit index that the follower reaches with the messages sent so far
-        self.awaited_commit = 0  # a read index that it got while busy, and may not know to be committed
-        self.pending_snapshot = 0  # snapshot: the index of the snapshot being sent
-        self.snapshot_index = 0  # of the last snapshot sent, until the follower has caught up
-        self.snapshot_sent_at = 0  # tick
+        # A read index that the follower got while it was busy. It may not know yet that this is committed.
+        self.awaited_commit = 0
+        # In the state SNAPSHOT, the index of the snapshot that is being sent.
+        self.pending_snapshot = 0
+        # The index of the last snapshot sent. It is reset once the follower has caught up, or is too slow.
+        self.snapshot_index = 0
+        # The tick at which that snapshot was sent.
+        self.snapshot_sent_at = 0
         self.contact = Contact()
         self.read_round = 0  # the newest read-index round it has confirmed
         self.inflight_bytes = 0

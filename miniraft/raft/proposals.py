@@ -53,8 +53,10 @@ class Forwarding:
     __slots__ = ("earlier", "newest", "previous", "refused", "term")
 
     def __init__(self, first_number: int) -> None:
-        self.newest = first_number - 1  # the last message
-        self.term = 0  # of the last message
+        # The number of the last message.
+        self.newest = first_number - 1
+        # The term in which the last message was sent.
+        self.term = 0
         self.earlier = self.newest  # the last message of earlier terms; refusals do not cover them
         self.refused = self.newest  # refusals of messages up to here were already handled
         self.previous = 0  # the last message in `term` that was not refused, or 0
@@ -85,7 +87,8 @@ class Proposals:
 
     def __init__(self, first_forward_number: int) -> None:
         self.config_change_barrier = 0  # a membership change may be proposed once this is applied
-        self.received: dict[tuple[int, int], Received] = {}  # by follower and its start id
+        # What this leader has received from each process, by the follower's id and start id.
+        self.received: dict[tuple[int, int], Received] = {}
         self.forwarding = Forwarding(first_forward_number)
 
     def start_term(self, last_index: int) -> None:

@@ -196,7 +196,8 @@ class Raft:
         self.term = term  # currentTerm; never decreases
         self.vote = vote  # votedFor in `term`; set once in a term
         self.role = Role.FOLLOWER
-        self.leader = NO_MEMBER  # of `term`, if known; a term has at most one
+        # The leader of `term`, if it is known. A term has at most one.
+        self.leader = NO_MEMBER
         self.log = restore_log(restored, term)
         self.durability = Durability(self.log.last_index, *restored.hard_state)
         self.config = restored.applied_config  # as of the last applied membership change
@@ -211,8 +212,10 @@ class Raft:
         self.reads = read_index.Reads()
         self.liveness = liveness.Liveness()
         self.transfer: leadership.Transfer | None = None
-        self.recovery: recovery.Recovery | None = None  # while this member may have forgotten something
-        self.barriers: dict[int, recovery.Barrier] = {}  # of the followers that this leader does not count
+        # Is set while this member may have forgotten votes or entries: see recovery.py.
+        self.recovery: recovery.Recovery | None = None
+        # The barrier of each recovering follower, which this leader does not count towards a quorum.
+        self.barriers: dict[int, recovery.Barrier] = {}
 
         self.outbox = Outbox()  # for the next Ready
         self.idle = False  # the next `ready` returns None; every event resets this

@@ -62,9 +62,12 @@ class Reads:
     waiting: list[ReadRequest] = field(default_factory=list)  # not part of a round yet
     rounds: list[ReadRound] = field(default_factory=list)  # unconfirmed, oldest first
     newest_round: int = 0  # never reset while this member runs
-    heartbeats_due: bool = False  # of the newest round, to the followers in `recipients`
-    recipients: list[int] = field(default_factory=list)  # of a round's heartbeats; empty: not chosen yet
-    forwarded: dict[int, int] = field(default_factory=dict)  # context -> the tick when sent, oldest first
+    # Whether the newest round's heartbeats still have to be sent to `recipients`.
+    heartbeats_due: bool = False
+    # The followers that get a round's heartbeats. It is empty until they are chosen.
+    recipients: list[int] = field(default_factory=list)
+    # Maps the context of each request that was forwarded to the leader to its tick, oldest first.
+    forwarded: dict[int, int] = field(default_factory=dict)
 
     def heartbeats_sent(self, *, to_all: bool) -> None:
         """Records that the heartbeats of the newest round have gone to `recipients`, or to all followers."""

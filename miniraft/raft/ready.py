@@ -69,8 +69,10 @@ class Ready:
 class Outbox:
     """What the handlers have produced for the next Ready."""
 
-    messages: list[Message] = field(default_factory=list)  # depend on no durable state but the term
-    messages_after_persist: list[Message] = field(default_factory=list)  # on a durable vote or entries
+    # These messages depend on no durable state but the term.
+    messages: list[Message] = field(default_factory=list)
+    # These messages may be sent only once the vote or the entries that they report are durable.
+    messages_after_persist: list[Message] = field(default_factory=list)
     read_states: list[ReadState] = field(default_factory=list)
     refused: list[Refused] = field(default_factory=list)
     observations: list[Observation] = field(default_factory=list)

@@ -57,9 +57,12 @@ if TYPE_CHECKING:
 class Recovery:
     """The state of a member that may have forgotten something."""
 
-    nonce: int  # tells the replies to its requests from those to an earlier process
-    term: int = 0  # of the last leader that has replied
-    barrier: int = 0  # in that leader's log
+    # Replies repeat this number, which tells them from replies to an earlier process of this member.
+    nonce: int
+    # The term of the last leader that has replied.
+    term: int = 0
+    # An index in that leader's log. The recovery ends once this member's durable commit index reaches it.
+    barrier: int = 0
 
     def is_known_in(self, term: int) -> bool:
         """Returns whether the leader of this term knows that it must not count the member."""

@@ -16,7 +16,8 @@ class ElectionTimer:
     def __init__(self) -> None:
         self.elapsed = 0
         self.timeout = 0  # a member that does not lead campaigns when `elapsed` reaches it
-        self.expiry_reason = "timeout"  # only reported; "disconnected" if that has shortened the timeout
+        # The reason that the next election reports. It is "disconnected" if that has shortened the timeout.
+        self.expiry_reason = "timeout"
         self.leader_heard_at = 0  # the tick of the last message from a leader
         self.leader_gone = False  # the leader's connection has closed since then: see succession.py
 
