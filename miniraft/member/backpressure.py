@@ -48,8 +48,10 @@ class Backpressure:
         self._committer = committer
         self._max_bytes = self._limit_bytes = max_unstored_bytes or _MAX_UNSTORED_BYTES
         self._held: Message | None = None  # the newest acknowledgement, which covers the earlier ones
-        self._committed = committer.committed  # at the last tick
-        self._behind_ticks = 0  # during the running commit
+        # The store's last commit as of the previous tick, which shows whether another has finished since.
+        self._committed = committer.committed
+        # The ticks during the running commit in which too many changes were waiting to be stored.
+        self._behind_ticks = 0
 
     def filter(self, messages: list[Message]) -> list[Message]:
         """Returns the messages to send now: holds acknowledgements back, or releases the one that was held.

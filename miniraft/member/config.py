@@ -28,12 +28,16 @@ class Limits:
     """Limits on client requests. The defaults are etcd's."""
 
     max_request_bytes: int = 1572864
-    max_response_bytes: int = 0  # of the pairs in one response; 0: by the quota
+    # The limit on the key-value pairs in one response. With 0, it is derived from the quota.
+    max_response_bytes: int = 0
     max_txn_operations: int = 128
-    max_unapplied_entries: int = 5000  # committed but not applied; beyond it: TooManyRequests
-    max_unstored_bytes: int = 256 * 1024 * 1024  # applied but not committed to the store; beyond it: the same
+    # With more entries committed but not applied, writes fail with TooManyRequests.
+    max_unapplied_entries: int = 5000
+    # With more bytes applied but not committed to the store, writes fail with TooManyRequests.
+    max_unstored_bytes: int = 256 * 1024 * 1024
     quota_backend_bytes: int = 0  # 0: 2 GiB; negative: no quota
-    quota_uncompressed_bytes: int = 0  # 0: a multiple of that quota; negative: none
+    # The quota for data before compression. 0 means a multiple of the backend's; a negative one means none.
+    quota_uncompressed_bytes: int = 0
 
     @cached_property
     def effective_quota_bytes(self) -> int:
@@ -87,7 +91,8 @@ class MemberConfig:
     prefers_revocations: bool = False  # accept lease revocations when other requests are rejected as too many
     auto_compaction_period_ms: int = 0  # history kept by periodic compaction; 0: off
     auto_compaction_revisions: int = 0  # revisions kept by revision compaction; 0: off
-    compaction_batch_revisions: int = 1000  # dropped per step, which takes a few milliseconds
+    # The revisions that one step of a compaction drops, which takes a few milliseconds.
+    compaction_batch_revisions: int = 1000
     token_ttl_ms: int = 300_000  # idle time after which a simple token expires
     max_buffered_bytes: int = 256 * 1024 * 1024  # size of all unanswered proposals
     limits: Limits = field(default_factory=Limits)

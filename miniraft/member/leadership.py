@@ -36,7 +36,8 @@ class LeadershipTransfers:
         self._timeout_ms = timeout_ms
         self._replies = replies
         self._transfers: list[_Transfer] = []
-        self._postponed: list[_Transfer] = []  # until the committed membership changes are applied
+        # These transfers wait until the committed membership changes are applied.
+        self._postponed: list[_Transfer] = []
 
     def start(self, future: Future[None], target: int, raft: Raft, now_ms: int) -> None:
         """Starts to transfer leadership to `target`; `future` resolves once that member leads.
@@ -96,7 +97,8 @@ class Connectivity:
     def __init__(self, election_timeout_ms: int) -> None:
         self._election_window_ms = 2 * election_timeout_ms
         self._leader_found_ms: int | None = None
-        self._lost_ms: dict[int, int] = {}  # by member id
+        # The time at which messages to each member were last lost, by member id.
+        self._lost_ms: dict[int, int] = {}
 
     def leader_found(self, now_ms: int) -> None:
         """Records that a new leader was found."""

@@ -133,13 +133,16 @@ class Member:
         )
 
         self._leader = raft.leader
-        self._persist_sequence = 0  # of the last Persist
+        # The sequence number of the last `Persist` effect.
+        self._persist_sequence = 0
         self._durable_sequence = 0
-        self._held: deque[tuple[int, Sequence[Message]]] = deque()  # messages, until this sequence is durable
+        # Messages that are held back, each batch until the write with its sequence number is durable.
+        self._held: deque[tuple[int, Sequence[Message]]] = deque()
         self._installing: SnapshotMetadata | None = None
         self._removal_grace: RemovalGracePeriod | None = None  # set once this member has been removed
         self._may_be_compacting = True  # a store may contain an interrupted compaction
-        self._ticks_until_campaign = 0  # of a sole voter after its start
+        # The ticks for which a sole voter still waits after its start, before it campaigns.
+        self._ticks_until_campaign = 0
         self._applying = (0, 0)  # the applied index, and the tick since which the next entry is being applied
         self._stopped = False
         self._effects = Effects()  # collected for the next `drain`

@@ -72,7 +72,8 @@ class ReadRequests(Generic[Waiter]):
         self._retry_ms = retry_ms
         self._waiting: list[_Read[Waiter]] = []
         self._round: list[_Read[Waiter]] = []
-        self._first_context = 0  # of the current round
+        # The context of the current round's first request. A reply to it or to any retry confirms the round.
+        self._first_context = 0
         self._last_context = 0
         self._asked_leader = 0  # the leader that the current round was sent to, 0: not sent
         self._retry_at_ms = 0

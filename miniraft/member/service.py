@@ -86,13 +86,15 @@ class Service:
         # Called each time there has been no leader for three election timeouts
         self.when_leaderless: list[Callable[[], None]] = []
         self.at_each_tick: list[Callable[[], None]] = []
-        self._lease_calls: dict[Future[bytes], int] = {}  # unanswered, with the leader that was asked
+        # Maps each unanswered call about leases to the leader that it was sent to.
+        self._lease_calls: dict[Future[bytes], int] = {}
         self._renewals = SharedQuestions(partial(self._ask_leader, renew=True, skip_expired=True))
         self._late_renewals = SharedQuestions(partial(self._ask_leader, renew=True), MAX_LATE_CALLS)
         self._times = SharedQuestions(partial(self._ask_leader, renew=False))
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
-        self._requested_times: list[tuple[int, Future[LeaseTimes | None]]] = []  # by lease; not asked for yet
+        # The lease ids whose remaining time the leader has yet to be asked for, with the waiting futures.
+        self._requested_times: list[tuple[int, Future[LeaseTimes | None]]] = []
         self.ticks_without_leader = 0
         self.history = History(host.now_ms)
         self.allows_partitions = settings.allows_partitions

@@ -42,8 +42,10 @@ class Stalls:
     def __init__(self) -> None:
         self.lines: list[StallLine] = []  # to log after the last tick
         self._ticks = 0
-        self._current: dict[str, tuple[str, int]] = {}  # by cause: its text, and the tick of its last note
-        self._quiet_until: dict[str, int] = {}  # by cause
+        # Maps the cause of each current stall to its text, and to the tick at which it was last noted.
+        self._current: dict[str, tuple[str, int]] = {}
+        # Maps a cause to the tick before which it is not logged again.
+        self._quiet_until: dict[str, int] = {}
         self._logged: set[str] = set()  # the current causes that were logged
 
     def note(self, cause: str, text: str) -> None:

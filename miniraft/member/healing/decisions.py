@@ -54,9 +54,12 @@ class DesiredMembers(NamedTuple):
     """The members that a cluster should have. None at all: it is being shut down, and keeps those it has."""
 
     members: Mapping[str, tuple[str, ...]]  # the peer URLs, by name
-    statefulset: str = ""  # if set, its other pods are to be removed; otherwise nobody is
-    leaving: Mapping[str, tuple[str, ...]] = {}  # not desired, but may have data: surplus pods, callers
-    is_complete: bool = False  # no other member is desired, and these only at these URLs
+    # The name of the StatefulSet, if any. Its pods that are not in `members` are to be removed.
+    statefulset: str = ""
+    # The peer URLs of those that are not desired but may have data: surplus pods, and peers that called.
+    leaving: Mapping[str, tuple[str, ...]] = {}
+    # Whether no other member is desired, and those in `members` only at the URLs given there.
+    is_complete: bool = False
     # Under Compose, n4 and n5. They may vanish at any time, so the others must be a majority without them.
     optional: Collection[str] = ()
     retired: Collection[str] = ()  # the optional members that are to be removed
@@ -135,7 +138,8 @@ class Holding(NamedTuple):
     last_index: int = 0
     is_alone: bool = False  # its member list has no other member
     is_removed: bool = False  # it has applied its own removal
-    is_optional: bool = False  # see `DesiredMembers`; the others may have been restored while it was retired
+    # Whether it is in `DesiredMembers.optional`. The others may have been restored while it was retired.
+    is_optional: bool = False
     is_listed: bool = False  # it has applied its own addition, and not its removal
     is_reported_removed: bool = False  # a peer has refused it as a removed member
 
@@ -250,7 +254,8 @@ class Start(Enum):
     BOOTSTRAP = auto()  # a cluster of one
     JOIN = auto()  # as `Place.member` of `Place.cluster`
     RESUME = auto()  # with the directory that it has
-    SET_ASIDE = auto()  # that directory, and begin again with an empty one
+    # Move the data directory aside, and begin again with an empty one.
+    SET_ASIDE = auto()
 
 
 class Place(NamedTuple):

@@ -88,7 +88,8 @@ class Healer:
     """
 
     def __init__(self, name: str, around: Surroundings, *, may_bootstrap: bool = True) -> None:
-        self.is_empty = False  # what it tells others: see `Sighting`
+        # Whether this member answers probes by saying that it has no log: see `Sighting`.
+        self.is_empty = False
         self.is_running = False  # its member runs, so it names itself when it probes others
         self._was_rejected = False
         self._is_reported_removed = False
@@ -96,13 +97,19 @@ class Healer:
         self._around = around
         self._may_bootstrap = may_bootstrap
         self._may_be_listed = True
-        self._callers: Addresses = {}  # no cluster is bootstrapped until these are empty too
-        self._with_data: Addresses = {}  # nor until these are
+        # The peers that have called this member. It bootstraps no cluster until they are empty too.
+        self._callers: Addresses = {}
+        # The peers that were seen with data. It bootstraps no cluster until they are empty either.
+        self._with_data: Addresses = {}
         self._last_listed: Addresses = {}  # the last member list that it has had or seen
-        self._replaced: dict[str, MemberInfo] = {}  # by name: removed by this leader, and not added again yet
-        self._silent_since_ms: dict[int, int] = {}  # by member id, while this member leads
-        self._waiting = ("", 0)  # for what, and when to warn of it
-        self._waiting_since_ms = 0  # without a break, for whichever reasons
+        # The members that this leader has removed and not added again yet, by name.
+        self._replaced: dict[str, MemberInfo] = {}
+        # While this member leads, the time since which each silent member has not answered, by member id.
+        self._silent_since_ms: dict[int, int] = {}
+        # What self-healing is waiting for, and the time of the next warning about it.
+        self._waiting = ("", 0)
+        # The time since which it has been waiting without a break, even if the reason has changed.
+        self._waiting_since_ms = 0
 
     # A start ----------------------------------------------------------------------------------
     def note_caller(self, name: str, peer_urls: Sequence[str]) -> None:

@@ -35,8 +35,10 @@ class Rollout(NamedTuple):
     """The desired state of a StatefulSet's pods: their number and their revision."""
 
     name: str
-    replicas: int  # 0 also if it is deleted
-    revision: str = ""  # empty: Kubernetes has not worked it out yet
+    # The desired number of pods. It is 0 for a StatefulSet that is deleted.
+    replicas: int
+    # The revision that pods are updated to. It is empty until Kubernetes has computed it.
+    revision: str = ""
     first_replaced: int = 0  # pods with lower numbers keep their revision
 
     @property

@@ -32,7 +32,8 @@ class Record(NamedTuple):
 
     member_id: int
     has_run: bool = False
-    directory_id: int = 0  # 0: not published yet, or by 0.1.0 before format 3
+    # The id of the member's data directory. It is 0 until published, and from 0.1.0 before format 3.
+    directory_id: int = 0
     held_index: int = 0
 
 
@@ -54,10 +55,12 @@ class Introduction(NamedTuple):
     has_leader: bool = False
     records: tuple[Record, ...] = ()
     is_receiver_removed: bool = False
-    expected_id: int = 0  # of the member that the sender expects at the receiver's address
+    # The id of the member that the sender expects at the receiver's address.
+    expected_id: int = 0
     log: LogSummary = LogSummary()
     has_other_entries: bool = False  # the sender has found that the receiver's log contradicts its own
-    held_index: int | None = None  # its commit index; None from earlier releases: `last_index` has to do
+    # The sender's commit index. Earlier releases send none, and `last_index` is then used instead.
+    held_index: int | None = None
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""

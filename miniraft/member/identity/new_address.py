@@ -20,8 +20,10 @@ if TYPE_CHECKING:
 class Move(NamedTuple):
     """How the flags of a member that has moved differ from its member list."""
 
-    other_urls: dict[int, tuple[str, ...]]  # of the peers that have moved too, by member id
-    commands: list[str]  # which correct the member list
+    # The new URLs of the peers that have moved too, by member id.
+    other_urls: dict[int, tuple[str, ...]]
+    # The commands that correct the member list.
+    commands: list[str]
 
 
 def find_move(

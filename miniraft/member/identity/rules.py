@@ -19,26 +19,33 @@ class Fact(Flag):
     NONE = 0
     # This member
     NEW = auto()  # its directory is not established: the cluster has not accepted it yet
-    RESTORED = auto()  # it has a lineage
+    # Its data directory comes from a restore or a forced new cluster, and so has a lineage.
+    RESTORED = auto()
     EMPTY = auto()  # its log has no entry beyond the first
-    JUST_BOOTSTRAPPED = auto()  # alone, minutes ago: it may be the wiped first member of another cluster
+    # It has bootstrapped alone, minutes ago, so it may be the wiped first member of another cluster.
+    JUST_BOOTSTRAPPED = auto()
     SOLE_VOTER = auto()
     HAS_LEADER = auto()
     SERVING = auto()  # this process has served clients
-    WROTE_SINCE_SERVING = auto()  # and has applied writes since
+    # This process has applied writes since it began to serve clients.
+    WROTE_SINCE_SERVING = auto()
     HAS_WRITES = auto()  # its keyspace was ever written to
     # The peer
     LISTED = auto()  # it has answered at an address in the member list; a caller may be anyone
     PEER_IS_MEMBER = auto()  # its id is in the member list
-    PEER_IS_KNOWN = auto()  # and so is its directory
+    # The member list has the id of the peer's data directory too.
+    PEER_IS_KNOWN = auto()
     PEER_ESTABLISHED = auto()
     PEER_RESTORED = auto()
     PEER_HAS_LEADER = auto()
     # What the peer says about this member
     LISTS_THIS_MEMBER = auto()  # it lists this member, or another one at its address
-    AWAITED = auto()  # as one that has never run
-    REPLACED = auto()  # with another directory
-    FORGOT = auto()  # with entries that this member lacks
+    # The peer lists this member as one that has never run.
+    AWAITED = auto()
+    # The peer lists this member with another data directory.
+    REPLACED = auto()
+    # The peer knows that this member once had entries that it now lacks.
+    FORGOT = auto()
     REMOVED = auto()
 
 
@@ -46,9 +53,11 @@ class Action(Enum):
     """What a member does about a peer."""
 
     GO_ON = auto()
-    CATCH_UP = auto()  # `raft/recovery.py`
+    # Recover the forgotten entries before voting again: see `raft/recovery.py`.
+    CATCH_UP = auto()
     ADOPT_LINEAGE = auto()
-    COUNT_AS_GONE = auto()  # and stop once the other voters are no majority, if those gone have a leader
+    # Count the peer as gone. Stop once the remaining voters are no majority, if those gone have a leader.
+    COUNT_AS_GONE = auto()
     STOP_REMOVED = auto()
     STOP_REPLACED = auto()
     STOP_LEFT_OUT = auto()

@@ -25,7 +25,8 @@ class LeaseClock:
     __slots__ = ("_last_ms", "_left_ms", "_max_silence_ms", "_now_ms", "_ticks")
 
     def __init__(self, max_silence_ms: int) -> None:
-        self._ticks = 0  # since that one
+        # The ticks since the last one by which a working quorum had replied.
+        self._ticks = 0
         self._max_silence_ms = max_silence_ms
         self._left_ms = max_silence_ms
         self._now_ms = 0

@@ -68,8 +68,10 @@ class TimedLease:
         self.checkpoint_interval_ms = min(interval_ms, _MAX_CHECKPOINT_INTERVAL_MS)
         self.deadline_ms = deadline_ms
         self.revoke_ms = 0  # the earliest time of a revocation, if one has failed
-        self.renewed_ms = now_ms  # or granted, or inherited by a new leader
-        self.checkpoint_ms = now_ms + self.checkpoint_interval_ms  # when the next one is due
+        # The time at which the lease was last renewed, granted, or inherited by a new leader.
+        self.renewed_ms = now_ms
+        # The time at which the next checkpoint of its remaining TTL is due.
+        self.checkpoint_ms = now_ms + self.checkpoint_interval_ms
         self.checkpoint_in_log = 0  # request id of the latest proposed checkpoint; 0: there is none to clear
         self.gone = False  # revoked
         self.whole_time = LeaseTimes(lease.ttl_seconds, lease.ttl_seconds)  # the answer to a renewal

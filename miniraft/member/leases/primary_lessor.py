@@ -95,7 +95,8 @@ class LeaseQuestion:
     deadline_ms: int
     renew: bool
     at_once: bool = False  # do not wait for log entries: answer AWAITS_ENTRY for renewals that need one
-    skip_expired: bool = False  # the same, but only for expired leases, whose revocation may take long
+    # Like `at_once`, but only for expired leases, whose revocation may take long.
+    skip_expired: bool = False
     answers: list[LeaseTimes | None] = field(init=False)
     awaited_entries: int = field(default=0, init=False)
     is_over: bool = field(default=False, init=False)
@@ -133,7 +134,8 @@ class PrimaryLessor:
         self._writes = writes
         self._replies = replies
         self._clock = LeaseClock(config.election_timeout_ms // 2)
-        self._asked: list[LeaseQuestion] = []  # since the last drain
+        # The questions that have arrived since the last drain.
+        self._asked: list[LeaseQuestion] = []
         # Questions waiting for a majority to confirm the leader. Each waiter is the list from one drain.
         self._questions: ReadRequests[list[LeaseQuestion]] = ReadRequests(
             writes.next_id, config.request_timeout_ms, config.read_retry_ms
@@ -144,10 +146,14 @@ class PrimaryLessor:
         self._next_pass_ms = 0
         self._restarted: set[TimedLease] = set()  # granted or renewed since the last tick
         self._expired: deque[TimedLease] = deque()  # to be revoked
-        self._extra_expiries = self._extra_revokes = 0  # for the grants since each limit was last applied
-        self._revoking: dict[int, TimedLease] = {}  # by request id
-        self._renewals: list[_Renewal] = []  # that have to clear a checkpoint in the log
-        self._logged_renewals: dict[int, list[_Renewal]] = {}  # by request id
+        # Each grant raises the next limits on expiries and revocations, so that these keep up with grants.
+        self._extra_expiries = self._extra_revokes = 0
+        # The leases whose revocation is in the log, by its request id.
+        self._revoking: dict[int, TimedLease] = {}
+        # These renewals have to clear a checkpoint in the log before they are answered.
+        self._renewals: list[_Renewal] = []
+        # The renewals that wait for such an entry, by its request id.
+        self._logged_renewals: dict[int, list[_Renewal]] = {}
         self._until_revoked: dict[int, list[LeaseQuestion]] = {}  # renewals of expired leases, by lease id
 
     @property

@@ -36,8 +36,10 @@ class OwnProposals:
         """Sets up auto-compaction as configured. `start_index` is the commit index at the member's start."""
         self._config = config
         self._start_index = start_index
-        self.stored_index = 0  # what the store has made durable since then; set by the member
-        self._own: MemberInfo | None = None  # as last seen in the member list
+        # The last index that the store has made durable since the start. `Member` sets it.
+        self.stored_index = 0
+        # This member's own entry in the member list, as last seen.
+        self._own: MemberInfo | None = None
         self._own_since = (0, 0)  # the time and the revision when it last changed
         self._propose = writes.add_own
         self._auto_compaction = auto_compaction(

@@ -62,7 +62,8 @@ class MembershipChanges:
         self._member = service.member
         self._host = service.host
         self._is_strict = is_strict
-        self._planned: tuple[int, int] | None = None  # kind and member id, during `make_planned`
+        # While `make_planned` runs, the kind of its change and the id of the affected member.
+        self._planned: tuple[int, int] | None = None
         self._member.requests.writes.check_change = self.check
 
     async def add(

@@ -47,8 +47,10 @@ class MemberInfo(NamedTuple):
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     is_learner: bool
-    incarnation: int = 0  # see `PublishMember`
-    held_index: int = 0  # it has applied this entry, durably
+    # The id of the member's data directory, as it has published it in `PublishMember`.
+    incarnation: int = 0
+    # An entry that the member has applied durably. A directory with a lower commit index is stale.
+    held_index: int = 0
 
     @property
     def directory_id(self) -> int:

@@ -94,18 +94,28 @@ class State:
 
     file: str
     which: str  # "last commit", "previous commit", ...
-    index: int  # of the last log entry that it contains
-    term: int  # 0 in etcd 3.4
-    compacted: int  # up to this revision, records may have been dropped
-    finished: int  # up to this one, all that a compaction drops is gone
-    revision: int  # as far as it can be read
+    # The index of the last log entry that the database contains.
+    index: int
+    # The term of that entry, or 0 for etcd 3.4, which does not store it.
+    term: int
+    # A compaction has begun up to this revision, so records may have been dropped.
+    compacted: int
+    # A compaction has finished up to this revision, so all records that it drops are gone.
+    finished: int
+    # The highest revision that can be read.
+    revision: int
     gaps: list[Span]
-    buckets: dict[Bucket, dict[bytes, bytes]]  # all but `key` and those that are damaged
-    records: Callable[[int], Iterator[Record]]  # from this revision on, or a little earlier
-    last_puts: list[Record] = field(default_factory=list)  # a few; the newest is last
+    # The contents of each intact bucket, except `key`.
+    buckets: dict[Bucket, dict[bytes, bytes]]
+    # Yields the records from a given revision on. It may begin a little earlier.
+    records: Callable[[int], Iterator[Record]]
+    # The last few puts, oldest first.
+    last_puts: list[Record] = field(default_factory=list)
     has_checksums: bool = False
     is_last_commit: bool = False
-    is_reached: bool = True  # from a meta page
+    # Whether a meta page leads to this state. Otherwise it was found by scanning the file.
+    is_reached: bool = True
+    # If this state was made by leaving out the newest revisions of another, that other state.
     rewound_from: State | None = None
 
     @property
@@ -125,9 +135,12 @@ class Database:
 
     file: str
     states: list[State]  # the newest first
-    damage: list[str]  # of its last commit, in sentences
-    loose: Callable[[list[Span]], Iterator[Record]]  # at these places, in pages reached or not; ascending
-    loose_revision: int  # the highest in any page
+    # Sentences that describe the damage to the last commit.
+    damage: list[str]
+    # Yields the loose records within the given spans of places, in ascending order.
+    loose: Callable[[list[Span]], Iterator[Record]]
+    # The highest revision of any loose record.
+    loose_revision: int
 
 
 @dataclass(eq=False)
@@ -142,16 +155,22 @@ class MemberLog:
     last_index: int = 0
     last_term: int = 0
     commit: int = 0
-    snapshots: list[int] = field(default_factory=list)  # the indexes of those that it records
-    damage: list[str] = field(default_factory=list)  # before its end, in sentences
+    # The indexes of the snapshots that the log records.
+    snapshots: list[int] = field(default_factory=list)
+    # Sentences that describe the damage before the log's end.
+    damage: list[str] = field(default_factory=list)
     bad_end: str = ""  # why later entries may be missing
     last_v2_write_index: int = 0
+    # Whether the log has an entry from after the bootstrap's term, which shows that a leader was elected.
     has_elected: bool = False
     is_restored: bool = False  # it begins with a restore
     is_from_start: bool = False  # it begins with an empty cluster
-    version: str = ""  # of the cluster, such as 3.4, if an entry sets it
-    broken_file: str = ""  # etcd's copy from before a repair, if it was read in place of the segment
-    abandoned_file: str = ""  # such a copy, if it has committed entries that the member has since replaced
+    # The cluster's version, such as 3.4, if an entry sets it.
+    version: str = ""
+    # The copy of a segment that etcd made before repairing it, if that was read in place of the segment.
+    broken_file: str = ""
+    # A copy from before a repair that has committed entries which the member has since replaced.
+    abandoned_file: str = ""
     has_lost_end: bool = False  # etcd has truncated an unreadable end, and the member has written more since
 
 
@@ -167,19 +186,29 @@ class Logged(NamedTuple):
 class Log:
     """The logs of all members merged into one, with a summary of its entries."""
 
-    entries: Callable[[int], Iterator[Logged]]  # from this index on, or earlier; there may be gaps
-    runs: list[Span] = field(default_factory=list)  # of consecutive indexes
-    terms: list[tuple[int, int]] = field(default_factory=list)  # each with its first index
+    # Yields the entries from a given index on. It may begin earlier, and there may be gaps.
+    entries: Callable[[int], Iterator[Logged]]
+    # The spans of consecutive indexes that the log has.
+    runs: list[Span] = field(default_factory=list)
+    # The first index of each term, with that term.
+    terms: list[tuple[int, int]] = field(default_factory=list)
     last_committed: int = 0
     uncommitted_count: int = 0
-    puts: dict[int, int] = field(default_factory=dict)  # by mark, the first index; negative if there are more
-    writes: array[int] = field(default_factory=lambda: array("Q"))  # the entries that may make a revision
+    # Maps a put's mark to its first log index, which is negated if the same put occurs again.
+    puts: dict[int, int] = field(default_factory=dict)
+    # The indexes of the entries that may make a revision.
+    writes: array[int] = field(default_factory=lambda: array("Q"))
+    # The indexes of the entries that contain a put.
     any_puts: array[int] = field(default_factory=lambda: array("Q"))
-    sure_puts: array[int] = field(default_factory=lambda: array("Q"))  # only users or alarms can refuse them
-    rule_changes: array[int] = field(default_factory=lambda: array("Q"))  # of users and alarms
+    # The indexes of the puts that only a missing permission or an alarm can have refused.
+    sure_puts: array[int] = field(default_factory=lambda: array("Q"))
+    # The indexes of the entries that change authentication or alarms.
+    rule_changes: array[int] = field(default_factory=lambda: array("Q"))
     kept_values: set[bytes] = field(default_factory=set)  # keys that were put with `ignore_value`
-    member_changes: list[Entry] = field(default_factory=list)  # of the list, and of a member's name or URLs
-    conflict_index: int = 0  # two members have different entries there
+    # The entries that change the member list, or a member's name or URLs.
+    member_changes: list[Entry] = field(default_factory=list)
+    # The first index at which two members have contradicting entries, or 0.
+    conflict_index: int = 0
     is_migrated: bool = False
 
     @property
@@ -210,16 +239,22 @@ class SalvagedData:
 
     name: str  # the path that the user gave
     is_etcds: bool
-    databases: list[Database]  # its own first, then those that it has received
+    # The member's own database, followed by the snapshots that it has received.
+    databases: list[Database]
     has_database: bool
     log: MemberLog | None
-    snap_files: dict[str, int]  # etcd's, with the index of each; -1 if it is damaged
-    memberships: dict[int, Membership] = field(default_factory=dict)  # in those files, by index
-    unplaced_ids: tuple[int, ...] = ()  # members that the newest of those lists without a peer URL
-    has_v2_keys: bool = False  # in the newest of those
+    # Maps each of etcd's .snap files to its index, or to -1 if it is damaged.
+    snap_files: dict[str, int]
+    # The member list in each .snap file, by the file's index.
+    memberships: dict[int, Membership] = field(default_factory=dict)
+    # The members that the newest .snap file lists without a peer URL.
+    unplaced_ids: tuple[int, ...] = ()
+    # Whether the newest .snap file has keys of etcd's v2 API.
+    has_v2_keys: bool = False
     is_blank: bool = False  # it has never had a leader's entry, nor any data
     is_in_use: bool = False
-    owner: str = ""  # the user, if the files are no copy from an archive
+    # The user who owns the files. It is empty if they were unpacked from an archive.
+    owner: str = ""
 
     @property
     def id(self) -> int:
