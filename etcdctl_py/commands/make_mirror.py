@@ -9,24 +9,21 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from etcdctl_py.commands.watch import receive_each
+from etcdctl_py.mirror_destination import Destination
 from miniraft.cli.cluster import connect
 from miniraft.cli.command import command
 from miniraft.cli.console import to_bytes
-from miniraft.cli.failure import bad_arguments
+from miniraft.cli.failure import CommandError, bad_arguments
 from miniraft.cli.flags import number, string, switch, unsigned
+from miniraft.client import OutcomeUnknownError, prefix, rpcs
 from miniraft.client import messages as pb
-from miniraft.client import prefix, rpcs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from google.protobuf.message import Message
-
     from miniraft.cli.cluster import Cluster
     from miniraft.cli.invocation import Invocation
     from miniraft.client import Event
-    from miniraft.client.connection import Answer
-    from miniraft.client.rpcs import Rpc
 
 _PAGE = 1000
 _REPORT_INTERVAL_SECONDS = 30.0
@@ -37,7 +34,7 @@ class Mirror:
 
     def __init__(self, call: Invocation, target: Cluster) -> None:
         self._call = call
-        self._target = target
+        self._destination = Destination(target, call.console)
         self._prefix = to_bytes(call.flags["prefix"])
         self._target_prefix = to_bytes(call.flags["dest-prefix"]) or self._prefix
         if call.flags["no-dest-prefix"]:
@@ -54,24 +51,23 @@ class Mirror:
         """Copies all keys with the prefix to the other cluster; returns the revision that it has read."""
         request = pb.RangeRequest(key=self._keys.start, range_end=self._keys.end, limit=_PAGE)
         while True:
-            answer = self._send(self._call.cluster, rpcs.RANGE, request)
+            answer = self._read(request)
             request.revision = request.revision or answer.header.revision
             for pair in answer.kvs:
                 put = pb.PutRequest(key=self.target_key(pair.key), value=pair.value)
-                self._send(self._target, rpcs.PUT, put)
-                self.copied += 1
+                self._write([pb.RequestOp(request_put=put)], revision=None)
             if not answer.more:
                 return request.revision
             request.key = answer.kvs[-1].key + b"\0"
 
-    def _send(self, cluster: Cluster, rpc: Rpc[Answer], request: Message) -> Answer:
-        """Sends a request, retrying through outages once a key has been copied.
+    def _read(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        """Reads from the source, retrying through outages once a key has been copied.
 
         Before that it fails at once, because the address is probably wrong.
         """
         if self.copied:
-            return cluster.send_patiently(rpc, request, self._call.console)
-        return cluster.send(rpc, request, limited=False)
+            return self._call.cluster.send_patiently(rpcs.RANGE, request, self._call.console)
+        return self._call.cluster.send(rpcs.RANGE, request, limited=False)
 
     def follow(self, revision: int) -> None:
         """Applies every change from a revision on. Changes of one revision are sent together.
@@ -80,21 +76,38 @@ class Mirror:
         """
         watch = self._call.cluster.client.watch(self._keys, start=revision)
         for events in receive_each(self._call, watch, watch.read):
-            for _, same in groupby(events, lambda event: event.revision):
-                changes = list(same)
-                for first in range(0, len(changes), self._max_operations):
-                    self._apply(changes[first : first + self._max_operations])
+            for changed_at, same in groupby(events, lambda event: event.revision):
+                operations = [self._operation(event) for event in same]
+                for first in range(0, len(operations), self._max_operations):
+                    self._write(operations[first : first + self._max_operations], changed_at)
 
-    def _apply(self, events: Sequence[Event]) -> None:
-        request = pb.TxnRequest(success=map(self._operation, events))
-        self._target.send_patiently(rpcs.TXN, request, self._call.console)
-        self.copied += len(events)
+    def _write(self, operations: Sequence[pb.RequestOp], revision: int | None) -> None:
+        """Applies changes that the source made at `revision`, which is None during the first copy."""
+        try:
+            with self._destination.cluster.explaining():
+                self._destination.write(operations, is_patient=bool(self.copied or revision))
+        except CommandError as error:
+            if isinstance(error.__context__, OutcomeUnknownError):
+                error.notes += _how_to_resume(revision)
+            raise
+        self.copied += len(operations)
 
     def _operation(self, event: Event) -> pb.RequestOp:
         key = self.target_key(event.key)
         if event.deleted:
             return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         return pb.RequestOp(request_put=pb.PutRequest(key=key, value=event.value))
+
+
+def _how_to_resume(revision: int | None) -> tuple[str, ...]:
+    wait = "To resume, wait until all members of the destination are healthy."
+    if revision is None:
+        return (
+            wait,
+            "Then run this command again. It copies all keys, but does not delete those",
+            "that the source has deleted meanwhile.",
+        )
+    return wait, f"Then run this command again with --rev={revision}."
 
 
 @command(
@@ -126,7 +139,6 @@ def make_mirror(call: Invocation) -> None:
         call.console,
         prompt="Destination Password: ",
     )
-    target.client = target.client.idempotent()  # safe, because the copy has no other writer
     mirror = Mirror(call, target)
 
     def report() -> None:
