@@ -13,6 +13,7 @@ from miniraft.client.errors import (
     InvalidRequestError,
     LeaseExpiredError,
     OtherHistoryError,
+    OutcomeUnknownError,
     PermissionDeniedError,
     RequestTooLargeError,
     explain,
@@ -29,7 +30,7 @@ from miniraft.client.undo.earlier_revisions import (
     oldest_revision,
 )
 from miniraft.common.progress import OnProgress, no_progress
-from miniraft.errors import Code
+from miniraft.errors import Code, EtcdError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -103,7 +104,8 @@ class RevertPlan(Part[Mode]):
     async def apply(self, *, progress: OnProgress | None = None) -> RevertResult:
         """Writes the keys that have not changed since the plan. After a failure it can be repeated.
 
-        Up to 128 keys and 1 MiB are one transaction; more are not written atomically.
+        Up to 128 keys and 1 MiB are one transaction; more are not written atomically. Raises
+        OutcomeUnknownError if a transaction that creates keys gets no response, and a read does not show it.
         """
         return await self._apply(progress)
 
@@ -374,24 +376,45 @@ class _Writer:
                 for step in steps
             ],
         )
-        # After a lost response, the conditions fail the second time.
-        return bool(await self._connection.perform(operation, repeatable=True))
+        # A key never has the same revision again, but it can be missing again. A second attempt would then
+        # bring back a key that somebody has just deleted.
+        creates_keys = any(step.action == "create" for step in steps)
+        try:
+            return bool(await self._connection.perform(operation, repeatable=not creates_keys))
+        except OutcomeUnknownError:
+            with suppress(EtcdError):  # a failed read must not hide the unknown outcome
+                if await self._was_applied(steps, values):
+                    return True
+            raise
+
+    async def _was_applied(self, steps: list[Step], values: dict[bytes, bytes]) -> bool:
+        """Returns whether all keys are as planned, and one transaction has put them."""
+        states = (await self._read_states(steps, values)).values()
+        put_revisions = {mod_revision for mod_revision, _ in states if mod_revision}
+        return len(put_revisions) == 1 and all(is_done for _, is_done in states)
+
+    async def _read_states(
+        self, steps: list[Step], values: dict[bytes, bytes]
+    ) -> dict[bytes, tuple[int, bool]]:
+        """Returns each key's `mod_revision`, or 0 if it is missing, and whether the key is as planned."""
+        leases = {step.key: step.lease for step in steps}
+        states = {step.key: (0, step.action == "delete") for step in steps}
+        reader = Reader(states, 0)
+        while reader:
+            for pair in await reader.page(self._connection):
+                is_done = (pair.value, pair.lease) == (values.get(pair.key), leases[pair.key])
+                states[pair.key] = pair.mod_revision, is_done
+        return states
 
     async def _unchanged(self, steps: list[Step], values: dict[bytes, bytes]) -> list[Step]:
         """Returns the steps whose keys have not changed since the plan.
 
         Of the others, a key that already has the planned value counts as written, and the rest as conflicts.
         """
-        by_key = {step.key: step for step in steps}
-        found: dict[bytes, tuple[int, bool]] = {}
-        reader = Reader(by_key, 0)
-        while reader:
-            for pair in await reader.page(self._connection):
-                is_done = (pair.value, pair.lease) == (values.get(pair.key), by_key[pair.key].lease)
-                found[pair.key] = pair.mod_revision, is_done
+        states = await self._read_states(steps, values)
         remaining = []
         for step in steps:
-            mod_revision, is_done = found.get(step.key, (0, step.action == "delete"))
+            mod_revision, is_done = states[step.key]
             if mod_revision == step.mod_revision:
                 remaining.append(step)
             elif is_done:
