@@ -1,6 +1,7 @@
 """`history` and `revert`. `tests/client/undo/test_undo.py` tests what they stand on."""
 
 import base64
+import contextlib
 import json
 import os
 import pty
@@ -12,14 +13,15 @@ from pathlib import Path
 
 import pytest
 
-from miniraft.client import Client, delete, prefix, put
-from tests.support.etcdctl import run_ours, running
+from miniraft.client import Client, NoSpaceError, delete, prefix, put
+from tests.support.etcdctl import Running, run_ours, running
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
 from tests.support.stored_objects import secret, stored
 from tests.support.undo_page import reader_of_the_page
+from tests.support.waiting import until
 
 
 def start(directory, *flags, program="miniraft", tls=None):
@@ -367,3 +369,37 @@ def test_history_counts_deleted_keys_with_a_lease_and_leads_back_to_them(operato
     assert conclusion in err
     operator.run(*without_connection(printed_command(err)), "--yes")
     assert operator.values(folder) == [b"v"] * (1 + plain)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("program", ["miniraft", "etcd"])
+def test_the_advice_at_the_quota_brings_every_key_back(tmp_path, program):
+    with (
+        start(tmp_path, f"--quota-backend-bytes={16 << 20}", program=program) as address,
+        Client(address, timeout=PATIENCE_SECONDS) as client,
+    ):
+        operator = Operator(address, client)
+        values = [os.urandom(100_000) for _ in range(30)]
+        past = [client.put(f"app/{number:02}", value).revision for number, value in enumerate(values)][-1]
+        client.delete(prefix("app/"))
+        with contextlib.suppress(NoSpaceError):
+            for _ in range(1000):
+                client.put("filler", os.urandom(500_000))
+        until(client.maintenance.alarms, "the alarm")
+        revert = ("revert", "app/", "--prefix", f"--to-rev={past}", "--yes")
+        advice = operator.run(*revert, code=1)[1]
+        saving, opening = re.findall(r": (?:etcdctl-py|miniraft) (.*)", advice)
+
+        file, source = str(tmp_path / "history.db"), f"127.0.0.1:{free_port()}"
+        operator.run(*saving.replace("FILE", file).split())
+        client.compact(client.get_range("any").revision, physical=True)
+        operator.run("defrag", "--command-timeout=30m")
+        operator.run("alarm", "disarm")
+        words = (*opening.replace("FILE", file).split(), f"--listen-client-urls=http://{source}")
+        opened = Running(tmp_path, [sys.executable, "-m", "miniraft", *words])
+        try:
+            opened.wait_for(b"Serving read-only")
+            operator.run(*revert, "--from", source)
+        finally:
+            opened.interrupt()
+        assert operator.values("app/") == values

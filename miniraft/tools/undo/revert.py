@@ -27,7 +27,7 @@ from miniraft.cli.keys.selection import (
     with_roots,
     write_json_list,
 )
-from miniraft.client import CompactedError, InvalidRequestError, OtherHistoryError
+from miniraft.client import CompactedError, InvalidRequestError, NoSpaceError, OtherHistoryError
 from miniraft.client.undo.earlier_revisions import may_have_failed
 from miniraft.tools.undo.source import SOURCE, open_source, source_words, where_to_look
 
@@ -40,6 +40,15 @@ if TYPE_CHECKING:
 
 _SHOWN_KEYS = 20  # of each kind, unless all are asked for
 _SIGNS = {"create": "+", "change": "~", "delete": "-"}
+# The usual advice begins with a compaction, which would discard the revision that the revert reads.
+_AT_THE_QUOTA = (
+    "The quota is reached; the last write may have been applied nevertheless.",
+    "Do not compact yet: that would discard the values that you want back.",
+    "  1. Save them, from one endpoint: etcdctl-py snapshot save FILE",
+    "  2. Free space: docs/reference/limits.md#database-space-exceeded",
+    "  3. Serve the saved history: miniraft open FILE",
+    "  4. Run this command again, with --from 127.0.0.1:2389",
+)
 
 
 @command(
@@ -110,13 +119,17 @@ def _check_flags(call: Invocation, selection: Selection, *, is_json: bool) -> No
 
 @contextmanager
 def _explaining(call: Invocation) -> Iterator[None]:
-    """Turns errors about the target revision (compacted, future, another history) into CommandError."""
+    """Turns the errors for which a revert has advice of its own into CommandError."""
     try:
         yield
     except CompactedError as error:
         is_gone = error.revision > call.flags["to-rev"] > 0
         text = str(error) if error.revision else "the cluster was compacted meanwhile; run the command again"
         raise CommandError(text, notes=where_to_look(call) if is_gone else ()) from None
+    except NoSpaceError as error:
+        if call.flags["from"] or error.message != errors.NoSpace.message:
+            raise
+        raise CommandError(error.message, notes=_AT_THE_QUOTA) from None
     except OtherHistoryError as error:
         notes = (
             "Is it a backup of another cluster, or was this one restored since?",
