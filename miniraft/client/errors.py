@@ -17,7 +17,7 @@ such as the failure at each member.
     │   └── RequestTooLargeError    the request exceeds a limit of the server
     ├── RefusedError                the state of the cluster does not allow the request
     │   ├── OtherHistoryError       the source of a revert does not have this cluster's past
-    │   └── NoSpaceError            the quota is used up, or the disk is full
+    │   └── NoSpaceError            the quota or the disk is full; the write may have been applied
     ├── CorruptError                members have different data; writes are disabled
     ├── UnsupportedError            the server does not implement the request
     └── ClosedError                 the client was closed
@@ -34,7 +34,8 @@ from miniraft.errors import Code, EtcdError
 class UnavailableError(EtcdError):
     """No member answered in time. Retrying is safe.
 
-    Either the request was not carried out, or carrying it out twice is harmless.
+    Either the request was not carried out, or it is one that the client retries, such as a write of
+    `client.idempotent()`. That may have been applied, or may still be.
     """
 
 
@@ -42,7 +43,7 @@ class OutcomeUnknownError(EtcdError):
     """A write was sent but its response was lost. It may have been applied, or may still be.
 
     So a read can confirm the write, but cannot rule it out. To retry safely, make it a transaction whose
-    conditions fail the second time, and send that with `client.idempotent()`.
+    conditions can never hold again once it is applied, and send that with `client.idempotent()`.
     """
 
 
@@ -94,7 +95,10 @@ class InvalidRequestError(EtcdError):
 
 
 class RequestTooLargeError(InvalidRequestError):
-    """The request or its response is larger than the server allows, or it has too many operations."""
+    """The request or its response is larger than the server allows, or it has too many operations.
+
+    If it was the response, a write may have been applied.
+    """
 
 
 class RefusedError(EtcdError):
@@ -107,6 +111,8 @@ class OtherHistoryError(RefusedError):
 
 class NoSpaceError(RefusedError):
     """The space quota is used up: compact, defragment every member, then disarm the alarm.
+
+    The write may have been applied: as in etcd, one that crosses the quota is kept, but gets this error.
 
     Or the disk of each member that was reached is full, and the message says so: free some space there.
     """

@@ -6,14 +6,17 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from miniraft.client import messages as pb
-from miniraft.client.errors import OutcomeUnknownError, UnavailableError
 from miniraft.client.leases.ttl import whole_seconds
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_REVOKE, PUT
-from miniraft.errors import EtcdError
+from miniraft.errors import Code, EtcdError
 
 if TYPE_CHECKING:
     from miniraft.client.client import Client
     from miniraft.client.connection import Connection
+
+# These prove that an attempt was not applied. RESOURCE_EXHAUSTED does not: a put that crosses the quota is
+# kept, and so is one whose response is too large.
+_REFUSALS = (Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED)
 
 
 async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int) -> pb.PutResponse:
@@ -27,11 +30,11 @@ async def put_with_ttl(connection: Connection, request: pb.PutRequest, ttl: int)
     request.lease = (await connection.call(LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl))).ID
     try:
         return await connection.call(PUT, request)
-    except (OutcomeUnknownError, UnavailableError):
-        raise  # the key may have the lease, which ends by itself
-    except EtcdError:
-        with suppress(EtcdError):
-            await connection.call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
+    except EtcdError as error:
+        # If any attempt was applied, revoking would delete the key. An unused lease expires by itself.
+        if error.code in _REFUSALS and not connection.idempotent:
+            with suppress(EtcdError):
+                await connection.call(LEASE_REVOKE, pb.LeaseRevokeRequest(ID=request.lease))
         raise
 
 
