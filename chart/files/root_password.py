@@ -36,7 +36,8 @@ try:
             try:
                 auth.add_user("root", password)
             except AlreadyExistsError:
-                auth.change_password("root", password)
+                # Not sent again: a late attempt could undo the next change of the password.
+                client.auth.change_password("root", password)
             with suppress(AlreadyExistsError):
                 auth.add_role("root")
             auth.grant_role("root", "root")

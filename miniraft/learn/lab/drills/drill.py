@@ -185,7 +185,7 @@ class Drill(ABC):
 
     def put_keys(self, names: Sequence[str] = _SAMPLE_KEYS) -> None:
         """Writes keys with random values through cp1, and records them for `Judge.lost_keys`."""
-        client = self.judge.client(self.cp1).idempotent()
+        client = self.judge.client(self.cp1)
         for name in names:
             value = f'{{"name":"{name.rpartition("/")[2]}","uid":"{secrets.token_hex(8)}"}}'
             client.put(name, value)

@@ -25,7 +25,7 @@ class Quota(Drill):
         self.start_cluster(self.nodes, {"quota-backend-bytes": QUOTA_BYTES})
         self.put_keys()
         self.progress("filling the database")
-        client = self.judge.client(self.cp1).idempotent()
+        client = self.judge.client(self.cp1).idempotent()  # a late put only writes the same filler again
         value = secrets.token_urlsafe(_VALUE_BYTES)[:_VALUE_BYTES]  # random, so that it cannot be compressed
         with contextlib.suppress(NoSpaceError):
             while True:

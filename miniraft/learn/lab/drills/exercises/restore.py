@@ -21,7 +21,7 @@ class Restore(Drill):
         self.start_cluster([self.cp1])
         self.put_keys()
         self.save_snapshot(self.site.directory / FILE)
-        client = self.judge.client(self.cp1).idempotent()
+        client = self.judge.client(self.cp1)
         self.site.facts["revisions"] = self._revisions()
         client.delete(prefix("/registry/secrets/"))
         client.put("/registry/configmaps/shop/settings", "{}")

@@ -27,7 +27,7 @@ class Undo(Drill):
         self.put_keys()
         self.save_snapshot(self.site.directory / FILE)
         self.put_keys([_AFTER_BACKUP])
-        client = self.judge.client(self.cp1).idempotent()
+        client = self.judge.client(self.cp1)
         self.site.facts["revision"] = client.delete(prefix(_SECRETS)).revision - 1
         self.put_keys(_AFTER_ACCIDENT)
         client.compact(client.get_range(_SECRETS).revision, physical=True)
