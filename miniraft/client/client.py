@@ -385,10 +385,16 @@ class AnyClient(Handle[Mode]):
         return self._with(timeout=seconds, wait_for_ready=wait_for_ready)
 
     def idempotent(self: _Self) -> _Self:
-        """Returns a client for writes that may safely be applied twice.
+        """Returns a client that sends a write again after a lost or late response.
 
-        For example, for a key with no other writer: `client.idempotent().put("hosts/web-1", "up")`. If the
-        response is lost, the client retries them. Other writes raise OutcomeUnknownError.
+        Other clients raise OutcomeUnknownError. An earlier attempt can be applied even after the call has
+        returned or raised, so a plain put can undo this program's own next write. Use it with a condition
+        that can never hold again, such as the revision of an existing key:
+
+            unchanged = key(host.key).mod_revision == host.mod_revision
+            client.idempotent().transaction(if_=[unchanged], then=[put(host.key, "up")])
+
+        The result is also false if an earlier attempt was applied.
         """
         return self._with(idempotent=True)
 

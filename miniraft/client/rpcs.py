@@ -21,7 +21,7 @@ class Rpc(NamedTuple, Generic[Answer]):
 
     path: str
     answer: Callable[[], type[Answer]]
-    repeatable: bool = False  # sending it twice has the same effect as sending it once
+    repeatable: bool = False  # whether another attempt does no harm, even if it is applied late
     # Whether the request needs a leader. A member without one then refuses it immediately, and the client
     # retries at another member. Otherwise the request would wait there for seconds.
     needs_leader: bool = True
@@ -40,6 +40,7 @@ WATCH = Rpc("/etcdserverpb.Watch/Watch", lambda: pb.WatchResponse)
 _LEASE = "/etcdserverpb.Lease/"
 # A repeated grant leaves an extra lease, which expires because it is not renewed.
 LEASE_GRANT = Rpc(_LEASE + "LeaseGrant", lambda: pb.LeaseGrantResponse, repeatable=True)
+# A late revocation finds no lease, unless a program grants the same id again.
 LEASE_REVOKE = Rpc(_LEASE + "LeaseRevoke", lambda: pb.LeaseRevokeResponse, repeatable=True)
 # A stream in etcd's API, with one message in each direction here: see `RENEWAL_PATH`.
 LEASE_KEEP_ALIVE = Rpc(_LEASE + "LeaseKeepAlive", lambda: pb.LeaseKeepAliveResponse, repeatable=True)
