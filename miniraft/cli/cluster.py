@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.cli.failure import CommandError, bad_arguments, server_error
 from miniraft.cli.options import DAY_SECONDS
-from miniraft.cli.retrying import keeps_retrying
 from miniraft.client import Client, EtcdError, OutcomeUnknownError, UnavailableError
 from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.client.transport.endpoints import connect as open_socket
@@ -155,6 +154,8 @@ class Cluster:
 
         Where etcdctl would not keep retrying, its request fails after `give_up_seconds`.
         """
+        from miniraft.cli.retrying import keeps_retrying
+
         is_reported = False
 
         def before_retry(attempt: FailedAttempt) -> None:

@@ -50,7 +50,7 @@ def interrupted_in(*functions):
 
 
 def test_the_holder_of_a_lock(etcd):
-    with etcd.client.lock("held") as lock, interrupted_in("_block"):
+    with etcd.client.lock("held", ttl=3600) as lock, interrupted_in("_block"):
         lock.wait_lost()
 
 
