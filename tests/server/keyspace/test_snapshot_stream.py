@@ -132,7 +132,7 @@ def test_a_client_that_goes_away_leaves_no_files(tmp_path):
 @pytest.mark.executes_tmp_path
 def test_cancelling_kills_the_export_process(tmp_path, monkeypatch):
     program = tmp_path / "program"
-    program.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/started\nexec sleep 60\n")
+    program.write_text('#!/bin/sh\necho $$ > "${0%/*}/started"\nexec sleep 60\n')
     program.chmod(0o700)
     monkeypatch.setattr("sys.executable", str(program))
     started = tmp_path / "started"
