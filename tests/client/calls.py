@@ -197,7 +197,13 @@ CALLS = {
         forbid=("r", "a"),
     ),
     **_with_arguments(
-        "Cluster", members=(), add=([],), remove=(1,), update=(1, []), promote=(1,), move_leader=(1,)
+        "Cluster",
+        members=(),
+        add=(["unix:///peer.sock"],),  # the client sends this URL, and the member refuses it
+        remove=(1,),
+        update=(1, ["http://127.0.0.1:1"]),
+        promote=(1,),
+        move_leader=(1,),
     ),
     **_with_arguments(
         "Maintenance", status=(), alarms=(), disarm=(Alarm(7, "NOSPACE"),), defragment=(), hash_keyspace=()
