@@ -152,6 +152,7 @@ ROWS = [
     Row(3, "wipe n1 n3", NO_LEADER, start_and_then_follow_the_link),
     Row(3, "wipe n1 n3; dc stop n2; dc up -d --no-deps n1 n2 n3", "quorum-loss", follow_the_link),
     Row(3, RESTART_NEWEST, f"n2 runs, but.*{NO_LEADER}", compare_the_survivors),
+    Row(3, RESTART_NEWEST, f"n2 runs, but.*{NO_LEADER}"),
     Row(3, ADD_N4, "was added", declare_lost),
     Row(3, ADD_N4, "was added", start_the_added_member_and_shrink),
     Row(5, "dc kill n1 n2", f"{HAS_LEADER}n1 does not.*n2 does not"),

@@ -37,7 +37,7 @@ def test_it_waits_with_its_data_and_joins_once_its_advice_is_followed(simulation
     simulation.faults.heal()
     simulation.scheduler.run_until(simulation.scheduler.now_us + 60_000_000)
     assert (old.server, old.restarts, server.process) == (server, 1, None)
-    assert "empty data directory" in old.advice
+    assert "must be empty" in old.advice
     simulation.pods.operator.attend()
     wait_until(simulation, lambda: is_voter(simulation, old))
 
@@ -48,7 +48,7 @@ def test_it_says_so_too_if_it_knows_none_of_the_new_members(simulation):
     (emptied,) = set(simulation.pods.desired_pods) - {old, forced}
     simulation.network.cut([(old.server.member_id, forced.server.member_id)])
     wait_until(simulation, lambda: is_voter(simulation, emptied))
-    wait_until(simulation, lambda: "empty data directory" in old.advice)
+    wait_until(simulation, lambda: "must be empty" in old.advice)
     assert old.server.process is not None
     assert not old.server.is_serving
 

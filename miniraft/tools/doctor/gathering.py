@@ -25,6 +25,7 @@ from miniraft.tools.doctor.facts import (
     Hash,
     LeaseSample,
     Look,
+    MemberState,
     Seen,
 )
 from miniraft.tools.doctor.metrics import Metrics
@@ -108,9 +109,7 @@ class _Gatherer:
                 self._compare_hashes()
         if self._settings.has_network:
             self._try_peer_urls()
-            silent_ids = {failure.member_id for failure in facts.failures if failure.is_silent}
-            doubtful = [member for member in facts.members if facts.lost or member.ID in silent_ids]
-            self._each(self._ask_at_peer_url, doubtful)
+            self._each(self._ask_at_peer_url, facts.members)
             self._each(self._try_gateway, facts.answering)
             self._read_certificates()
         self._note_missing_metrics()
@@ -248,9 +247,14 @@ class _Gatherer:
     def _ask_at_peer_url(self, member: pb.Member) -> None:
         from miniraft.cli.liveness import sign_of_life
 
-        if not self._facts.find(member.ID):
-            timeout_seconds = self._settings.timeout_seconds
-            self._facts.peer_answers[member.ID] = sign_of_life((), member.peerURLs, timeout_seconds)
+        facts, timeout_seconds = self._facts, self._settings.timeout_seconds
+        state = facts.state_of(member)
+        if state is MemberState.SILENT:
+            # A member that waits on an empty directory serves no /members yet. So its peer URLs are asked
+            # for /version, as client URLs are.
+            facts.peer_answers[member.ID] = sign_of_life(member.peerURLs, (), timeout_seconds)
+        elif facts.lost and state is not MemberState.ANSWERING:
+            facts.peer_answers[member.ID] = sign_of_life((), member.peerURLs, timeout_seconds)
 
     # How they are ---------------------------------------------------------------------------
     def _look(self, url: str, status: pb.StatusResponse) -> Look:

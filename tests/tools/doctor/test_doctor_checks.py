@@ -448,6 +448,7 @@ def test_a_member_with_an_open_port_is_not_to_be_started(peer_answer, is_paused)
     report = str(judge(facts))
     assert "docker compose logs --tail 20 n2" in report
     assert ("unpause n2" in report) == is_paused
+    assert ("view heal" in report) != is_paused, "a majority that runs may be partitioned"
     assert "Start" not in report
 
 

@@ -240,9 +240,13 @@ def _regaining_quorum(facts: Facts, missing: list[str], waiting: list[str]) -> s
     """Returns the advice for a cluster that lacks a majority without the `missing` and `waiting` voters."""
     if waiting:
         first = f"Bring back {listed(missing)}, and read" if missing else "Read"
-        return (
-            f"{first} the {'logs' if len(waiting) > 1 else 'log'} of {listed(waiting)}, as described above. A"
-            " member that waits may have no data, or the latest writes. Only if a majority has permanently"
+        advice = (
+            f"{first} the {'logs' if len(waiting) > 1 else 'log'} of {listed(waiting)}, as described above."
+        )
+        if 2 * len(missing) < len(facts.voters):
+            advice += " A majority runs, so check the network between them too." + healing_partition(facts)
+        return advice + (
+            " A member that waits may have no data, or the latest writes. Only if a majority has permanently"
             f" lost its data, follow {quorum_recipe(facts)}."
         )
     names = listed(missing or ["the other members"])
