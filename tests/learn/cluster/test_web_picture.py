@@ -413,8 +413,8 @@ def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
             for name in ("n2", "n3"):
                 miniraft(cluster.directory, "pause", name)
             wait_for_text(page, "#why", "are running, read their output: docker compose -f my.yml logs n2 n3")
-            first_line = page.locator("#why").inner_text().splitlines()[0]
-            assert first_line.endswith("Start n2 and n3: docker compose -f my.yml start n2 n3")
+            _, first_step, _ = page.locator("#why").inner_text().splitlines()
+            assert first_step == "Start n2 and n3: docker compose -f my.yml start n2 n3"
             assert page.locator("#why [data-word=Log]").count() == 0, "that is not Raft's log"
         finally:
             for name in ("n2", "n3"):
