@@ -32,7 +32,8 @@ def _answers(url: str, path: str, timeout_seconds: float) -> bool:
     try:
         url = address(url, tls=False)
         if uses_tls(url):
-            certificate_at(url, timeout_seconds, None, None)
+            # A completed handshake would make the member warn of a missing client certificate.
+            certificate_at(url, timeout_seconds, None, None, only_looks=True)
         else:
             read_page(url, path, timeout_seconds, ssl.create_default_context)
     except ssl.SSLError as error:
