@@ -12,16 +12,9 @@ Comparing the written key itself would not do: "b is missing" holds again once `
 
 from __future__ import annotations
 
-import math
 from typing import TYPE_CHECKING
 
-from miniraft.client import (
-    OutcomeUnknownError,
-    PermissionDeniedError,
-    RequestTooLargeError,
-    UnavailableError,
-    rpcs,
-)
+from miniraft.client import OutcomeUnknownError, PermissionDeniedError, RequestTooLargeError, rpcs
 from miniraft.client import messages as pb
 
 if TYPE_CHECKING:
@@ -42,7 +35,7 @@ class Destination:
     """The cluster that a mirror writes to."""
 
     def __init__(self, cluster: Cluster, console: Console) -> None:
-        self.cluster = cluster
+        self._cluster = cluster
         self._console = console
         # The revisions of keys that this mirror has put. The oldest are kept, because they tend to last.
         self._revisions: dict[bytes, int] = {}
@@ -51,12 +44,13 @@ class Destination:
     def write(self, operations: Sequence[pb.RequestOp], *, is_patient: bool) -> None:
         """Applies the operations atomically. Once it has returned, no attempt can be applied any more.
 
-        `is_patient`: it waits while the destination is unreachable. Raises EtcdError; that is
-        OutcomeUnknownError if a write without a guard gets no response.
+        `is_patient`: it waits while the destination is unreachable. Raises CommandError, also
+        if a write without a guard gets no response.
         """
-        revision = self._write_with_guard(operations)
-        if revision is None:
-            revision = self._write_once(operations, is_patient=is_patient)
+        with self._cluster.explaining():
+            revision = self._write_with_guard(operations)
+            if revision is None:
+                revision = self._write_once(operations, is_patient=is_patient)
         for operation in operations:
             key = operation.request_put.key
             if operation.HasField("request_delete_range"):
@@ -77,7 +71,7 @@ class Destination:
                 return None
             except OutcomeUnknownError as error:
                 self._console.error_line(f"No response from the destination ({error.message}); retrying.")
-                self.cluster.sleep(_RETRY_DELAY_SECONDS)
+                self._cluster.sleep(_RETRY_DELAY_SECONDS)
                 self._fence(guard)
             else:
                 if answer.succeeded:
@@ -105,11 +99,6 @@ class Destination:
         return self._send(rpcs.TXN, pb.TxnRequest(success=operations), is_patient=is_patient).header.revision
 
     def _send(self, rpc: Rpc[Answer], request: Message, *, is_patient: bool = True) -> Answer:
-        client = self.cluster.client
-        try:
-            return client.within(math.inf, wait_for_ready=False).call(rpc, request)
-        except UnavailableError as error:
-            if not is_patient:
-                raise
-            self._console.error_line(f"{error}; retrying.")
-        return client.within(math.inf).call(rpc, request)
+        if is_patient:
+            return self._cluster.call_patiently(rpc, request, self._console)
+        return self._cluster.send(rpc, request, limited=False)

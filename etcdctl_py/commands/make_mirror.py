@@ -84,8 +84,7 @@ class Mirror:
     def _write(self, operations: Sequence[pb.RequestOp], revision: int | None) -> None:
         """Applies changes that the source made at `revision`, which is None during the first copy."""
         try:
-            with self._destination.cluster.explaining():
-                self._destination.write(operations, is_patient=bool(self.copied or revision))
+            self._destination.write(operations, is_patient=bool(self.copied or revision))
         except CommandError as error:
             if isinstance(error.__context__, OutcomeUnknownError):
                 error.notes += _how_to_resume(revision)

@@ -115,18 +115,25 @@ class Cluster:
 
         It says why on the console. For long-running commands. Raises CommandError.
         """
+        with self.explaining():
+            return self.call_patiently(rpc, request, console, timeout_seconds)
+
+    def call_patiently(
+        self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
+    ) -> Answer:
+        """Like `send_patiently`, but leaves refusals and unknown outcomes to the caller, as EtcdError."""
         deadline = self.now() + timeout_seconds
         client = self._reporting_retries(console, give_up_seconds=math.inf)
         try:
-            with self.explaining():
-                return client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
-        except UnreachableError as error:
-            if self.now() >= deadline or all(cause.is_permanent for cause in error.causes.values()):
-                raise
-            console.error_line(f"{error.message}; retrying.")
-        with self.explaining():
-            left_seconds = max(deadline - self.now(), _SHORTEST_REQUEST_SECONDS)
-            return client.within(left_seconds).call(rpc, request)
+            return client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
+        except UnavailableError as error:
+            failure = self._explain(error)
+            causes = failure.causes.values() if isinstance(failure, UnreachableError) else ()
+            if self.now() >= deadline or all(cause.is_permanent for cause in causes):
+                raise failure from None
+            console.error_line(f"{failure.message}; retrying.")
+        left_seconds = max(deadline - self.now(), _SHORTEST_REQUEST_SECONDS)
+        return client.within(left_seconds).call(rpc, request)
 
     @contextmanager
     def requesting(self, *, limited: bool = True) -> Iterator[Client]:
