@@ -1,7 +1,9 @@
 """Every RPC of etcd's v3 API: its path, its response type, and whether it is safe to repeat.
 
-Only this table and the one of failures in `retry.py` decide which requests are sent again when a response is
-lost. `Client.call` takes any of these RPCs with its request message.
+This table and the one of failures in `retry.py` decide which requests are sent again when a response is lost.
+For alarms, grants and transactions, the request's content counts too.
+
+`Client.call` takes any of these RPCs with its request message.
 """
 
 from __future__ import annotations

@@ -179,7 +179,7 @@ class Lease(Handle[Mode]):
         request = pb.LeaseGrantRequest(TTL=self.ttl, ID=self.id)
         while True:
             sent_at = now()
-            granted = await connection.call(LEASE_GRANT, request, repeatable=not request.ID)
+            granted = await connection.call(LEASE_GRANT, request)
             period = LeasePeriod(sent_at, granted.TTL)
             # Attempts at members that did not answer count against the period, and may have used it up.
             while period.ttl > 0 and now() >= period.renew_at:
@@ -265,7 +265,7 @@ class Leases(Part[Mode]):
         With a `lease_id` of 0, the server chooses it.
         """
         request = pb.LeaseGrantRequest(TTL=whole_seconds(ttl), ID=lease_id)
-        return (await self._connection.call(LEASE_GRANT, request, repeatable=not lease_id)).ID
+        return (await self._connection.call(LEASE_GRANT, request)).ID
 
     @sync_or_async
     async def renew(self, lease: SupportsInt) -> int:
