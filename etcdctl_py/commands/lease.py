@@ -57,7 +57,8 @@ def revoke(call: Invocation) -> None:
         protobuf=unsupported,
     )
     with _error_prefix("failed to revoke lease"):
-        answer = call.send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id))
+        # After a lost response, a second attempt would report that there is no such lease.
+        answer = call.send(rpcs.LEASE_REVOKE._replace(repeatable=False), pb.LeaseRevokeRequest(ID=lease_id))
     show(answer)
 
 

@@ -27,7 +27,13 @@ from miniraft.cli.keys.selection import (
     with_roots,
     write_json_list,
 )
-from miniraft.client import CompactedError, InvalidRequestError, NoSpaceError, OtherHistoryError
+from miniraft.client import (
+    CompactedError,
+    InvalidRequestError,
+    NoSpaceError,
+    OtherHistoryError,
+    UnavailableError,
+)
 from miniraft.client.undo.earlier_revisions import may_have_failed
 from miniraft.tools.undo.source import SOURCE, open_source, source_words, where_to_look
 
@@ -283,7 +289,9 @@ def _apply(
     try:
         with progress_if_long(call, "Writing") as progress:
             result = plan.apply(progress=progress)
-    except BaseException:
+    except BaseException as error:
+        if isinstance(error, UnavailableError | KeyboardInterrupt):
+            console.error_line("If a write was on its way, it may still be applied.")
         console.error_line("Stopped. What was written stays, and the same command plans the rest.")
         console.error_line(
             "Keep the command above: it undoes both parts. The next run's undoes only its own."
