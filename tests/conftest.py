@@ -20,7 +20,9 @@ from tests.gate import durations
 from tests.support import requirements
 from tests.support.environment import clean_environment
 
-pytest.register_assert_rewrite("tests.support.introduction", "tests.foreign.backpressure.workloads")
+pytest.register_assert_rewrite(
+    "tests.support.introduction", "tests.foreign.backpressure.workloads", "tests.late_writes.programs"
+)
 
 # pytest chooses the colours of its own output later, when these variables are gone.
 _COLOUR = "no" if os.environ.get("NO_COLOR") else "yes" if os.environ.get("FORCE_COLOR") else "auto"

@@ -61,9 +61,12 @@ class Relay:
             if self.proxy_answer is None or self._tunnel(near):
                 responses = threading.Thread(target=_copy, args=[far, near, self.passing.wait], daemon=True)
                 responses.start()
-                _copy(near, far, lambda: near not in self._forgotten, self._round_trip_seconds)
+                self._pass_requests(near, far)
                 responses.join()
         self._ends.discard(near)
+
+    def _pass_requests(self, near, far):
+        _copy(near, far, lambda: near not in self._forgotten, self._round_trip_seconds)
 
     def _tunnel(self, near):
         head = b""
