@@ -106,8 +106,14 @@ def list_leases(call: Invocation) -> None:
         ),
         protobuf=Output.header_as_protobuf,
     )
-    # As with etcdctl, a member without a leader lists the leases that it knows.
-    show(_send(call, rpcs.LEASE_LEASES._replace(needs_leader=False), pb.LeaseLeasesRequest()))
+    request = pb.LeaseLeasesRequest()
+    with _as_bad_connection():
+        answer = call.cluster.try_all_endpoints(rpcs.LEASE_LEASES, request)
+    if answer is None:
+        # As with etcdctl, a member without a leader lists the leases that it knows.
+        answer = _send(call, rpcs.LEASE_LEASES._replace(needs_leader=False), request)
+        call.console.error_line("Warning: no member with a leader answered in time, so this may be stale.")
+    show(answer)
 
 
 def _show_leases(output: Output, answer: pb.LeaseLeasesResponse) -> None:
@@ -203,9 +209,15 @@ def _error_prefix(attempt: str) -> Iterator[None]:
 
 
 def _send(call: Invocation, rpc: Rpc[Answer], request: Message) -> Answer:
-    """Sends a request. Failures have exit code 2, as in etcdctl's commands that read leases."""
-    try:
+    with _as_bad_connection():
         return call.send(rpc, request, limited=False)
+
+
+@contextmanager
+def _as_bad_connection() -> Iterator[None]:
+    """Gives failures exit code 2, as in etcdctl's commands that read leases."""
+    try:
+        yield
     except CommandError as error:
         error.code = ExitCode.BAD_CONNECTION
         raise

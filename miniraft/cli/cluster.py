@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
@@ -107,6 +107,15 @@ class Cluster:
         """
         with self.requesting(limited=limited) as client:
             return client.call(rpc, request)
+
+    def try_all_endpoints(self, rpc: Rpc[Answer], request: Message) -> Answer | None:
+        """Returns the response to a read if any endpoint serves it soon, otherwise None. Raises CommandError.
+
+        A request without a timeout would stay with the first member, even if that is paused or partitioned.
+        """
+        with self.explaining(), suppress(UnavailableError):
+            return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
+        return None
 
     def send_patiently(
         self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf

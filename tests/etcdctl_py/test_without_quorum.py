@@ -12,7 +12,7 @@ from miniraft.cli.console import Console
 from miniraft.client import get
 from miniraft.testing import EtcdCluster
 from tests.etcdctl_py.test_all_commands import COMMANDS
-from tests.support.etcdctl import running
+from tests.support.etcdctl import run_ours, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.waiting import until
@@ -136,3 +136,20 @@ def test_a_command_says_why_it_waits_and_succeeds_when_quorum_returns(tmp_path):
         assert write.exit_code.result(PATIENCE_SECONDS) == 0
         assert write.error_output().count(CAUSE) == 1
         assert cluster.client.get("new").version == 1
+
+
+@pytest.mark.slow
+def test_lease_list_prefers_a_member_with_a_leader(monkeypatch):
+    with EtcdCluster(3, "--election-timeout=500") as cluster:
+        leader = cluster.wait_for_leader()
+        isolated, other = (name for name in cluster.names if name != leader)
+        cluster.partition([isolated], [other, leader])
+        stale, current = cluster.endpoint(isolated), cluster.endpoint(leader)
+        until(lambda: not cluster.client.at(stale).maintenance.status().leader, "the loss of the leader")
+        lease = cluster.client.at(current).leases.grant(600)
+        alone = run_ours("--endpoints", stale, "lease", "list")
+        assert alone.out == b"found 0 leases\n"
+        assert "may be stale" in alone.error_text
+        monkeypatch.setattr("miniraft.cli.cluster._QUIET_RETRY_SECONDS", PATIENCE_SECONDS)
+        for _ in range(10):  # each begins at a random endpoint
+            assert b"%016x" % lease in run_ours("--endpoints", f"{stale},{current}", "lease", "list").out

@@ -284,6 +284,14 @@ def test_a_lock_is_held_beyond_its_ttl_and_released_by_an_interrupt(tab):
     assert tab.etcdctl("lease list") == (0, "found 0 leases\n")
 
 
+@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+def test_a_lock_is_acquired_while_one_member_is_paused(tab, name):
+    tab.do("pause", name)
+    tab.advance(5000)
+    tab.send("/etcdctl", line="lock door")
+    assert tab.until(lambda: "door/" in tab.printed)
+
+
 def test_a_command_is_stopped_when_it_has_had_too_many_answers(tab, monkeypatch):
     monkeypatch.setattr(rerun, "MAX_ANSWERS", 30)
     code, output = tab.etcdctl("lock door --ttl 2")
