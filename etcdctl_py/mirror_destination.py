@@ -37,7 +37,7 @@ class Destination:
     def __init__(self, cluster: Cluster, console: Console) -> None:
         self._cluster = cluster
         self._console = console
-        # The revisions of keys that this mirror has put. The oldest are kept, because they tend to last.
+        # The revisions of keys that this mirror has put.
         self._revisions: dict[bytes, int] = {}
         self._may_compare = True
 
@@ -52,11 +52,16 @@ class Destination:
             if revision is None:
                 revision = self._write_once(operations, is_patient=is_patient)
         for operation in operations:
-            key = operation.request_put.key
             if operation.HasField("request_delete_range"):
                 self._revisions.pop(operation.request_delete_range.key, None)
-            elif key in self._revisions or len(self._revisions) < _MAX_GUARD_KEYS:
-                self._revisions[key] = revision
+            else:
+                self._remember(operation.request_put.key, revision)
+
+    def _remember(self, key: bytes, revision: int) -> None:
+        """Keeps the oldest keys, which tend to last, and the newest one, which a queue deletes last."""
+        if key not in self._revisions and len(self._revisions) == _MAX_GUARD_KEYS:
+            self._revisions.popitem()
+        self._revisions[key] = revision
 
     def _write_with_guard(self, operations: Sequence[pb.RequestOp]) -> int | None:
         """Returns the revision of the write, or None if it has to be sent without a guard."""

@@ -4,7 +4,7 @@ import bisect
 
 import pytest
 
-from miniraft.client import Client, RequestTooLargeError, prefix, rpcs
+from miniraft.client import Client, RequestTooLargeError, key_range, prefix, rpcs
 from miniraft.client import messages as pb
 from miniraft.pb.auth_pb2 import Permission
 from tests.late_writes.relay import LATE, WriteRelay
@@ -75,6 +75,18 @@ def test_no_key_of_another_client_is_touched(address, client, tmp_path):
         relay.deliver_late()
     assert client.get("b/4").text == "2"
     assert [client.get(f"b/{name}").mod_revision for name in "012"] == [foreign, *overwritten]
+
+
+def test_a_long_queue_that_is_drained_keeps_a_guard(address, client, tmp_path):
+    for number in range(300):
+        client.put(f"a/{number:03}", "job")
+    # The deletion takes three transactions.
+    with WriteRelay(address, 304, LATE) as relay, mirror(tmp_path, address, relay.address) as run:
+        wait_for_copy(run, client, "299")
+        client.delete(key_range("a/000", "a/290"))
+        client.put("a/new", "job")
+        wait_for_copy(run, client, "new")
+        assert b"b/new" in relay.taken[1]
 
 
 def test_a_user_who_may_only_write_can_mirror(address, client, tmp_path):
