@@ -76,7 +76,7 @@ def _member(message: pb.Member) -> Member:
 
 
 def _url_list(urls: Iterable[str]) -> Iterable[str]:
-    return urls.split(",") if isinstance(urls, str) else urls
+    return [url.strip() for url in urls.split(",")] if isinstance(urls, str) else urls
 
 
 class Cluster(Part[Mode]):
