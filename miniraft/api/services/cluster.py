@@ -46,10 +46,9 @@ async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemo
 @unary(_CLUSTER + "MemberUpdate", json="cluster/member/update")
 async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpdateResponse:
     """Changes a member's peer URLs."""
-    urls = valid_peer_urls(request.peerURLs)
     await call.require_root()
     await confirm_root(call)
-    members = await call.service.changes.update(request.ID, urls)
+    members = await call.service.changes.update(request.ID, valid_peer_urls(request.peerURLs))
     return rpc.MemberUpdateResponse(header=call.header(revision=0), members=_members(members))
 
 
