@@ -60,6 +60,9 @@ class WriteRelay(Relay):
                     raise
 
     def _pass_requests(self, near, far):
+        if near.recv(3, socket.MSG_PEEK) != b"PRI":  # etcdctl-py diagnoses a failure over HTTP/1.1
+            super()._pass_requests(near, far)
+            return
         with contextlib.suppress(OSError), near.makefile("rb") as source:
             far.sendall(source.read(_PREFACE_BYTES))
             for frame_bytes, call in _frames(source):
