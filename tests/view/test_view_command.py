@@ -19,6 +19,7 @@ from tests.support.local_cluster import ENVIRONMENT, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.terminal import Terminal
+from tests.support.waiting import until
 
 VIEW = (sys.executable, "-m", "miniraft", "view")
 
@@ -57,6 +58,13 @@ def visit(url, *posts, host=None):
 
 def page_of(viewer):
     return viewer.wait_for("^web url=").removeprefix("web url=")
+
+
+def counts_writes(viewer):
+    """Whether the viewer has seen a fully applied log. It treats earlier writes as a replay of the log."""
+    records = visit(page_of(viewer))[0]["records"]
+    statuses = [record["answer"] for record in records if record["kind"] == "answer" and record["answer"]]
+    return any(status["leader"] and status["applied"] >= status["committed"] for status in statuses)
 
 
 PUT = ("key", {"operation": "put", "key": "k", "value": "v", "member": "any"})
@@ -160,6 +168,7 @@ def test_a_real_etcd_that_starts_after_the_viewer(tmp_path):
             Client(f"127.0.0.1:{port}", timeout=PATIENCE_SECONDS) as client,
         ):
             viewer.wait_for("^ready leader=e1 term=2")
+            until(lambda: counts_writes(viewer), "etcd to apply its first entries")
             hello, answer = visit(page_of(viewer), PUT)
             assert (hello["detail"], hello["can"], answer["text"]) == ("status", ["key", "writer"], "OK")
             assert not {"pulse", "log", "raft"} & {record["kind"] for record in hello["records"]}
