@@ -393,6 +393,9 @@ def test_killing_recreating_and_resizing_keep_one_cluster_and_every_write(cluste
         walk.run(3, "kill", "n1", "n2")
         walk.run(3, *up, "n1", "n2")
         walk.check(5)
+        # Otherwise `certs` would retire n4 and n5 at a later test's `start`: see "Five members" in docker.md.
+        walk.run(5, *up)
+        walk.check(5)
 
 
 def test_five_members_tolerate_two_failures_and_report_no_leader_after_three(healthy):
