@@ -105,5 +105,5 @@ class Destination:
 
     def _send(self, rpc: Rpc[Answer], request: Message, *, is_patient: bool = True) -> Answer:
         if is_patient:
-            return self._cluster.call_patiently(rpc, request, self._console)
+            return self._cluster.call_patiently(rpc, request)
         return self._cluster.send(rpc, request, limited=False)

@@ -106,7 +106,7 @@ def _wait_for_quorum(call: Invocation, name: bytes) -> None:
 
 
 def _read(call: Invocation, key: bytes) -> pb.RangeResponse:
-    return call.cluster.send_patiently(rpcs.RANGE, pb.RangeRequest(key=key), call.console)
+    return call.cluster.send_patiently(rpcs.RANGE, pb.RangeRequest(key=key))
 
 
 def _why_lost(place: Place[Sync]) -> tuple[str, ...]:

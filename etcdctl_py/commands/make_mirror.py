@@ -66,7 +66,7 @@ class Mirror:
         Before that it fails at once, because the address is probably wrong.
         """
         if self.copied:
-            return self._call.cluster.send_patiently(rpcs.RANGE, request, self._call.console)
+            return self._call.cluster.send_patiently(rpcs.RANGE, request)
         return self._call.cluster.send(rpcs.RANGE, request, limited=False)
 
     def follow(self, revision: int) -> None:

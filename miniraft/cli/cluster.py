@@ -117,32 +117,26 @@ class Cluster:
             return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
 
-    def send_patiently(
-        self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
-    ) -> Answer:
+    def send_patiently(self, rpc: Rpc[Answer], request: Message) -> Answer:
         """Sends a request and returns the response, retrying while the members are unreachable.
 
         It says why on the console. For long-running commands. Raises CommandError.
         """
         with self.explaining():
-            return self.call_patiently(rpc, request, console, timeout_seconds)
+            return self.call_patiently(rpc, request)
 
-    def call_patiently(
-        self, rpc: Rpc[Answer], request: Message, console: Console, timeout_seconds: float = math.inf
-    ) -> Answer:
+    def call_patiently(self, rpc: Rpc[Answer], request: Message) -> Answer:
         """Like `send_patiently`, but leaves refusals and unknown outcomes to the caller, as EtcdError."""
-        deadline = self.now() + timeout_seconds
-        client = self._reporting_retries(console, give_up_seconds=math.inf)
+        client = self._reporting_retries(give_up_seconds=math.inf)
         try:
-            return client.within(timeout_seconds, wait_for_ready=False).call(rpc, request)
+            return client.within(math.inf, wait_for_ready=False).call(rpc, request)
         except UnavailableError as error:
             failure = self._explain(error)
             causes = failure.causes.values() if isinstance(failure, UnreachableError) else ()
-            if self.now() >= deadline or all(cause.is_permanent for cause in causes):
+            if all(cause.is_permanent for cause in causes):
                 raise failure from None
-            console.error_line(f"{failure.message}; retrying.")
-        left_seconds = max(deadline - self.now(), _SHORTEST_REQUEST_SECONDS)
-        return client.within(left_seconds).call(rpc, request)
+            self._console.error_line(f"{failure.message}; retrying.")
+        return client.within(math.inf).call(rpc, request)
 
     @contextmanager
     def requesting(self, *, limited: bool = True) -> Iterator[Client]:
@@ -161,11 +155,11 @@ class Cluster:
             raise CommandError("context deadline exceeded", notes=(advice,))
         client = self.client
         if not limited:
-            client = self._reporting_retries(self._console, self._options.start_timeout_seconds)
+            client = self._reporting_retries(self._options.start_timeout_seconds)
         with self.explaining():
             yield client.within(timeout_seconds, wait_for_ready=False)
 
-    def _reporting_retries(self, console: Console, give_up_seconds: float) -> Client:
+    def _reporting_retries(self, give_up_seconds: float) -> Client:
         """Returns a client that says once why it retries.
 
         Where etcdctl would not keep retrying, its request fails after `give_up_seconds`.
@@ -183,9 +177,9 @@ class Cluster:
                 raise error
             if attempt.failing_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
                 is_reported = True
-                console.error_line(f"{error.message}; retrying.")
+                self._console.error_line(f"{error.message}; retrying.")
                 if server_error(error).lacks_quorum and (lost := self.lost_quorum()):
-                    console.error_line(f"  {lost.sentence}.\n  {lost.next_step}")
+                    self._console.error_line(f"  {lost.sentence}.\n  {lost.next_step}")
 
         return self.client._with(before_retry=before_retry)
 
