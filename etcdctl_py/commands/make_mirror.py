@@ -15,8 +15,8 @@ from miniraft.cli.command import command
 from miniraft.cli.console import to_bytes
 from miniraft.cli.failure import CommandError, bad_arguments
 from miniraft.cli.flags import number, string, switch, unsigned
-from miniraft.client import OutcomeUnknownError, prefix, rpcs
 from miniraft.client import messages as pb
+from miniraft.client import prefix, rpcs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -86,7 +86,7 @@ class Mirror:
         try:
             self._destination.write(operations, is_patient=bool(self.copied or revision))
         except CommandError as error:
-            if isinstance(error.__context__, OutcomeUnknownError):
+            if error.is_outcome_unknown:
                 error.notes += _how_to_resume(revision)
             raise
         self.copied += len(operations)

@@ -191,6 +191,7 @@ class Cluster:
         except EtcdError as error:
             failure = self._explain(error)
             if isinstance(error, OutcomeUnknownError):
+                failure.is_outcome_unknown = True
                 failure.notes += (_MAY_BE_APPLIED,)
             raise failure from None
 

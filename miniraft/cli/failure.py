@@ -37,6 +37,7 @@ class CommandError(Exception):
         self.message = message
         self.code = code
         self.notes = notes
+        self.is_outcome_unknown = False  # whether the failed write may have been applied, or may still be
 
     @property
     def summary(self) -> str:
