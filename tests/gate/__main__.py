@@ -22,7 +22,7 @@ def main(words: Sequence[str], stages: Sequence[Stage]) -> int:
         epilog="stages:\n" + "\n".join(f"  {stage.name:<16}{stage.summary}" for stage in stages),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("names", nargs="*", metavar="STAGE", help="default: all but wine and more-*")
+    parser.add_argument("names", nargs="*", metavar="STAGE", help="default: all that need not be named")
     parser.add_argument("--resume", action="store_true", help="leave out those that passed with these files")
     parser.add_argument("--check", action="store_true", help="only say what is missing")
     options = parser.parse_args(words)
