@@ -130,7 +130,9 @@ class PeerLink:
     def urls(self) -> tuple[str, ...]:
         """The URLs at which to try the peer, in turn."""
         claimed_urls = self.claimed_urls if self._events.trusts(self.peer.id) else ()
-        return tuple(dict.fromkeys(self._listed_urls + claimed_urls))
+        # A member no longer trusts claims once it leads. Its snapshots must still go where its entries go.
+        connected_urls = (self._route.url,) if self._route is not None and self._stream is not None else ()
+        return tuple(dict.fromkeys(self._listed_urls + claimed_urls + connected_urls))
 
     @property
     def _listed_urls(self) -> tuple[str, ...]:

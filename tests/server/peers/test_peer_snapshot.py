@@ -17,8 +17,9 @@ from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.peers import snapshots
 from miniraft.server.peers.snapshots import receive_snapshot_file
+from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.peer_ends import End, join, pair
+from tests.support.peer_ends import End, connected, join, member, pair
 from tests.support.waiting import eventually, run_with_timeout
 
 METADATA = SnapshotMetadata(100, 3, ConfigState((1, 2), (3,)))
@@ -209,6 +210,27 @@ def test_a_newer_transfer_replaces_the_earlier_one(tmp_path, monkeypatch):
             await eventually(lambda: len(one.sent) == 2)
             assert one.sent == [(2, False), (2, True)]
             assert two.snapshots[0][1].read_bytes() == b"2" * 1000
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_a_leader_sends_a_snapshot_to_a_claimed_url_only_while_it_is_connected_there(tmp_path, is_connected):
+    async def scenario():
+        async with End(tmp_path / "1", 1) as one, End(tmp_path / "2", 2) as two:
+            one.is_leaderless = True
+            one.transport.set_members([one.member, member(2, f"http://127.0.0.1:{free_port()}")])
+            two.transport.set_members([one.member, two.member])
+            two.local.peer_urls = (two.url,)
+            await eventually(lambda: connected(one, two) and connected(two, one))
+            one.is_leaderless = False
+            if not is_connected:
+                two.transport.cut(frozenset({1}))
+                await eventually(lambda: not connected(one, two))
+                two.transport.cut(frozenset())
+            one.transport.send_snapshot(snapshot_message(), data_file(tmp_path, 10))
+            await eventually(lambda: one.sent)
+            assert one.sent == [(2, is_connected)]
 
     asyncio.run(scenario())
 
