@@ -78,7 +78,7 @@ def no_endpoints(advice: str) -> CommandError:
 
 # Errors of the server ---------------------------------------------------------------------
 _TIMED_OUT = (
-    "The member accepted the request, but no majority confirmed it in time. It may still be applied.",
+    "The member accepted the request, but no majority confirmed it in time.",
     "See which members are up with: etcdctl-py endpoint status -w table, on all endpoints",
 )
 LONG = "30m"  # the timeout for these

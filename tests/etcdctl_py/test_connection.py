@@ -486,6 +486,7 @@ def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
         ("UNAVAILABLE", "answered with HTTP status 502", True),
         ("INTERNAL", "the other end reset the stream", True),
         ("UNAVAILABLE", "etcdserver: leader changed", True),
+        ("UNAVAILABLE", "etcdserver: request timed out", True),
         ("UNKNOWN", "raft: stopped", True),
         ("INVALID_ARGUMENT", "etcdserver: key is not provided", False),
     ],
@@ -493,7 +494,7 @@ def test_errors_of_any_server_are_shown_as_etcdctl_does(code, text):
 def test_every_interrupted_write_may_still_be_applied(code, text, is_unknown):
     with failing_writes(code, text) as address:
         stderr, _ = failure("--endpoints", address, "put", "k", "v")
-    assert ("may still be applied" in stderr) == is_unknown
+    assert stderr.count("may still be applied") == int(is_unknown)
 
 
 def test_a_command_without_a_timeout_ends_if_its_only_endpoint_is_a_learner():
