@@ -98,7 +98,7 @@ _ADVICE: dict[str, tuple[str, ...]] = {
         "     (returns the freed space)",
         "  3. etcdctl-py alarm disarm",
         "     (allows writes again)",
-        "Members of miniraft that run with --auto-defragment do steps 2 and 3 by themselves.",
+        "With --auto-defragment, miniraft's members do steps 2 and 3 by themselves.",
     ),
     errors.NoLeader.message: (
         "The member is up but has no leader: most members are down or cannot reach each other.",
