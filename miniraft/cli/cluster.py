@@ -173,12 +173,14 @@ class Cluster:
             if not attempt.failure.sent:  # a member that can be reached knows more about the cause
                 return
             error = UnavailableError(attempt.failure.code, attempt.failure.message)
-            if attempt.failing_seconds >= give_up_seconds and not keeps_retrying(attempt, len(self._urls)):
+            is_endless = keeps_retrying(attempt, len(self._urls))
+            if attempt.failing_seconds >= give_up_seconds and not is_endless:
                 raise error
             if attempt.failing_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
                 is_reported = True
                 self._console.error_line(f"{error.message}; retrying.")
-                if server_error(error).lacks_quorum and (lost := self.lost_quorum()):
+                # A request that gives up has this advice in its error.
+                if is_endless and server_error(error).lacks_quorum and (lost := self.lost_quorum()):
                     self._console.error_line(f"  {lost.sentence}.\n  {lost.next_step}")
 
         return self.client._with(before_retry=before_retry)

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from etcdctl_py.cli import run
+from miniraft.cli.cluster import Cluster
 from miniraft.cli.console import Console
 from miniraft.client import get
 from miniraft.testing import EtcdCluster
@@ -136,6 +137,16 @@ def test_a_command_says_why_it_waits_and_succeeds_when_quorum_returns(tmp_path):
         assert write.exit_code.result(PATIENCE_SECONDS) == 0
         assert write.error_output().count(CAUSE) == 1
         assert cluster.client.get("new").version == 1
+
+
+@pytest.mark.slow
+def test_a_command_that_gives_up_advises_once(monkeypatch):
+    monkeypatch.setattr("miniraft.cli.cluster._QUIET_RETRY_SECONDS", 0)
+    monkeypatch.setattr(Cluster.lost_quorum, "__defaults__", (PATIENCE_SECONDS,))
+    with without_quorum() as cluster:
+        flags = ("--endpoints", cluster.endpoint("n1"), "--command-timeout=1s")
+        done = run_ours(*flags, "compaction", "1", "--physical")
+    assert done.error_text.count("Start or reconnect n2") == 1
 
 
 @pytest.mark.slow
