@@ -376,11 +376,11 @@ def _diagnose(urls: dict[str, str], options: Options, *, timed_out: bool) -> Unr
         slow = Cause(
             "no answer in time, although the member reports that it is healthy",
             Advice(
-                "Give it more time with ",
+                "Raise both ",
+                Setting("--dial-timeout"),
+                " and ",
                 Setting("--command-timeout"),
-                ", or try another member with ",
-                Setting("--endpoints"),
-                ".",
+                ", or try another member.",
             ),
         )
         causes = {written: slow if cause is HEALTHY else cause for written, cause in causes.items()}

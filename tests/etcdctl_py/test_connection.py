@@ -426,6 +426,14 @@ def test_a_host_that_drops_everything(monkeypatch):
         assert "does not answer at all" in stderr
 
 
+def test_the_advice_names_the_dial_timeout_if_the_member_is_healthy_afterwards(monkeypatch):
+    monkeypatch.setattr("miniraft.client.transport.diagnosis.find_cause", lambda *_, **__: HEALTHY)
+    with listening() as address:
+        flags = ("--dial-timeout=100ms", "--command-timeout=1h")
+        stderr, _ = failure("--endpoints", address, "get", "k", *flags)
+    assert "--dial-timeout" in stderr
+
+
 def test_a_black_hole_listed_first_does_not_hide_the_good_endpoint(server):
     run_ours("--endpoints", server, "put", "k", "v")
     with black_hole() as address:
