@@ -20,7 +20,6 @@ client retries fewer requests of the second column, because it cannot tell wheth
 from __future__ import annotations
 
 import math
-from contextlib import suppress
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
@@ -299,16 +298,22 @@ class HedgedCalls:
             return await call.answer(max(timeout, 0.0))
         except TimeoutError:
             return None
-        except RpcFailure:
-            self._drop(call)
+        except RpcFailure as failure:
+            # All calls have the same token.
+            for failed in [*self._calls] if failure.message in STALE_TOKEN else [call]:
+                self._drop(failed)
             raise
 
     async def _poll_others(self, awaited: PendingCall) -> bytes | None:
+        """Ignores their failures, except a stale token: with slow members, there would never be a login."""
         for call in [*self._calls]:
-            with suppress(RpcFailure):
+            try:
                 if call is not awaited and (answer := await self._poll(call, 0.0)) is not None:
                     self._choose(call)
                     return answer
+            except RpcFailure as failure:
+                if failure.message in STALE_TOKEN:
+                    raise
         return None
 
     def _follow_progress(self) -> PendingCall | None:

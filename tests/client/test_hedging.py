@@ -10,7 +10,8 @@ import pytest
 from miniraft.client import Client, OutcomeUnknownError, UnavailableError
 from miniraft.client.runtime.threads import Threads
 from miniraft.client.transport import async_sockets, sockets
-from miniraft.client.transport.interfaces import ResumableTransport
+from miniraft.client.transport.interfaces import ResumableTransport, RpcFailure
+from miniraft.errors import InvalidAuthToken
 from miniraft.testing import Etcd
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -136,6 +137,25 @@ def test_a_member_whose_call_has_failed_gets_a_new_one(monkeypatch):
     monkeypatch.setattr(TimedCall, "answer", answer)
     with client_of(members) as client:
         assert client.get("a") is None
+
+
+def test_a_late_refusal_of_the_token_leads_to_one_login(monkeypatch):
+    answer, refused_calls = TimedCall.answer, slice(1, 3)
+
+    async def answer_or_refuse(call, timeout):
+        response = await answer(call, timeout)
+        if call in members.calls[refused_calls]:
+            raise RpcFailure(InvalidAuthToken.code, InvalidAuthToken.message)
+        return response
+
+    monkeypatch.setattr(TimedCall, "answer", answer_or_refuse)
+    # A login; two reads with its token, each slower than its share of 3 s; a login; a read.
+    members = Members([QUICK, (4, 4, 4), (4, 4, 4), QUICK, (2, 2, 2)])
+    options = {"user": "ann", "password": "secret", "timeout": 9}
+    with Client(["a:1", "b:1", "c:1"], transport=members, runtime=members, **options) as client:
+        assert client.get("k") is None
+    assert len(members.calls) == 5
+    assert members.time == pytest.approx(6, abs=0.3)
 
 
 def test_progress_does_not_extend_the_users_deadline():
