@@ -76,7 +76,9 @@ class RaftState(NamedTuple):
         if step.what == "truncated":
             return self
         if step.what == "received":
-            return self._replace(received=self.received.with_vote(step))
+            # Only a candidate counts votes. A status may have shown the result before this event arrived.
+            role = PRE_CANDIDATE if step.pre_vote else CANDIDATE
+            return self._replace(role=role, leader="", received=self.received.with_vote(step))
         if step.what == "cast":
             cast = self.cast.with_vote(step)
             if step.granted and not step.pre_vote:

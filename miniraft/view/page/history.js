@@ -71,7 +71,7 @@ class MemberTracks {
       silenceMs: raft?.silenceMs,
       cast: raft?.cast,
       received: raft?.received,
-      ...(refusal ? { role: "refuses", term: 0, leader: "" } : part(raft, answer)),
+      ...(refusal ? { role: "refuses", term: 0, leader: "" } : part(raft, answer, this.raft[raftIndex + 1])),
     };
   }
 
@@ -95,11 +95,13 @@ class MemberTracks {
   }
 }
 
-// Returns role, term and leader, from the log if it is certainly newer than the status, else from the status.
-function part(raft, answer) {
+// Returns role, term and leader, from the status if it is newer than the log, else from the log.
+// A status may be dated before the events that led to it. So it does not count if the log's `next` record is near.
+function part(raft, answer, next) {
   const report = answer?.answer;
   const standing = raft?.role === "candidate" || raft?.role === "pre-candidate";
-  if (!report || (raft?.role && raft.time > answer.asked)) {
+  const isLogCurrent = raft?.time >= answer?.asked || next?.time <= answer?.asked + LOG_LAG_MS;
+  if (!report || (raft?.role && isLogCurrent)) {
     const role = report?.learner && raft.role === "follower" ? "learner" : raft?.role;
     return { role: role ?? "", term: raft?.term || report?.term || 0, leader: raft?.leader ?? "" };
   }
