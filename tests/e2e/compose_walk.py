@@ -19,10 +19,9 @@ import time
 from pathlib import Path
 from random import Random
 
-from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged
+from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, until
 from tests.support.environment import clean_environment
 from tests.support.free_ports import free_ports
-from tests.support.waiting import until
 
 NAMES = ["n1", "n2", "n3", "n4", "n5"]
 _FILES = {3: ["docker-compose.yml"], 5: ["docker-compose.yml", "docker-compose.five.yml"]}

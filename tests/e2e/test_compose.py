@@ -19,13 +19,12 @@ from tests.documentation.test_commands import prepare_environment
 from tests.documentation.typist import OccupiedTerminal, Typist, chosen_shell
 from tests.e2e.compose_walk import Walk
 from tests.support.browser import open_panels, running_browser, wait_for_text
-from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
+from tests.support.compose import ROOT, START_SECONDS, ComposeCluster, NotAcknowledged, require_docker, until
 from tests.support.environment import for_downloads
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require_program
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
 
@@ -528,7 +527,7 @@ def test_the_image_in_place_of_etcds(cluster, tmp_path):
     }
     try:
         project.compose("up", "--detach")
-        project.compose("up", "--wait", f"--wait-timeout={PATIENCE_SECONDS:.0f}", *working)
+        project.compose("up", "--wait", f"--wait-timeout={START_SECONDS:.0f}", *working)
         for name, data in working.items():
             assert project.compose("logs", name).stdout.count("is on no volume") == (name == "defaults")
             script = f"etcdctl --command-timeout=60s put a b && test -d {data}/member"

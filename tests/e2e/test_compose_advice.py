@@ -13,10 +13,9 @@ from typing import NamedTuple
 import pytest
 
 from tests.documentation.pages import recipe
-from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker
+from tests.support.compose import ROOT, ComposeCluster, NotAcknowledged, require_docker, until
 from tests.support.free_ports import free_ports
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.waiting import until
 
 pytestmark = pytest.mark.programs
 
@@ -59,7 +58,7 @@ def report_with(cluster, command, *patterns):
         reports.append(paste(cluster, command).stdout)
         return all(re.search(pattern, " ".join(reports[-1].split())) for pattern in patterns)
 
-    until(has_them, lambda: f"{patterns} in\n{reports[-1]}", 3 * PATIENCE_SECONDS)
+    until(has_them, lambda: f"{patterns} in\n{reports[-1]}")
     print(f"$ {command}\n{reports[-1]}")
     return reports[-1]
 
@@ -218,7 +217,7 @@ def test_the_pasted_commands_lead_to_a_healthy_cluster(cluster_of, row):
     assert values() == {title(row)}, "any member may be the survivor"
     must_work(cluster, FUNCTIONS + row.cause)
     row.follow(cluster, report_with(cluster, DOCTOR, row.sign))
-    until(lambda: has_voters(cluster, row.size), cluster.logs, 3 * PATIENCE_SECONDS)
+    until(lambda: has_voters(cluster, row.size), cluster.logs)
     for name in cluster.members:
         cluster.put_soon([name], "written-afterwards", name)
     assert values() == {title(row)}

@@ -12,12 +12,19 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+from tests.support import waiting
 from tests.support.environment import for_downloads
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require
-from tests.support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
+# On a busy machine, five containers need a minute to start and to promote their learners.
+START_SECONDS = 5 * PATIENCE_SECONDS
+
+
+def until(condition, what):
+    """Like `waiting.until`, but leaves time for containers to start."""
+    return waiting.until(condition, what, START_SECONDS)
 
 
 def docker_available():
@@ -103,7 +110,7 @@ class ComposeCluster:
     def _wait_for_all(self):
         for name in self.members:
             what = f"{name} to answer a linearizable read"
-            until(lambda name=name: self._answers(name), what, 5 * PATIENCE_SECONDS)  # five start at once
+            until(lambda name=name: self._answers(name), what)
 
     def _answers(self, name):
         try:
