@@ -99,10 +99,11 @@ def _wait_for_quorum(call: Invocation, name: bytes) -> None:
     """Waits as etcdctl does, by a linearizable read in the queue. The client alone would time out."""
     request = pb.RangeRequest(key=name + b"/", count_only=True)
     # A simulated cluster has no keepalive that would end the wait for a paused member.
-    if call.cluster.in_this_thread or call.cluster.try_all_endpoints(rpcs.RANGE, request):
+    if call.cluster.in_this_thread:
         return
     with suppress(UnreachableError):  # the next request gives the members --command-timeout to start
-        call.send(rpcs.RANGE, request, limited=False)
+        if not call.cluster.try_all_endpoints(rpcs.RANGE, request):
+            call.send(rpcs.RANGE, request, limited=False)
 
 
 def _read(call: Invocation, key: bytes) -> pb.RangeResponse:

@@ -113,8 +113,16 @@ class Cluster:
 
         A request without a timeout would stay with the first member, even if that is paused or partitioned.
         """
-        with self.explaining(), suppress(UnavailableError):
-            return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
+        with self.explaining():
+            # The login has its own timeout, because the server may need seconds to hash the password.
+            try:
+                self.client.within(self._options.start_timeout_seconds, wait_for_ready=False)._log_in()
+            except UnavailableError as error:
+                if error.code is Code.DEADLINE_EXCEEDED:
+                    return None
+                raise
+            with suppress(UnavailableError):
+                return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
 
     def send_patiently(self, rpc: Rpc[Answer], request: Message) -> Answer:

@@ -403,6 +403,11 @@ class AnyClient(Handle[Mode]):
         """Sends any request of etcd's API, given as its message; see `rpcs.py` and `messages.py`."""
         return await self._connection.call(rpc, request)
 
+    @sync_or_async
+    async def _log_in(self) -> None:
+        """Gets the user's token now, instead of within the timeout of the first request."""
+        await self._connection.token()
+
     def stream(self, rpc: Rpc[Answer], request: Message) -> Responses[Mode, Answer]:
         """Sends a request whose response is a stream, and yields its messages."""
         return Responses(self._connection, rpc, request, lambda answer: answer)

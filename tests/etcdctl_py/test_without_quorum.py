@@ -10,7 +10,9 @@ import pytest
 from etcdctl_py.cli import run
 from miniraft.cli.cluster import Cluster
 from miniraft.cli.console import Console
+from miniraft.cli.options import Options
 from miniraft.client import get
+from miniraft.client.connection import Connection
 from miniraft.testing import EtcdCluster
 from tests.etcdctl_py.test_all_commands import COMMANDS
 from tests.support.etcdctl import run_ours, running
@@ -164,3 +166,20 @@ def test_lease_list_prefers_a_member_with_a_leader(monkeypatch):
         monkeypatch.setattr("miniraft.cli.cluster._QUIET_RETRY_SECONDS", PATIENCE_SECONDS)
         for _ in range(10):  # each begins at a random endpoint
             assert b"%016x" % lease in run_ours("--endpoints", f"{stale},{current}", "lease", "list").out
+
+
+@pytest.mark.slow
+def test_the_search_for_a_leader_does_not_cut_a_slow_login_short(monkeypatch):
+    authenticate, logins = Connection._authenticate, []
+    with EtcdCluster(1, "--bcrypt-cost=4") as cluster:
+        flags = ("--endpoints", cluster.endpoint("n1"), f"--command-timeout={PATIENCE_SECONDS}s")
+        for line in ("user add root:secret", "user grant-role root root", "auth enable"):
+            assert run_ours(*flags, *line.split()).code == 0
+        monkeypatch.setattr("miniraft.cli.cluster._QUIET_RETRY_SECONDS", 1e-6)  # shorter than any login
+        monkeypatch.setattr(Connection, "_authenticate", lambda *it: logins.append(it) or authenticate(*it))
+        assert run_ours(*flags, "--user=root:secret", "lease", "list").out == b"found 0 leases\n"
+        assert len(logins) == 1
+
+        # A login that exceeds even --command-timeout is repeated without a timeout.
+        monkeypatch.setattr(Options, "start_timeout_seconds", 1e-6)
+        assert run_ours(*flags, "--user=root:secret", "lease", "list").out == b"found 0 leases\n"
