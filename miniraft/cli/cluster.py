@@ -108,6 +108,11 @@ class Cluster:
         with self.requesting(limited=limited) as client:
             return client.call(rpc, request)
 
+    def log_in(self) -> None:
+        """Gets the token for --user, if there is one, within --command-timeout. Raises CommandError."""
+        with self.explaining():
+            self.client._log_in()
+
     def try_all_endpoints(self, rpc: Rpc[Answer], request: Message) -> Answer | None:
         """Returns the response to a read if any endpoint serves it soon, otherwise None. Raises CommandError.
 
