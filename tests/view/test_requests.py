@@ -193,7 +193,7 @@ def test_answers_are_formatted_as_text():
 
     header = pb.ResponseHeader(revision=9)
     answer, _ = exchanged(PUT, pb.PutResponse(header=header))
-    assert answer == (True, "OK", "n1", 0, "written at revision 9", 9, 0)
+    assert answer == (True, "OK", "n1", 0, "written at revision 9", 9, 0, False)
     answer, _ = exchanged(GET, pb.RangeResponse(header=header))
     assert answer == (True, "(no such key)", "n1", 0, "read at revision 9", 0, 9)
     assert found(value=b"hi") == (True, "hi", "n1", 0, "written at revision 4, read at revision 9", 4, 9)

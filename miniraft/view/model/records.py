@@ -215,7 +215,7 @@ def cuts_record(view: ClusterView, time_ms: float) -> Record:
 
 
 def request_record(request: KeyRequest, answer: KeyAnswer, time_ms: float, *, writer: bool) -> Record:
-    """Returns the record of a put or get that was sent at `time_ms`, and of its result.
+    """Returns the record of a put or get whose result became known at `time_ms`.
 
     `writer`: the web UI's automatic once-a-second writer sent it, not the user.
     """
@@ -228,6 +228,7 @@ def request_record(request: KeyRequest, answer: KeyAnswer, time_ms: float, *, wr
         "value": shortened(request.value),
         "serializable": request.serializable,
         "ok": answer.ok,
+        "unknown": answer.is_unknown,
         "text": shortened(answer.text),
         "modRevision": answer.mod_revision,
         "tookMs": answer.took_ms,

@@ -53,6 +53,7 @@ class KeyAnswer(NamedTuple):
     detail: str = ""
     mod_revision: int = 0  # of the key that a get has found, or a put has written
     revision: int = 0  # at which a get has read
+    is_unknown: bool = False  # a put has no OK, but may have been applied, or may still be
 
 
 class WriterSwitch(NamedTuple):
@@ -212,8 +213,8 @@ def why_refused(view: ClusterView, name: str) -> str:
     member = _find(view, name)
     if member.state == "unreachable":
         return (
-            f"{name} cannot be reached from here. Start {name}, read its log if it is running, "
-            "or use another member"
+            f"the request was not sent. {name} cannot be reached from here: it may be stopped, paused, "
+            "disconnected or still starting. Use another member"
         )
     if member.state == "running":
         return f"{name} refuses connections: it is starting, or waiting for a leader"

@@ -1,7 +1,7 @@
 // The form for puts and gets to a chosen member. Also shows the equivalent etcdctl commands.
 
 import { byId, html, setText } from "./dom.js";
-import { etcdctlLine } from "./words.js";
+import { etcdctlLine, writerWords } from "./words.js";
 import { commandOf, setCommand } from "./command.js";
 import { post } from "./connection.js";
 
@@ -25,12 +25,12 @@ export class Ask {
 
   // The writer runs in the server, so all pages show the same counts.
   updateWriter(writer) {
-    const { on, member, acknowledged, refused } = writer;
+    const { on, member, acknowledged, refused, unknown } = writer;
     this.writer = writer;
     byId("writer").setAttribute("aria-pressed", String(on));
     setText(byId("writer"), on ? "stop writing" : "write once a second");
     const target = member && member !== "any" ? ` (to ${member})` : "";
-    setText(byId("written"), acknowledged + refused ? `acknowledged ${acknowledged}, refused ${refused}${target}` : "");
+    setText(byId("written"), acknowledged + refused + unknown ? writerWords(writer) + target : "");
   }
 
   #offer(names) {
@@ -75,8 +75,9 @@ export class Ask {
     const first = before?.map(({ command, member, post: path, body }) => (path ? { path, body } : { path: "/member", body: { command, member } }));
     const answer = await (first ? post("/sequence", { requests: [...first, { path: "/key", body: request }] }) : post("/key", request));
     const words = answer.text ?? answer.message;
-    const how = answer.took_ms === undefined ? "" : ` ${answer.member}, ${answer.took_ms}\u00a0ms${answer.detail ? `, ${answer.detail}` : ""}`;
-    item.className = answer.ok ? "ok" : "refused";
+    const detail = answer.is_unknown ? "outcome unknown" : answer.detail;
+    const how = answer.took_ms === undefined ? "" : ` ${answer.member}, ${answer.took_ms}\u00a0ms${detail ? `, ${detail}` : ""}`;
+    item.className = answer.ok ? "ok" : answer.is_unknown ? "unknown" : "refused";
     place.className = "";
     place.replaceChildren(html("b", {}, answer.ok ? `✓ ${words}` : `✗ ${words}`), html("small", {}, how));
     return answer;

@@ -49,7 +49,7 @@ export function copyCard({ name, answers, rows }, labels) {
 /** @type {(write: Write, labels: Labels) => SVGElement | null} */
 export function answerTag({ action: { member = "" }, answer }, labels) {
   if (!labels.places.has(member) || !answer) return null;
-  const [words, width] = answer.ok ? ["✓ OK", 54] : ["✗ refused", 86];
+  const [words, width] = answer.ok ? ["✓ OK", 54] : [answer.is_unknown ? "? unknown" : "✗ refused", 86];
   const { x, y } = labels.place([member], { width, height: 22 });
   return svg(
     "g",

@@ -72,7 +72,8 @@ export function eventWords(event) {
   if (event.kind === "event") return event.category === "write" ? event.text : withUnits(event.text);
   const request = event.operation === "put" ? `put ${event.key} ${event.value}` : `get ${event.key}`;
   const how = event.serializable ? ", serializable" : "";
-  return `${request}${how}: ${event.ok ? event.text : `refused: ${withUnits(event.text)}`} (${event.tookMs}\u00a0ms)`;
+  const failure = event.unknown ? "outcome unknown" : event.operation === "put" ? "refused" : "failed";
+  return `${request}${how}: ${event.ok ? event.text : `${failure}: ${withUnits(event.text)}`} (${event.tookMs}\u00a0ms)`;
 }
 
 function arrowHeads() {

@@ -5,7 +5,7 @@
 // its last put or get), `begun` (its start time), `written` (number of the writer's acknowledged writes since the
 // last step), and `now` (the current state of the cluster).
 
-import { list } from "./words.js";
+import { list, writerWords } from "./words.js";
 
 const kill = (member) => ({ command: "kill", member });
 const pause = (member) => ({ command: "pause", member });
@@ -26,7 +26,7 @@ export const everybodyFollows = (moment) =>
 export const acknowledged = (_moment, c) => c.answer?.ok && `acknowledged: ${c.answer.detail}`;
 const caughtUp = (moment) =>
   moment.members.every(({ log }) => log && log.applied === moment.leader?.log?.last) && everybodyFollows(moment);
-export const refused = (_moment, c) => c.answer && !c.answer.ok && `failed: ${c.answer.text}`;
+export const refused = (_moment, c) => c.answer && !c.answer.ok && `${c.answer.is_unknown ? "no OK" : "failed"}: ${c.answer.text}`;
 export const answers = (value) => (_moment, c) => c.answer?.ok && c.answer.text === value && `the answer is ${value}`;
 export const leftUncommitted = (key) => (moment, c) => {
   const { log } = of(moment, c.leader);
@@ -51,7 +51,7 @@ export const scenarios = [
       {
         say: (c) => `Kill the leader, ${c.leader}.`,
         run: (c) => [kill(c.leader)],
-        expect: "Another member leads in the next term, usually within half a second. One or two writes fail at most.",
+        expect: "Another member leads in the next term, usually within half a second. At most one or two writes get no OK.",
         why: "A survivor leads once a majority, including itself, has voted for it. miniraft notices a killed leader at "
           + 'once, by its closed connections. etcd waits for a random timer, which "A paused leader" shows.',
         seen: anotherLeader,
@@ -68,7 +68,7 @@ export const scenarios = [
         run: () => [write(false)],
         shows: "events",
         expect: "The events show who voted for whom. Click one to see that moment again.",
-        seen: (_moment, { writer }) => !writer.on && `${writer.acknowledged} writes acknowledged, ${writer.refused} refused`,
+        seen: (_moment, { writer }) => !writer.on && writerWords(writer),
       },
     ],
   },

@@ -1,4 +1,4 @@
-// Draws the timeline: each member's roles and terms, the commands for it, elections, and acknowledged and refused
+// Draws the timeline: each member's roles and terms, the commands for it, elections, and the outcomes of
 // requests. Dragging selects an earlier moment.
 
 import { clock, roleWords, termClass } from "./words.js";
@@ -159,8 +159,8 @@ export class Timeline {
 
   #writes(requests, y) {
     const drawn = {}; // x of the last one of each kind, to skip those that would overlap it
-    const seen = requests.filter(({ time, ok, operation }) => {
-      const kind = `${ok} ${operation}`;
+    const seen = requests.filter(({ time, ok, unknown, operation }) => {
+      const kind = `${ok} ${unknown} ${operation}`;
       if (this.x(time) - (drawn[kind] ?? -Infinity) < 2) return false;
       drawn[kind] = this.x(time);
       return true;
@@ -169,13 +169,14 @@ export class Timeline {
       const x = this.x(request.time);
       const title = svg("title", {}, `${clock(request.time)} ${request.member} ${eventWords(request)}`);
       const kind = request.operation === "put" ? "put" : "get";
+      if (request.unknown) return svg("g", { class: "request unknown put" }, title, svg("text", { x, y: y + 39 }, "?"));
       return request.ok
         ? svg("g", { class: `request ok ${kind}` }, title, svg("circle", { cx: x, cy: y + 22, r: 3.5 }))
         : svg("g", { class: `request refused ${kind}` }, title, svg("path", { d: `M${x - 4} ${y + 30}l8 8m0-8-8 8` }));
     });
     return svg("g", { class: "lane" },
       svg("text", { class: "label small", x: 4, y: y + 25 }, "OK"),
-      svg("text", { class: "label small", x: 4, y: y + 38 }, "refused"),
+      svg("text", { class: "label small", x: 4, y: y + 38 }, "no OK"),
       ...dots);
   }
 

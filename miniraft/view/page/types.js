@@ -97,7 +97,15 @@
  * @property {string} etcdctl
  */
 
-/** @typedef {{ok: boolean, message?: string, text?: string, detail?: string, member?: string}} Answer */
+/**
+ * @typedef {object} Answer
+ * @property {boolean} ok
+ * @property {boolean} [is_unknown] a put has no OK, but may have been applied, or may still be
+ * @property {string} [message]
+ * @property {string} [text]
+ * @property {string} [detail]
+ * @property {string} [member]
+ */
 
 /**
  * One of: a command for a member, a put or get, the writer's switch, or any POST. `line` is the shell line to show.

@@ -35,6 +35,9 @@ export function leaderWords({ leader, term, refusing }) {
   return leader ? `${leader.name} leads in term ${leader.term}` : `no leader${term ? `, term ${term}` : ""}`;
 }
 
+export const writerWords = ({ acknowledged, refused, unknown }) =>
+  `acknowledged ${acknowledged}, refused ${refused}, outcome unknown ${unknown}`;
+
 export const refusalWords = ({ refusing }) =>
   `The viewer is refused by ${list(refusing.map(({ name }) => name))}: ${refusing[0].refusal}`;
 

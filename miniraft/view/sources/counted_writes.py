@@ -1,4 +1,4 @@
-"""Writes 1, 2, 3, ... to one key, and counts how many are acknowledged."""
+"""Writes 1, 2, 3, ... to one key, and counts their outcomes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class CountedWrites:
     def __init__(self) -> None:
         self.is_on = False
         self._member = ""
-        self._waiting = self._count = self._acknowledged = self._refused = 0
+        self._waiting = self._count = self._acknowledged = self._refused = self._unknown = 0
 
     @property
     def state(self) -> dict[str, Any]:
@@ -31,13 +31,14 @@ class CountedWrites:
             "member": self._member,
             "acknowledged": self._acknowledged,
             "refused": self._refused,
+            "unknown": self._unknown,
         }
 
     def switch(self, switch: WriterSwitch) -> str:
         """Turns the writer on (counting from 0) or off, or changes its member. Returns a confirmation."""
         self._member = switch.member
         if switch.on and not self.is_on:
-            self._count = self._acknowledged = self._refused = 0
+            self._count = self._acknowledged = self._refused = self._unknown = 0
         self.is_on = switch.on
         return "writing once a second" if switch.on else "stopped writing"
 
@@ -54,5 +55,7 @@ class CountedWrites:
         self._waiting -= 1
         if answer.ok:
             self._acknowledged += 1
+        elif answer.is_unknown:
+            self._unknown += 1
         else:
             self._refused += 1

@@ -6,6 +6,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Protocol
 
 from miniraft.client.keyspace import get_range, put
+from miniraft.client.retry import Verdict, judge
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
 from miniraft.errors import Code
 from miniraft.view.model.requests import (
@@ -71,7 +72,8 @@ async def exchange(
             raise TimeoutError from failure
         if isinstance(failure, ConnectionFailure):
             raise ConnectionError from failure
-        return refused_answer(member, failure.message)
+        verdict = judge(failure, repeatable=request.operation == "get", has_password=False)
+        return refused_answer(member, failure.message)._replace(is_unknown=verdict is Verdict.OUTCOME_UNKNOWN)
     result = operation.read(operation.rpc.answer().FromString(answer))
     if request.operation == "put":
         return put_answer(member, result.revision)
@@ -130,7 +132,7 @@ class Members:
             text = f"the connection was lost before {member.name} answered: its process has exited, or hangs"
         else:
             return answer._replace(took_ms=self._since(begun))
-        return KeyAnswer(False, text, member.name, self._since(begun))
+        return KeyAnswer(False, text, member.name, self._since(begun), is_unknown=request.operation == "put")
 
     def _since(self, begun: float) -> int:
         """Returns the milliseconds since `begun`."""

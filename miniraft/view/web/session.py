@@ -147,7 +147,6 @@ class Session:
         return _done(self.writes.switch(switch))
 
     async def _ask(self, request: KeyRequest, *, writer: bool) -> KeyAnswer:
-        time_ms = self._source.now_ms()
         try:
             answer = await self._members.ask(request)
         except ClusterError as error:
@@ -156,7 +155,7 @@ class Session:
             answer = KeyAnswer(False, str(error), request.member, 0)  # its member was removed
         if writer:
             self.writes.answered(answer)
-        self._source.model.history.add(request_record(request, answer, time_ms, writer=writer))
+        self._source.model.history.add(request_record(request, answer, self._source.now_ms(), writer=writer))
         return answer
 
 

@@ -21,14 +21,14 @@ SCENARIOS = {
         "is blue",
     ],
     "Kill the leader": [r"n\d leads in term", "all follow"],
-    "Lose the quorum": ["no leader", "failed: ", "is blue", "all follow"],
+    "Lose the quorum": ["no leader", "no OK: ", "is blue", "all follow"],
     "A paused leader": ["failed: ", r"n\d follows n\d"],
     "A write that reached a minority": ["is not committed", "is blue", "dropped entr"],
     "A stale serializable read": ["is old", "failed: ", "is new"],
     "Restart everything": ["none alive", "is yes"],
     "A leader is cut off": ["is not committed", r"of term \d+ on one side, of term \d+ on the other", AGREE],
-    "Split five members 3 + 2": ["leads in term", "acknowledged", "failed: ", AGREE, "is green"],
-    "Split four members 2 + 2": ["no leader on either side", "failed: ", "failed: ", AGREE],
+    "Split five members 3 + 2": ["leads in term", "acknowledged", "no OK: ", AGREE, "is green"],
+    "Split four members 2 + 2": ["no leader on either side", "no OK: ", "no OK: ", AGREE],
 }
 
 

@@ -110,7 +110,7 @@ def test_the_writer_counts_acknowledged_writes(tab):
     tab.ask("/writer", on=False, member="any")
     counted = tab.writer["acknowledged"]
     tab.advance(3000)
-    assert tab.writer == {"on": False, "member": "any", "acknowledged": counted, "refused": 0}
+    assert tab.writer == {"on": False, "member": "any", "acknowledged": counted, "refused": 0, "unknown": 0}
     assert "message" in tab.ask("/writer", on=True, member="n9")
 
 
