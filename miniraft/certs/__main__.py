@@ -13,7 +13,8 @@ import click
 from miniraft.certs import CertificateError, client_environment, member_flags
 from miniraft.certs.directory import CertificateDirectory, Owner
 from miniraft.certs.explain import explain
-from miniraft.certs.make import Member, Request, client_files, make, parse_member
+from miniraft.certs.leaves import Member, Request
+from miniraft.certs.make import make, parse_member
 from miniraft.common.program import run_command
 from miniraft.common.system import exit_on_windows
 
@@ -43,19 +44,25 @@ def summary(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
     yield f"{created} created, {kept} kept in {directory}" if created else f"nothing to do in {directory}"
 
 
-def instructions(directory: Path, request: Request) -> Iterator[str]:
+def instructions(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
     """Yields the flags for each member and the environment variables for etcdctl."""
     absolute = directory.absolute()
-    for member in request.members:
+    leaves = [outcome.leaf for outcome in outcomes if outcome.leaf]
+    for member_name in dict.fromkeys(leaf.holder for leaf in leaves if leaf.hosts):
         yield ""
-        yield f"Flags for {member.name}:"
-        for flag, file in member_flags(absolute, member.name).items():
+        yield f"Flags for {member_name}:"
+        for flag, file in member_flags(absolute, member_name).items():
             yield f"  --{flag}" + (f"={shlex.quote(str(file))}" if file else "")
-    for client in client_files(request):
+    for client in (leaf for leaf in leaves if not leaf.hosts):
         yield ""
-        yield f"etcdctl as {request.client_name if client == 'client' else client.removeprefix('client-')}:"
-        for name, value in client_environment(absolute, client).items():
+        yield f"etcdctl as {client.common_name}:"
+        for name, value in client_environment(absolute, client.file).items():
             yield f"  export {name}={shlex.quote(value)}"
+
+
+def warn(message: str) -> None:
+    """Prints a warning, also with --quiet."""
+    click.echo(f"warning: {message}", err=True)
 
 
 @click.group(invoke_without_command=True, context_settings={"help_option_names": ["-h", "--help"]})
@@ -66,11 +73,10 @@ def instructions(directory: Path, request: Request) -> Iterator[str]:
     multiple=True,
     metavar="NAME=HOST,HOST",
     help="A member and the hosts at which it is reached; can be repeated. Its name, localhost, "
-    "127.0.0.1 and ::1 are always added. Default: one member called default.",
+    "127.0.0.1 and ::1 are always added. Default: one member called default; "
+    "with --renew or --new-key, what the directory has.",
 )
-@click.option(
-    "--client-cn", default="root", show_default=True, help="Common name (the etcd user) of client.crt."
-)
+@click.option("--client-cn", help="Common name (the etcd user) of client.crt. Default: as it is, or root.")
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
 @click.option("--days", default=365, show_default=True, help="Validity of the certificates, in days.")
 @click.option("--ca-days", default=3650, show_default=True, help="Validity of the two CAs, in days.")
@@ -89,13 +95,13 @@ def instructions(directory: Path, request: Request) -> Iterator[str]:
     help="Replace the key and certificate of a member, `client` or client-NAME, for example after a leak; "
     "can be repeated. The old certificate stays valid until it expires: revoke it, or rotate the CA.",
 )
-@click.option("--quiet", is_flag=True, help="Print only errors.")
+@click.option("--quiet", is_flag=True, help="Print only errors and warnings.")
 @click.pass_context
 def command(
     context: click.Context,
     out: str,
     members: tuple[str, ...],
-    client_cn: str,
+    client_cn: str | None,
     clients: tuple[str, ...],
     days: int,
     ca_days: int,
@@ -108,8 +114,9 @@ def command(
     if context.invoked_subcommand is not None:
         return
     directory = Path(out)
+    default_members = () if renew or new_keys else (Member("default", ()),)
     request = Request(
-        members=tuple(map(parse_member, members)) or (Member("default", ()),),
+        members=tuple(map(parse_member, members)) or default_members,
         client_name=client_cn,
         extra_clients=clients,
         days=days,
@@ -117,9 +124,9 @@ def command(
         renew=renew,
         new_keys=new_keys,
     )
-    outcomes = make(CertificateDirectory(directory, parse_owner(owner) if owner else None), request)
+    outcomes = make(CertificateDirectory(directory, parse_owner(owner) if owner else None), request, warn)
     if not quiet:
-        click.echo("\n".join((*summary(directory, outcomes), *instructions(directory, request))))
+        click.echo("\n".join((*summary(directory, outcomes), *instructions(directory, outcomes))))
 
 
 @command.command()

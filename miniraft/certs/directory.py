@@ -10,6 +10,7 @@ import contextlib
 import errno
 import os
 import secrets
+import stat
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -54,14 +55,10 @@ class CertificateDirectory:
     def locked(self) -> Iterator[None]:
         """Creates the directory if it is missing, and locks it against other runs."""
         try:
-            with contextlib.suppress(FileExistsError):  # a concurrent run may have just created it
-                self.path.mkdir(mode=DIRECTORY_MODE, parents=True)
-                self.set_owner()
+            self._create()
             handle = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except OSError as error:
-            raise CertificateError(
-                f"cannot use the directory {self.path}: {error.strerror}; choose another with --out"
-            ) from None
+            raise self._unusable(error) from None
         try:
             import fcntl  # Windows has none, and is to get an explanation instead of an ImportError
 
@@ -69,6 +66,32 @@ class CertificateDirectory:
             yield
         finally:
             os.close(handle)
+
+    def _create(self) -> None:
+        """Creates the missing directories of the path, all of which the owner has to enter."""
+        for path in (*reversed(self.path.parents), self.path):
+            if path.exists():
+                continue
+            try:
+                path.mkdir(mode=DIRECTORY_MODE if path == self.path else 0o777)
+                self._give_to_owner(path)
+            except FileExistsError:
+                pass  # a concurrent run has just created it
+            except CertificateError:
+                path.rmdir()
+                raise
+
+    def file_names(self) -> list[str]:
+        """Returns the sorted names in the directory; none if it is missing. Raises CertificateError."""
+        try:
+            return sorted(path.name for path in self.path.iterdir())
+        except FileNotFoundError:
+            return []
+        except OSError as error:
+            raise self._unusable(error) from None
+
+    def _unusable(self, error: OSError) -> CertificateError:
+        return CertificateError(f"cannot use the directory {self.path}: {error.strerror}; check --out")
 
     def exists(self, name: str) -> bool:
         """Whether the directory contains this file."""
@@ -80,7 +103,7 @@ class CertificateDirectory:
             return x509.load_pem_x509_certificate(self._read(name))
         except ValueError:
             raise CertificateError(
-                f"{self.path / name} contains no certificate; move it away to have it recreated"
+                f"{self.path / name} contains no certificate; restore it from a copy"
             ) from None
 
     def key(self, name: str) -> ec.EllipticCurvePrivateKey:
@@ -89,7 +112,7 @@ class CertificateDirectory:
             key = load_pem_private_key(self._read(name), None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
             raise CertificateError(
-                f"{self.path / name} contains no readable private key; move it away to have it recreated"
+                f"{self.path / name} contains no readable private key; restore it from a copy"
             ) from None
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CertificateError(
@@ -109,9 +132,29 @@ class CertificateDirectory:
 
     def set_owner(self, name: str = "") -> None:
         """Sets the owner of a file, or of the directory itself, if an owner was requested."""
+        self._give_to_owner(self.path / name)
+
+    def is_closed_to_owner(self) -> bool:
+        """Whether an owner was requested, and only another user can enter the directory."""
+        found = self.path.stat()
+        is_private = not found.st_mode & (stat.S_IXGRP | stat.S_IXOTH)
+        return is_private and self.owner is not None and self.owner.uid not in (0, found.st_uid)
+
+    def check_owner_can_be_kept(self, name: str) -> None:
+        """Raises CertificateError if replacing a private file would take it from its owner."""
+        path = self.path / name
+        if self.owner is not None or not path.exists():
+            return
+        found = path.stat()
+        if os.geteuid() not in (0, found.st_uid) and found.st_uid != 0 and not found.st_mode & stat.S_IROTH:
+            raise CertificateError(
+                f"{path} belongs to user {found.st_uid}, who could not read the new one; "
+                "run as that user or as root"
+            )
+
+    def _give_to_owner(self, path: Path) -> None:
         if self.owner is None:
             return
-        path = self.path / name
         try:
             os.chown(path, *self.owner, follow_symlinks=False)
         except OSError as error:
@@ -140,6 +183,8 @@ class CertificateDirectory:
                 with os.fdopen(handle, "wb") as file:
                     with suppress(OSError):  # it only adds what the umask took; some volumes refuse it
                         os.fchmod(handle, mode)
+                    if replace:
+                        _copy_access(final, handle)
                     file.write(content)
                     file.flush()
                     system.sync(handle)
@@ -152,6 +197,14 @@ class CertificateDirectory:
             system.sync_name(final)
         except OSError as error:
             raise CertificateError(f"cannot write {final}: {error.strerror}") from None
+
+
+def _copy_access(original: Path, handle: int) -> None:
+    """Gives a new file the owner and mode of the one that it replaces, if this user may."""
+    with suppress(OSError):
+        found = original.stat()
+        os.fchown(handle, found.st_uid, found.st_gid)
+        os.fchmod(handle, stat.S_IMODE(found.st_mode) | stat.S_IRUSR)
 
 
 def _give_new_name(file: Path, name: Path) -> None:

@@ -67,6 +67,11 @@ class CertificateNames:
         ]
         return ", ".join(names) or "no subject alternative names at all"
 
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """The DNS names and IP addresses."""
+        return (*self.dns_names, *self.ip_addresses)
+
     def covers(self, host: str) -> bool:
         """Whether the certificate names `host`, an address or a DNS name (RFC 6125)."""
         return names_cover(self.dns_names, self.ip_addresses, host)

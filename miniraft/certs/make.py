@@ -14,40 +14,24 @@ from typing import TYPE_CHECKING, NamedTuple
 from cryptography.exceptions import InvalidSignature
 
 from miniraft.certs import CertificateError
-from miniraft.certs.hosts import LOCAL_HOSTS, general_name, missing_hosts
+from miniraft.certs.hosts import CertificateNames, missing_hosts
 from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_ca, make_leaf, new_key
+from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator
 
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
     from miniraft.certs.directory import CertificateDirectory
+    from miniraft.certs.leaves import Existing
 
 MAX_DAYS = 36500
 RENEW_WITHIN = timedelta(days=30)
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")  # fits in a common name, limited to 64 characters
-_CA_KEYS = ("ca.key", "peer-ca.key")
-
-
-class Member(NamedTuple):
-    """A member and the hosts at which it is reached, in addition to localhost."""
-
-    name: str
-    hosts: tuple[str, ...]
-
-
-class Request(NamedTuple):
-    """The certificates that a directory should contain."""
-
-    members: tuple[Member, ...]
-    client_name: str = "root"  # common name of client.crt, which etcd uses as the user name
-    extra_clients: tuple[str, ...] = ()
-    days: int = 365
-    ca_days: int = 3650
-    renew: bool = False  # replace certificates that expire soon or lack a host
-    new_keys: tuple[str, ...] = ()  # replace these keys and certificates: a member's name, or client-NAME
+_CAS = ("ca", "peer-ca")
+_OUR_FILE = re.compile(r"(ca|peer-ca|client|client-.+|[^.].*-server|[^.].*-peer)\.(crt|key)")
 
 
 class Outcome(NamedTuple):
@@ -56,15 +40,7 @@ class Outcome(NamedTuple):
     file: str
     action: str  # created, kept, renewed or replaced
     not_valid_after: datetime
-
-
-class _Leaf(NamedTuple):
-    file: str  # without the extension
-    owner: str  # as in `Request.new_keys`
-    common_name: str
-    hosts: tuple[str, ...]
-    usages: tuple[x509.ObjectIdentifier, ...]
-    ca: str
+    leaf: Leaf | None = None  # None for a CA
 
 
 def parse_member(text: str) -> Member:
@@ -84,34 +60,39 @@ def check_name(name: str, where: str) -> None:
         )
 
 
-def make(directory: CertificateDirectory, request: Request) -> list[Outcome]:
+def make(
+    directory: CertificateDirectory, request: Request, warn: Callable[[str], None] = lambda _: None
+) -> list[Outcome]:
     """Creates the missing files and returns the outcome for each certificate.
 
     All leaf certificates are planned before anything is written. Raises CertificateError.
     """
     _check(request)
-    leaves = list(_leaves(request))
-    files = [leaf.file for leaf in leaves]
-    if repeated := {file for file in files if files.count(file) > 1}:
-        raise CertificateError(f"a member and a client would both be {min(repeated)}.crt; rename one")
-    owners = dict.fromkeys(leaf.owner for leaf in leaves)
-    if unknown := [name for name in request.new_keys if name not in owners]:
-        raise CertificateError(f"--new-key {unknown[0]}: expected one of {', '.join(owners)}")
+    _leaves(directory, request)  # so that a wrong request creates no directory
     with directory.locked():
-        actions = {leaf: _plan(directory, leaf, request) for leaf in leaves}
-        outcomes = [_ensure_ca(directory, name, request) for name in ("ca", "peer-ca")]
-        outcomes.extend(_ensure_leaf(directory, leaf, action, request) for leaf, action in actions.items())
-        _set_owners(directory, outcomes)
+        actions = dict(_plan_all(directory, request, warn))
+        ca_names = sorted({leaf.ca for leaf in actions})
+        outcomes = [_ensure_ca(directory, name, request) for name in ca_names]
+        for name in ca_names:
+            directory.set_owner(f"{name}.crt")  # but not of its key, which no member needs
+        for leaf, action in actions.items():
+            outcomes.append(_ensure_leaf(directory, leaf, action, request))
+            directory.set_owner(f"{leaf.file}.crt")
+            directory.set_owner(f"{leaf.file}.key")
+            if action != "kept" and leaf.dropped_hosts:
+                warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
+        _admit_owner(directory, warn)
     return outcomes
 
 
-def _set_owners(directory: CertificateDirectory, outcomes: Sequence[Outcome]) -> None:
-    """Sets the owner of all files except the CA keys, which no member needs."""
-    for outcome in outcomes:
-        directory.set_owner(outcome.file)
-        key = outcome.file.removesuffix(".crt") + ".key"
-        if key not in _CA_KEYS:
-            directory.set_owner(key)
+def _admit_owner(directory: CertificateDirectory, warn: Callable[[str], None]) -> None:
+    """Gives a private directory to the owner of its files, unless it holds anything else."""
+    if not directory.is_closed_to_owner():
+        return
+    if all(map(_OUR_FILE.fullmatch, directory.file_names())):
+        directory.set_owner()
+    else:
+        warn(f"the user of --owner cannot enter {directory.path}; change its owner or mode")
 
 
 def _check(request: Request) -> None:
@@ -119,65 +100,67 @@ def _check(request: Request) -> None:
     if repeated := {name for name in names if names.count(name) > 1}:
         raise CertificateError(f"member {min(repeated)} is named twice; put all its hosts after one --member")
     for name in (request.client_name, *request.extra_clients):
-        check_name(name, f"client {name}")
+        if name is not None:
+            check_name(name, f"client {name}")
     for days in (request.days, request.ca_days):
         if not 0 < days <= MAX_DAYS:
             raise CertificateError(f"{days} days: expected a number from 1 to {MAX_DAYS}")
 
 
-def _leaves(request: Request) -> Iterator[_Leaf]:
-    for member in request.members:
-        own = (member.name,) if _is_host(member.name) else ()
-        hosts = tuple(dict.fromkeys((*own, *member.hosts, *LOCAL_HOSTS)))
-        for host in hosts:
-            general_name(host)
-        yield _Leaf(f"{member.name}-server", member.name, member.name, hosts, MEMBER_USAGES, "ca")
-        yield _Leaf(f"{member.name}-peer", member.name, member.name, hosts, MEMBER_USAGES, "peer-ca")
-    yield _Leaf("client", "client", request.client_name, (), CLIENT_USAGES, "ca")
-    for name in dict.fromkeys(request.extra_clients):
-        yield _Leaf(f"client-{name}", f"client-{name}", name, (), CLIENT_USAGES, "ca")
+def _leaves(directory: CertificateDirectory, request: Request) -> list[Leaf]:
+    existing = _existing(directory)
+    if not request.members and not existing:
+        raise CertificateError(
+            f"{directory.path} has no certificates of members or clients; name their directory with --out"
+        )
+    return choose_leaves(request, existing)
 
 
-def _is_host(name: str) -> bool:
-    try:
-        general_name(name)
-    except CertificateError:
-        return False
-    return True
+def _existing(directory: CertificateDirectory) -> Existing:
+    existing: dict[str, CertificateNames | None] = {}
+    for name in filter(_OUR_FILE.fullmatch, directory.file_names()):
+        file, _, extension = name.rpartition(".")
+        if extension == "crt" and file not in _CAS:
+            try:
+                existing[file] = CertificateNames(directory.certificate(name))
+            except CertificateError:
+                existing[file] = None  # an error only if the certificate is needed
+    return existing
 
 
-def _check_existing(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> None:
+def _check_existing(directory: CertificateDirectory, leaf: Leaf, request: Request) -> None:
     """Raises CertificateError if an existing certificate does not match the request."""
-    if not directory.exists(f"{leaf.file}.crt") or leaf.owner in request.new_keys:
+    if not directory.exists(f"{leaf.file}.crt") or leaf.holder in request.new_keys:
         return
     path = directory.path / f"{leaf.file}.crt"
     certificate = directory.certificate(f"{leaf.file}.crt")
     _check_key(directory, leaf.file, certificate)
     if not directory.exists(f"{leaf.ca}.crt"):
         raise CertificateError(
-            f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; "
-            "put it back, or choose another directory with --out"
+            f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; put it back"
         )
     try:
         certificate.verify_directly_issued_by(directory.certificate(f"{leaf.ca}.crt"))
     except (InvalidSignature, ValueError, TypeError):
         raise CertificateError(
             f"{path} was not signed by the {leaf.ca}.crt in its directory; "
-            "move one of them away, or choose another directory with --out"
+            "put its CA back, or move it away if it is no longer used"
         ) from None
     if not request.renew and (problem := next(_problems(certificate, leaf), None)):
+        if leaf.dropped_hosts:
+            problem += f". To keep {', '.join(leaf.dropped_hosts)}, add that to --member"
         raise CertificateError(f"{path} {problem}")
 
 
-def _problems(certificate: x509.Certificate, leaf: _Leaf) -> Iterator[str]:
+def _problems(certificate: x509.Certificate, leaf: Leaf) -> Iterator[str]:
     """Yields the problems that renewing the certificate would fix, each with advice."""
     if certificate.not_valid_after_utc <= datetime.now(UTC):
         yield f"expired on {_day(certificate)}; run again with --renew"
     if missing := missing_hosts(certificate, leaf.hosts):
         yield f"is not valid for {', '.join(missing)}; run again with --renew, or leave those out"
-    subject, expected = certificate.subject.rfc4514_string(), f"CN={leaf.common_name}"
-    if subject != expected:
-        yield f"is for {subject}, not for {expected}; run again with --renew, or name the same client"
+    name = CertificateNames(certificate).common_name
+    if name != leaf.common_name:
+        yield f"is for CN={name}, not for CN={leaf.common_name}; add --renew, or name the same client"
 
 
 def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Certificate) -> None:
@@ -186,11 +169,13 @@ def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Cer
         and directory.key(f"{file}.key").public_key() != certificate.public_key()
     ):
         raise CertificateError(
-            f"{directory.path / file}.key is not the key of {file}.crt; move both away to have them recreated"
+            f"{directory.path / file}.key is not the key of {file}.crt; put the right one back"
+            + ("" if file in _CAS else ", or replace both with --new-key")
         )
-    if not directory.exists(f"{file}.key") and file not in ("ca", "peer-ca"):
+    if not directory.exists(f"{file}.key") and file not in _CAS:
         raise CertificateError(
-            f"{directory.path / file}.crt has no key file; put {file}.key back, or move the certificate away"
+            f"{directory.path / file}.crt has no key file; "
+            f"put {file}.key back, or replace both with --new-key"
         )
 
 
@@ -201,8 +186,7 @@ def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> 
         if certificate.not_valid_after_utc <= datetime.now(UTC):
             raise CertificateError(
                 f"the CA {directory.path / name}.crt expired on {_day(certificate)}; "
-                "create a new set in another directory with --out, "
-                "and let members trust both during the switch"
+                "see docs/operating/certificates.md#rotate-the-authority"
             )
         return Outcome(f"{name}.crt", "kept", certificate.not_valid_after_utc)
     subject = "miniraft peer authority" if name == "peer-ca" else "miniraft authority"
@@ -211,14 +195,28 @@ def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> 
     return Outcome(f"{name}.crt", "created", certificate.not_valid_after_utc)
 
 
-def _plan(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> str:
+def _plan_all(
+    directory: CertificateDirectory, request: Request, warn: Callable[[str], None]
+) -> Iterator[tuple[Leaf, str]]:
+    for leaf in _leaves(directory, request):
+        try:
+            _check_existing(directory, leaf, request)
+        except CertificateError as error:
+            if not leaf.is_optional:
+                raise
+            warn(f"skipped: {error}")  # its user has taken the key away, or it is of an earlier CA
+        else:
+            yield leaf, _plan(directory, leaf, request)
+
+
+def _plan(directory: CertificateDirectory, leaf: Leaf, request: Request) -> str:
     """Returns what to do with a certificate: "created", "kept", "renewed" or "replaced".
 
     Raises CertificateError if that is not possible.
     """
-    _check_existing(directory, leaf, request)
     file = f"{leaf.file}.crt"
-    if leaf.owner in request.new_keys:
+    if leaf.holder in request.new_keys:
+        directory.check_owner_can_be_kept(f"{leaf.file}.key")
         action = "replaced"
     elif not directory.exists(file):
         action = "created"
@@ -231,23 +229,24 @@ def _plan(directory: CertificateDirectory, leaf: _Leaf, request: Request) -> str
     if directory.exists(f"{leaf.ca}.crt") and not directory.exists(f"{leaf.ca}.key"):
         raise CertificateError(
             f"cannot create {file}: the CA's key, {directory.path / leaf.ca}.key, is missing; "
-            "put it back, or create a new set in another directory with --out"
+            "put it back, or run the command where that key is"
         )
     return action
 
 
-def _ensure_leaf(directory: CertificateDirectory, leaf: _Leaf, action: str, request: Request) -> Outcome:
+def _ensure_leaf(directory: CertificateDirectory, leaf: Leaf, action: str, request: Request) -> Outcome:
     file = f"{leaf.file}.crt"
     if action == "kept":
-        return Outcome(file, action, directory.certificate(file).not_valid_after_utc)
+        return Outcome(file, action, directory.certificate(file).not_valid_after_utc, leaf)
+    issuer = Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
     if action == "replaced":
         directory.write_key(f"{leaf.file}.key", new_key(), replace=True)
-    issuer = Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
+    usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
     certificate = make_leaf(
-        leaf.common_name, leaf.hosts, leaf.usages, _ensure_key(directory, leaf.file), issuer, request.days
+        leaf.common_name, leaf.hosts, usages, _ensure_key(directory, leaf.file), issuer, request.days
     )
     directory.write_certificate(file, certificate, replace=action != "created")
-    return Outcome(file, action, certificate.not_valid_after_utc)
+    return Outcome(file, action, certificate.not_valid_after_utc, leaf)
 
 
 def _ensure_key(directory: CertificateDirectory, file: str) -> ec.EllipticCurvePrivateKey:
@@ -259,8 +258,3 @@ def _ensure_key(directory: CertificateDirectory, file: str) -> ec.EllipticCurveP
 
 def _day(certificate: x509.Certificate) -> str:
     return certificate.not_valid_after_utc.strftime("%Y-%m-%d")
-
-
-def client_files(request: Request) -> Sequence[str]:
-    """Returns the file names of the requested client certificates, without the extension."""
-    return ["client", *(f"client-{name}" for name in dict.fromkeys(request.extra_clients))]

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from miniraft.certs.__main__ import warn
 from miniraft.certs.directory import CertificateDirectory
-from miniraft.certs.make import Member, Request, make
+from miniraft.certs.leaves import Member, Request
+from miniraft.certs.make import make
 from miniraft.common.deployment import COMPOSE_MEMBERS
 
 if TYPE_CHECKING:
@@ -50,4 +52,7 @@ def issue(certs: Path, ca_keys: Path, *, clients: tuple[str, ...] = (), renew: b
                 (certs / key).unlink()
             elif is_new:  # with the old key, the deleted certificates would stay valid
                 (ca_keys / key).unlink(missing_ok=True)
-        make(_SplitDirectory(shared, private), Request(_MEMBERS, extra_clients=clients, renew=renew))
+        directory = _SplitDirectory(shared, private)
+        make(directory, Request(_MEMBERS, extra_clients=clients, renew=renew))
+        if renew:  # also the clients of earlier commands
+            make(directory, Request((), renew=True), warn)

@@ -343,7 +343,8 @@ def make_certificates(layout: ClusterLayout) -> None:
     """Makes the missing certificates of members and client. Raises ClusterError."""
     from miniraft.certs import CertificateError
     from miniraft.certs.directory import CertificateDirectory
-    from miniraft.certs.make import Member, Request, make
+    from miniraft.certs.leaves import Member, Request
+    from miniraft.certs.make import make
 
     request = Request(tuple(Member(member.name, ()) for member in layout.members))
     try:

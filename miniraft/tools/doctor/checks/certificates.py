@@ -39,29 +39,36 @@ def _title(seen: Seen) -> str:
     return f"the {seen.role} certificate{owner} at {seen.place}"
 
 
-def _renewal(facts: Facts, renewed: list[Seen]) -> tuple[Command, ...]:
-    """Returns the command that renews certificates, if the client's comes from `miniraft certs`.
-
-    It repeats every name, because a renewed certificate has only those of the command.
-    """
+def _renewal(facts: Facts, renewed: list[Seen], *, adds_hosts: bool = False) -> tuple[Command, ...]:
+    """Returns the command that renews certificates, if the client's comes from `miniraft certs`."""
     if facts.is_in_containers:  # a member's container lacks the CA keys
         return ()
     if any(seen.role == "authority" or seen.certificate.issuer not in _OUR_CAS for seen in renewed):
         return ()
-    hosts: dict[str, list[str]] = {}
-    words = []
+    names = dict.fromkeys(seen.member_name for seen in renewed if adds_hosts)
+    if not all(names):
+        return ()
+    members = [f"--member={name}={_all_hosts(facts, name)}" for name in names]
     for seen in facts.certificates:
-        if seen.member_name:
-            own = re.findall(r"(?:DNS|IP):([^,]+)", seen.certificate.hosts)
-            hosts.setdefault(seen.member_name, []).extend(filter(None, (*own, seen.host)))
-        elif seen.role == "client" and (directory := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
-            words = [f"--out={directory[1]}", f"--client-cn={seen.certificate.subject.removeprefix('CN=')}"]
-    members = [f"--member={name}={','.join(dict.fromkeys(own))}" for name, own in hosts.items()]
-    return (Command(("miniraft", "certs", "--renew", *words, *members)),) if words and members else ()
+        if seen.role == "client" and (directory := re.fullmatch(r"(.+)[/\\]client\.crt", seen.place)):
+            return (Command(("miniraft", "certs", "--renew", f"--out={directory[1]}", *members)),)
+    return ()
+
+
+def _all_hosts(facts: Facts, member_name: str) -> str:
+    """Returns the hosts that a member's certificates have or need: those of a command replace the list."""
+    hosts: list[str] = []
+    for seen in facts.certificates:
+        if seen.member_name == member_name:
+            hosts += re.findall(r"(?:DNS|IP):([^,]+)", seen.certificate.hosts)
+            hosts.append(seen.host)
+    return ",".join(dict.fromkeys(filter(None, hosts)))
 
 
 def _advice(start: str, commands: tuple[Command, ...]) -> str:
-    where = " Run the command where the CA keys are, and copy the files to the members."
+    where = (
+        " In the command, --out must be the directory with the CA keys. Copy the new files to the members."
+    )
     return start + f" {_RELOADED}{where if commands else ''}"
 
 
@@ -112,7 +119,7 @@ def expiry(facts: Facts) -> Results:
 def mismatch(facts: Facts) -> Results:
     """Reports certificates that do not name the host at which they are presented, or have an unknown CA."""
     if wrong := [seen for seen in facts.certificates if seen.host and not seen.certificate.covers(seen.host)]:
-        commands = _renewal(facts, wrong)
+        commands = _renewal(facts, wrong, adds_hosts=True)
         yield Finding(
             "certificate-mismatch",
             True,

@@ -1,0 +1,190 @@
+"""`miniraft certs` changes only what it is asked to change."""
+
+import os
+import random
+import stat
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from click.testing import CliRunner
+from cryptography import x509
+
+from miniraft.certs import CertificateError
+from miniraft.certs.__main__ import command
+from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
+from miniraft.compose.certificates import issue
+from tests.support.requirements import require
+
+MEMBERS = ("n1", "n2", "client-side")
+HOSTS = ("10.0.0.1", "10.0.0.2", "fd00::1", "a.example", "*.b.example")
+
+
+@pytest.fixture(autouse=True)
+def without_syncs(monkeypatch):
+    monkeypatch.setattr("miniraft.common.system.sync", lambda _: None)
+    monkeypatch.setattr("miniraft.common.system.sync_name", lambda _: None)
+
+
+def certs(directory, *words):
+    """Returns the warnings. Raises CertificateError."""
+    result = CliRunner().invoke(command, [f"--out={directory}", "--quiet", *words], catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def content(directory):
+    return {path.name: path.read_bytes() for path in directory.glob("*")}
+
+
+def names_in(pem):
+    names = CertificateNames(x509.load_pem_x509_certificate(pem))
+    return names.common_name, set(names.hosts)
+
+
+def expires_soon(pem):
+    return x509.load_pem_x509_certificate(pem).not_valid_after_utc < datetime.now(UTC) + timedelta(days=30)
+
+
+def access(directory):
+    return {
+        path.name: (path.stat().st_uid, path.stat().st_gid, path.stat().st_mode)
+        for path in directory.glob("*")
+    }
+
+
+def files_of(holder):
+    return [f"{holder}-server", f"{holder}-peer"] if holder in (*MEMBERS, "default") else [holder]
+
+
+class RandomCommand:
+    def __init__(self, chance):
+        def some(choices):
+            return chance.sample(choices, chance.choice((0, 0, 1, 2)))
+
+        self.members = {name: some(HOSTS) for name in some(MEMBERS)}
+        self.clients = some(("ada", "api-server"))
+        self.user = chance.choice((None, None, None, "app", "root"))
+        self.renews = chance.random() < 0.7
+        self.new_keys = some(("n1", "client", "client-api-server"))[:1]
+        self.words = [
+            f"--member={name}={','.join(hosts)}".rstrip("=") for name, hosts in self.members.items()
+        ]
+        self.words += [f"--client={name}" for name in self.clients]
+        self.words += [f"--new-key={name}" for name in self.new_keys]
+        self.words += [f"--client-cn={self.user}"] if self.user else []
+        self.words += ["--renew"] if self.renews else []
+        self.words.append(f"--days={chance.choice((10, 10, 365))}")
+        if not (self.members or self.renews or self.new_keys):
+            self.members = {"default": []}
+
+    def check(self, before, after, warnings):
+        holders = [*self.members, *(f"client-{name}" for name in self.clients)]
+        named = {file for holder in holders for file in files_of(holder)}
+        assert {name[:-4] for name in after} == {name[:-4] for name in before} | named
+        replaced = {file for holder in self.new_keys for file in files_of(holder)}
+        for file in {name[:-4] for name in before}:
+            assert (before[f"{file}.key"] != after[f"{file}.key"]) == (file in replaced), file
+            old, new = before[f"{file}.crt"], after[f"{file}.crt"]
+            old_user, old_hosts = names_in(old)
+            member = file.rpartition("-")[0]
+            hosts = {member, *self.members[member], *LOCAL_HOSTS} if self.members.get(member) else old_hosts
+            user = self.user if self.user and file == "client" else old_user
+            is_due = expires_soon(old) or user != old_user or not hosts <= old_hosts
+            is_meant = not self.members or file in (*named, "client")
+            assert (new != old) == (file in replaced or (self.renews and is_meant and is_due)), file
+            if new != old:
+                assert names_in(new) == (user, hosts), file
+                warning = warnings.partition(f" {file}.crt is no longer valid for ")[2].partition("\n")[0]
+                assert set(warning.replace(",", "").split()) == old_hosts - hosts, file
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_random_commands_change_only_what_they_name(tmp_path, seed):
+    chance = random.Random(seed)
+    owner = ["--owner=1234:2345"] if os.geteuid() == 0 else []
+    certs(tmp_path, "--member=n1=10.0.0.1,a.example", "--client-cn=app", "--days=10", *owner)
+    (tmp_path / "n1-server.key").chmod(0o640)
+    successes = 0
+    for _ in range(25):
+        step = RandomCommand(chance)
+        print(*step.words)
+        before, access_before = content(tmp_path), access(tmp_path)
+        try:
+            warnings = certs(tmp_path, *step.words)
+        except CertificateError:
+            assert step.new_keys or not step.renews
+            assert content(tmp_path) == before
+        else:
+            step.check(before, content(tmp_path), warnings)
+            successes += 1
+        assert access_before.items() <= access(tmp_path).items()
+    assert successes >= 10
+
+
+@pytest.mark.parametrize("flag", ["--renew", "--new-key=n1"])
+def test_a_renewal_in_the_wrong_directory_creates_no_ca(tmp_path, flag):
+    with pytest.raises(CertificateError, match=r"has no certificates.*--out"):
+        certs(tmp_path / "wrong", flag)
+    assert not (tmp_path / "wrong").exists()
+
+
+def test_a_renewal_does_not_bring_deleted_files_back(tmp_path):
+    certs(tmp_path, "--member=n1", "--days=10")
+    for path in (*tmp_path.glob("client.*"), *tmp_path.glob("*peer*")):
+        path.unlink()
+    certs(tmp_path, "--renew")
+    assert set(content(tmp_path)) == {"ca.crt", "ca.key", "n1-server.crt", "n1-server.key"}
+
+
+def test_a_client_that_cannot_be_renewed_does_not_hold_up_the_members(tmp_path):
+    certs(tmp_path, "--member=n1", "--client=ada", "--days=10")
+    (tmp_path / "client-ada.key").unlink()
+    assert "client-ada.crt has no key file" in certs(tmp_path, "--renew")
+    assert not expires_soon(content(tmp_path)["n1-peer.crt"])
+
+
+def test_the_advice_to_renew_names_the_hosts_that_would_be_dropped(tmp_path):
+    certs(tmp_path, "--member=n1=a.example")
+    with pytest.raises(CertificateError, match=r"--renew.*To keep a\.example"):
+        certs(tmp_path, "--member=n1=b.example")
+
+
+def test_compose_renews_every_certificate_as_it_is(tmp_path):
+    shared = tmp_path / "certs"
+    certs(shared, "--member=n1=a.example", "--client-cn=app", "--client=ada", "--days=10")
+    before = {name: names_in(pem) for name, pem in content(shared).items() if name.endswith(".crt")}
+    issue(shared, tmp_path / "keys", renew=True)
+    after = content(shared)
+    assert {name: names_in(after[name]) for name in before} == before
+    assert not any(expires_soon(after[name]) for name in before)
+
+
+def test_a_refused_owner_leaves_no_directory(tmp_path, monkeypatch):
+    def refuse(*_, **__):
+        raise PermissionError(1, "Operation not permitted")
+
+    monkeypatch.setattr(os, "chown", refuse)
+    with pytest.raises(CertificateError, match="run as root"):
+        certs(tmp_path / "certs" / "out", "--owner=1234:1234")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_another_user_cannot_take_a_key_from_its_owner(tmp_path, monkeypatch):
+    certs(tmp_path, *(["--owner=1234:1234"] if os.geteuid() == 0 else []))
+    before = content(tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: tmp_path.stat().st_uid + 1)
+    with pytest.raises(CertificateError, match="could not read the new one"):
+        certs(tmp_path, "--new-key=default")
+    assert content(tmp_path) == before
+
+
+@pytest.mark.programs
+def test_the_owner_gets_the_directories_that_hold_nothing_else(tmp_path):
+    require(os.geteuid() == 0, "changing the owner of a file", "run the tests as root")
+    certs(tmp_path / "certs" / "out", "--owner=1234:1234")
+    certs(tmp_path / "later")
+    certs(tmp_path / "later", "--owner=1234:1234")
+    assert {(tmp_path / name).stat().st_uid for name in ("certs", "certs/out", "later")} == {1234}
+    tmp_path.chmod(stat.S_IRWXU)
+    assert "cannot enter" in certs(tmp_path, "--owner=1234:1234")
+    assert tmp_path.stat().st_uid == 0
