@@ -27,14 +27,16 @@ class Driver(Host, ABC):
 
     def _drain_and_carry_out(self) -> None:
         effects = self.member.drain()
+        has_events = effects.observations or effects.notes
+        if has_events:  # first, so that no viewer gets a state without the events that led to it
+            self.service.history.record(effects, self.member.raft.term)
         if not self._begin(effects):
             return
         if effects.persist is None and effects.replies:
             # There is nothing to replicate, so clients are answered before followers learn of the commit.
             self._reply(effects.replies)
             effects.replies = ()
-        if effects.observations or effects.notes:
-            self.service.history.record(effects, self.member.raft.term)
+        if has_events:
             self._report(effects)  # before the messages, so that no other member logs the consequences first
         if effects.messages:
             self._send(effects.messages)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.traffic import Tally
 from miniraft.api.operation import stream, unary
+from miniraft.common.tasks import Cancelled, Task
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.monitoring.report import Report
 from miniraft.pb import observer_pb2 as pb
@@ -67,17 +68,29 @@ async def observe(call: StreamCall) -> None:
     try:
         while True:
             due_ms = host.now_ms() + _MAX_SILENCE_MS
-            response = report.next()
-            if not call.context.is_ready:
-                for entry in response.state.log:  # the viewer was admitted by rules that may be old
-                    entry.ClearField("key")
-            await call.send(response)
+            await _send_next(call, report)
             await host.sleep(_POLL_MS)
             while not report.has_news and host.now_ms() < due_ms:
                 await host.sleep(_POLL_MS)
-            await call.require_root()  # authentication may have been enabled, or the role revoked
+    except Cancelled:
+        if call.context.is_stopping and call.has_capacity and report.has_news:
+            # A leader has handed over since the last poll. Send that, unless it means waiting.
+            Task(_send_next(call, report), lambda _result, _error: None).cancel()
+        raise
     finally:
         del viewers[call]
+
+
+async def _send_next(call: StreamCall, report: Report) -> None:
+    """Sends the member's state and new events, unless the state is ahead of the recorded events."""
+    await call.require_root()  # authentication may have been enabled, or the role revoked
+    if call.service.member.raft.outbox.observations:
+        return  # the next drain records them, and the next poll finds them
+    response = report.next()
+    if not call.context.is_ready:
+        for entry in response.state.log:  # the viewer was admitted by rules that may be old
+            entry.ClearField("key")
+    await call.send(response)
 
 
 @unary(_OBSERVER + "Cut", json="observer/cut", on_learner=True, before_ready=True)

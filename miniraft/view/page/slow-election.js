@@ -58,9 +58,7 @@ export class SlowElection {
   #candidacy({ name, term }) {
     /** @type {{time: number, role: string, term: number}[]} */
     const records = this.history.tracks.get(name)?.raft ?? [];
-    // Of several records with the same time, only the last is shown.
-    const shown = records.filter(({ time }, place) => time !== records[place + 1]?.time);
-    return shown.find((record) => record.role === "candidate" && record.term === term)?.time;
+    return records.find((record) => record.role === "candidate" && record.term === term)?.time;
   }
 
   /** @type {(winner: Member | null, hasWon: boolean) => [string, boolean][]} */

@@ -13,7 +13,7 @@ from miniraft.member.monitoring import report
 from miniraft.member.monitoring.recent_events import MAX_EVENTS, History
 from miniraft.pb import observer_pb2 as pb
 from miniraft.pb import rpc_pb2 as rpc
-from miniraft.raft.message import VoteResult
+from miniraft.raft.message import TimeoutNow, VoteResult
 from miniraft.raft.observation import Observation
 from miniraft.sim.cluster.network import Network
 from miniraft.sim.cluster.server import Servers
@@ -98,6 +98,31 @@ def test_a_late_viewer_sees_the_state_and_the_last_election(cluster):
     times = [event.uptime_us for event in viewer.responses[0].events]
     assert times == sorted(times)
     assert 1_000_000 <= times[-1] < state.uptime_us
+
+
+def test_a_state_is_not_sent_before_its_events(cluster):
+    follower = cluster.followers[0]
+    term = follower.member.raft.term
+    order = TimeoutNow(sender=cluster.leader.member_id, receiver=follower.member_id, term=term)
+    follower.process.handle(lambda: follower.process.receive(order))
+    assert follower.member.raft.term == term + 1
+    viewer = Viewer(follower)  # before the member drains
+    cluster.run(1)
+    first = viewer.responses[0]
+    assert first.state.term == first.events[-1].term == term + 1
+
+
+def test_a_stopping_leader_sends_its_vote_and_step_down_without_waiting(cluster):
+    viewer, api = Viewer(cluster.leader), cluster.leader.process.api
+    viewer.responses.clear()
+    handed_over = api.service.hand_over()
+    while not handed_over.is_done:
+        cluster.run(0.001)
+    assert not viewer.responses, "the next poll would come too late"
+    api.stop()
+    assert viewer.error.code == Code.UNAVAILABLE
+    assert [event.role for event in viewer.events("stepped_down")] == [pb.LEADER]
+    assert [vote.candidate for vote in viewer.events("vote_cast")] == [viewer.state.leader]
 
 
 def test_a_viewer_sees_why_a_new_leader_was_elected(cluster):
