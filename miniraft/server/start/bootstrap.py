@@ -263,7 +263,8 @@ async def _force(
     await _check_are_gone(plan.others, cluster_id, tls, start_id, is_by_file=is_by_file)
     identity = started.identity
     if plan.is_needed or identity.is_catching_up or not identity.is_established or not identity.id:
-        # Before the log: half of the plan must not meet the other members as if nothing had happened.
+        # Store the new lineage before the log changes. After a crash in between, the former members then
+        # refuse this one, whose log may already have committed entries that they never agreed to.
         started.identity = forced_identity(plan.own.directory_id or started.identity.id, SystemRandom())
         await asyncio.to_thread(directory.set_identity, started.identity)
     remedy = "remove the flag before adding members: the next start with it would remove them again"
