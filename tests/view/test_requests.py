@@ -195,13 +195,22 @@ def test_answers_are_formatted_as_text():
     answer, _ = exchanged(PUT, pb.PutResponse(header=header))
     assert answer == (True, "OK", "n1", 0, "written at revision 9", 9, 0, False)
     answer, _ = exchanged(GET, pb.RangeResponse(header=header))
-    assert answer == (True, "(no such key)", "n1", 0, "read at revision 9", 0, 9)
-    assert found(value=b"hi") == (True, "hi", "n1", 0, "written at revision 4, read at revision 9", 4, 9)
+    assert answer == (True, "(no such key)", "n1", 0, "read at revision 9", 0, 9, False)
+    assert found(value=b"hi") == (
+        True,
+        "hi",
+        "n1",
+        0,
+        "written at revision 4, read at revision 9",
+        4,
+        9,
+        False,
+    )
     assert found().text == ""
     assert found(value=b"\xff\xfe").text == "(bytes, in base64) //4="
     assert found(value=b"x" * 9000).text.endswith("x… (9000 characters)")
     error, _ = exchanged(PUT, RpcFailure(Code.UNAVAILABLE, "etcdserver: no leader"))
-    assert error == (False, "etcdserver: no leader", "n1", 0, "", 0, 0)
+    assert error == (False, "etcdserver: no leader", "n1", 0, "", 0, 0, False)
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from miniraft.view.model.state import (
     ClusterView,
     MemberView,
     ViewEvent,
+    alarm_words,
     partition_words,
     quorum_words,
 )
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 HOLD_MS = 120  # a member sends at most every 50 ms
 RECORD_INTERVAL_MS = 240  # of what changes all the time: timers, indexes
 HEARD_MS = 1500  # a member that was silent for longer no longer counts as heard
+_ALARMS = ("CORRUPT", "NOSPACE")
 
 
 class Model:
@@ -61,6 +63,7 @@ class Model:
         self._responders: dict[str, Responder] = {}  # by URL, because two clusters may use the same names
         self._mismatch = ""
         self._had_quorum = False
+        self._alarms: tuple[str, ...] = ()
         self._order = CausalOrder(hold_ms)
         self._noted: list[ViewEvent] = []
         self._recorded: dict[tuple[str, str], tuple[float, Record]] = {}  # the last of each kind and member
@@ -205,7 +208,10 @@ class Model:
             members.append(self._member_view(track, number, listed.get(track.name)))
         view = ClusterView("", tuple(members), self.events.newest_last(), links=tuple(sorted(self.links)))
         return view._replace(
-            sides=partitions.sides(view), mismatch=self._mismatch, had_quorum=self._had_quorum
+            sides=partitions.sides(view),
+            mismatch=self._mismatch,
+            had_quorum=self._had_quorum,
+            alarms=self._alarms,
         )
 
     def standing(self) -> Standing:
@@ -367,7 +373,7 @@ class Model:
             self._say(now_ms, "", "the endpoints that answer belong to one cluster again", "event")
 
     def _follow_cluster(self, now_ms: float) -> None:
-        """Updates the member list and the count of writes from the member that has applied the most."""
+        """Updates the member list, alarms and count of writes from the member that has applied the most."""
         answering = self._answering()
         if not answering:
             return
@@ -393,6 +399,7 @@ class Model:
         else:
             self._take_members(state, track.state_ms, is_news=bool(latest.leader))
         self._latest = state, track.state_ms
+        self._follow_alarms(state, now_ms)
         self._follow_writes(track, state, now_ms)
 
     def _begin(self, state: State, now_ms: float, *, was_restored: bool = False) -> None:
@@ -413,6 +420,13 @@ class Model:
         for member in members:
             self._names[member.id] = self._track(member.name).name
         self._tracks = {name: track for name, track in self._tracks.items() if track.number or name in names}
+
+    def _follow_alarms(self, state: State, now_ms: float) -> None:
+        alarms = tuple(name for name in _ALARMS if any(f"alarm:{name}" in error for error in state.errors))
+        if alarms != self._alarms:
+            self._alarms = alarms
+            self._record({"kind": "alarms", "time": now_ms, "names": list(alarms)}, now_ms)
+            self._say(now_ms, "", alarm_words(alarms), "problem" if alarms else "event")
 
     def _follow_writes(self, track: Track, state: State, now_ms: float) -> None:
         if self._writes is None:

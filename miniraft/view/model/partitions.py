@@ -56,6 +56,6 @@ def sides(view: ClusterView) -> tuple[Side, ...]:
             group += [other for other in left if link(member.name, other.name) not in view.links]
             left = [other for other in left if other not in group]
         names = tuple(member.name for member in view.members if member in group)
-        voters = sum(member.is_voter and member.is_alive for member in group)
+        voters = max((count for name, count in view.reach.items() if name in names), default=0)
         found.append(Side(names, voters, view.voters, view.quorum))
     return tuple(found)

@@ -19,7 +19,8 @@ request     a put or get of the web UI, see `request_record`
 Of the cluster:
 
 membership  members: [{name, id (hex), url, learner, started}]: its own list
-cuts        links: [[a, b]], sides: [{members, voters, total, needs}]; both empty when healed
+cuts        links: [[a, b]], sides: [{members, voters, total, needs}], both empty when healed; else canLose
+alarms      names: of the active alarms, which make all members refuse puts
 mismatch    text: a warning while the endpoints belong to different clusters, then empty
 
 A source may add other kinds: `message` in the playground, `kubernetes` in the lab.
@@ -211,7 +212,8 @@ def membership_record(members: Iterable[Listed], time_ms: float) -> Record:
 def cuts_record(view: ClusterView, time_ms: float) -> Record:
     """Returns the record of the links that are cut."""
     sides = [side._asdict() | {"members": list(side.members)} for side in view.sides]
-    return {"kind": "cuts", "time": time_ms, "links": list(map(list, view.links)), "sides": sides}
+    record = {"kind": "cuts", "time": time_ms, "links": list(map(list, view.links)), "sides": sides}
+    return record | {"canLose": view.can_lose} if view.links else record
 
 
 def request_record(request: KeyRequest, answer: KeyAnswer, time_ms: float, *, writer: bool) -> Record:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.local.partitions import link
 from miniraft.local.state import ClusterError
 from miniraft.raft.quorum import majority
 
@@ -86,7 +87,7 @@ class ViewEvent(NamedTuple):
 
 
 class Side(NamedTuple):
-    """Members that can reach each other. `voters` of them are alive and vote, of `total` in the cluster."""
+    """Members that links connect. The best connected one reaches `voters` living voters, of `total`."""
 
     members: tuple[str, ...]
     voters: int
@@ -108,6 +109,7 @@ class ClusterView(NamedTuple):
     sides: tuple[Side, ...] = ()  # empty unless a link is cut
     mismatch: str = ""  # a warning of several lines, if the endpoints belong to different clusters
     had_quorum: bool = True  # since the viewer started
+    alarms: tuple[str, ...] = ()  # NOSPACE or CORRUPT; each makes all members refuse puts
 
     def member(self, text: str) -> MemberView:
         """Finds a member by name, else by number. Raises ClusterError."""
@@ -135,9 +137,24 @@ class ClusterView(NamedTuple):
         return sum(member.is_voter and member.is_alive for member in self.members)
 
     @property
+    def reach(self) -> dict[str, int]:
+        """For each living voter, how many it reaches, with itself. Members do not relay Raft's messages."""
+        living = [member.name for member in self.members if member.is_voter and member.is_alive]
+        return {name: sum(link(name, other) not in self.links for other in living) for name in living}
+
+    @property
     def can_lose(self) -> int:
-        """How many more voters may fail without stopping writes; negative if the quorum is lost."""
-        return max((side.voters for side in self.sides), default=self.alive) - self.quorum
+        """How many more voters may fail, whichever they are, and leave a quorum; negative if it is lost.
+
+        It is 2 if three voters each reach two more than a quorum: one of them survives, and has its quorum.
+        """
+        quorum, counts = self.quorum, sorted(self.reach.values(), reverse=True)
+        return max((min(failures, count - quorum) for failures, count in enumerate(counts)), default=-quorum)
+
+    @property
+    def is_out_of_reach(self) -> bool:
+        """Whether the viewer reaches no member and runs none, so that the cluster may be in any state."""
+        return all(member.state == "unreachable" for member in self.members)
 
     @property
     def leader(self) -> MemberView | None:
@@ -173,9 +190,11 @@ class ClusterView(NamedTuple):
 
 
 def quorum_words(view: ClusterView) -> str:
-    """Describes how many voters are alive and how many more may fail."""
+    """Describes how many voters are alive, and how many more may fail or why puts do."""
     if view.refusing:
         lose = f"no access to {len(view.refusing)}"
+    elif view.can_lose >= 0 and view.alarms:
+        lose = alarm_words(view.alarms)
     elif view.can_lose >= 0:
         lose = f"can lose {view.can_lose}"
     elif view.leader and view.leader.is_heard:  # it would step down without a majority
@@ -185,6 +204,11 @@ def quorum_words(view: ClusterView) -> str:
     else:
         lose = "quorum lost: no puts or gets"
     return f"alive {view.alive}/{view.voters}, quorum {view.quorum}, {lose}"
+
+
+def alarm_words(alarms: tuple[str, ...]) -> str:
+    """Names the active alarms and their effect."""
+    return f"{' and '.join(alarms)} alarm: no puts" if alarms else "no alarm is active any more"
 
 
 def refusal_words(view: ClusterView) -> str:

@@ -30,6 +30,8 @@ class Writes:
         """Counts the writes since the last call, given the state of the member that has applied the most."""
         new = [entry for entry in state.log if self._index < entry.index <= state.applied_index]
         written = [entry for entry in new if entry.operation.startswith(_OF_CLIENTS)]
+        if state.revision == self._revision:  # so its puts were refused, as under an alarm
+            written = [entry for entry in written if entry.operation != "put"]
         # The revision also counts what the end of the log no longer shows.
         count = max(len(written), state.revision - self._revision)
         if count:

@@ -111,6 +111,15 @@ function part(raft, answer, next) {
   return { role, term: report.term, leader: report.leader };
 }
 
+// Returns the leader that the viewer cannot reach, but that a member follows; or null.
+function heardLeader(members) {
+  for (const member of members.filter(({ heard }) => heard)) {
+    const follower = members.find(({ answers, leader }) => answers && leader === member.name);
+    if (follower) return { ...member, term: follower.term };
+  }
+  return null;
+}
+
 export class History {
   constructor(names, since) {
     this.names = [...names]; // of all that have been members
@@ -213,14 +222,14 @@ export class History {
     const alive = living.length;
     const quorum = Math.floor(voters.length / 2) + 1;
     const cuts = this.latest("cuts", time) ?? NO_CUTS;
-    const ofSides = cuts.sides.map((side) => living.filter(({ name }) => side.members.includes(name)).length);
-    const together = ofSides.length ? Math.max(...ofSides) : alive;
+    const canLose = Math.min(alive - quorum, cuts.canLose ?? Infinity);
     const leaders = members.filter((member) => member.status === "running" && member.role === "leader");
-    const leader = leaders.sort((one, other) => other.term - one.term)[0] ?? null;
+    const leader = leaders.sort((one, other) => other.term - one.term)[0] ?? heardLeader(members);
     const term = Math.max(0, ...members.map((member) => member.term));
     const total = voters.length;
     const refusing = members.filter((member) => member.refusal);
-    return { time, members, alive, total, quorum, canLose: together - quorum, leader, term, cuts, refusing };
+    const alarms = this.latest("alarms", time)?.names ?? [];
+    return { time, members, alive, total, quorum, canLose, leader, term, cuts, refusing, alarms };
   }
 
   // Returns a member's states over time: [{from, until, status, role, term}], the last until Infinity.

@@ -81,6 +81,7 @@
  * @property {number} quorum
  * @property {number} canLose
  * @property {Member[]} refusing those that refuse the viewer
+ * @property {string[]} alarms each makes all members refuse puts
  * @property {Cuts} cuts
  */
 

@@ -22,17 +22,33 @@ export function size(bytes) {
   return `${(bytes / 1024 ** 2).toFixed(1)}\u00a0MiB`;
 }
 
-export function quorumWords({ alive, total, quorum, canLose, cuts, refusing }) {
-  const lose = refusing.length ? `no access to ${refusing.length}` : canLose >= 0 ? `can lose ${canLose}` : "quorum lost: no puts or gets";
+// Whether the viewer reaches no member and runs none, so that the cluster may be in any state.
+export const isOutOfReach = ({ members }) => members.every(({ state }) => state === "unreachable");
+
+function marginWords({ canLose, refusing, alarms, leader }) {
+  if (refusing.length) return `no access to ${refusing.length}`;
+  if (canLose >= 0) return alarms.length ? `${list(alarms)} alarm: no puts` : `can lose ${canLose}`;
+  return leader?.heard ? "the others cannot be reached from here" : "quorum lost: no puts or gets";
+}
+
+export function quorumWords(moment) {
+  if (isOutOfReach(moment)) return "quorum unknown";
+  const { alive, total, quorum, cuts } = moment;
+  const lose = marginWords(moment);
   const sides = cuts.sides.map((side) => side.members.length).sort((one, other) => other - one);
   const split = sides.length > 1 ? [`split ${sides.join(" + ")}`] : [];
   // Non-breaking spaces keep each word together with its number.
   return [`alive ${alive}/${total}`, ...split, `quorum ${quorum}`, lose].map((part) => part.replaceAll(" ", "\u00a0")).join(", ");
 }
 
-export function leaderWords({ leader, term, refusing }) {
-  if (!leader && refusing.length) return "leader unknown";
-  return leader ? `${leader.name} leads in term ${leader.term}` : `no leader${term ? `, term ${term}` : ""}`;
+export function leaderWords(moment) {
+  const { leader, term, refusing, members, canLose } = moment;
+  if (leader) return `${leader.name} leads in term ${leader.term}`;
+  if (isOutOfReach(moment)) return "the viewer reaches no member";
+  if (refusing.length) return "leader unknown";
+  // A quorum may still elect nobody, as when its logs or links do not allow it.
+  const isFollowed = members.some((member) => member.votes && member.answers && member.leader);
+  return canLose >= 0 && !isFollowed ? "no leader, so no puts" : `no leader${term ? `, term ${term}` : ""}`;
 }
 
 export const writerWords = ({ acknowledged, refused, unknown }) =>

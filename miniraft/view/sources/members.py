@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from miniraft.client.keyspace import get_range, put
 from miniraft.client.retry import Verdict, judge
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
-from miniraft.errors import Code
+from miniraft.errors import Code, NoSpace
 from miniraft.view.model.requests import (
     ANY,
     KeyAnswer,
@@ -123,7 +123,7 @@ class Members:
 
     async def _send(self, member: MemberView, request: KeyRequest, dial_timeout: float | None) -> KeyAnswer:
         """Sends a request to one member. Timeouts and lost connections become answers. Raises NotSent."""
-        begun = self._now()
+        begun, had_alarm = self._now(), "NOSPACE" in self._view().alarms
         try:
             answer = await self._exchange(member, request, dial_timeout)
         except TimeoutError:
@@ -131,6 +131,8 @@ class Members:
         except OSError:
             text = f"the connection was lost before {member.name} answered: its process has exited, or hangs"
         else:
+            if not answer.ok and answer.text == NoSpace.message and not had_alarm:
+                answer = answer._replace(is_unknown=True)  # the put that exceeds the quota may be kept
             return answer._replace(took_ms=self._since(begun))
         return KeyAnswer(False, text, member.name, self._since(begun), is_unknown=request.operation == "put")
 

@@ -64,8 +64,8 @@ def render(
     """
     paint = _paint if colour else _plain
     titles, *rows = _table(view, width)
-    revision = "" if view.refusing and not view.revision else f"; revision {view.revision}"
-    quorum_colour = _GREEN if view.can_lose >= 0 and view.leader else _RED
+    revision = f"; revision {view.revision}" if view.revision else ""
+    quorum_colour = _GREEN if view.can_lose >= 0 and view.leader and not view.alarms else _RED
     head = [
         *(paint(part, _BOLD + _RED) for part in _wrapped(view.mismatch, width) if part),
         paint(_fit(_title(view), width), _BOLD),
@@ -106,9 +106,19 @@ def _title(view: ClusterView) -> str:
 def _headline(view: ClusterView) -> str:
     if not view.members:
         return "no member has answered yet"
-    none = "leader unknown" if view.refusing else "no leader"
-    leader = f"{view.leader.name} leads in term {view.term}" if view.leader else none
-    return f"{leader}; {quorum_words(view)}"
+    if view.is_out_of_reach:
+        return "the viewer reaches no member"
+    return f"{_leader_words(view)}; {quorum_words(view)}"
+
+
+def _leader_words(view: ClusterView) -> str:
+    if view.leader:
+        return f"{view.leader.name} leads in term {view.term}"
+    if view.refusing:
+        return "leader unknown"
+    # A quorum may still elect nobody, as when its logs or links do not allow it.
+    is_followed = any(member.leader for member in view.members if member.is_voter)
+    return "no leader, so no puts" if view.can_lose >= 0 and not is_followed else "no leader"
 
 
 def _member_cells(member: MemberView) -> list[str]:

@@ -135,7 +135,7 @@ def test_the_keyboard_cuts_a_link_and_splits(page):
     wait_for_text(page, "#link", "restore their link")
     page.locator("#split").press("Enter")
     page.wait_for_function("() => document.querySelectorAll('#picture .sum').length === 3")
-    wait_for_text(page, "#why", "A leader needs 2 of 3 votes, and no side has that many members running.")
+    wait_for_text(page, "#why", "A leader needs 2 of 3 votes, and no member reaches that many.")
     wait_for_text(page, "#quorum-words", "split 1 + 1 + 1, quorum 2, quorum lost")
 
 
