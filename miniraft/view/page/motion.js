@@ -5,7 +5,7 @@ import { stands, timerOf } from "./election.js";
 import { flightOf, LEG_MS, Replay } from "./flights.js";
 import { draws } from "./lesson.js";
 import { along, between, pathThrough, RIM } from "./ring.js";
-import { isCurrent, WayLine, wayOf } from "./way.js";
+import { isCurrent, isMisleading, WayLine, wayOf } from "./way.js";
 import { termClass } from "./words.js";
 
 /** @import { Flight } from "./flights.js" */
@@ -111,8 +111,10 @@ export class Motion {
 
     const written = history.latest("written", moment.time);
     const way = written && written.time >= since && draws(lesson, "way") ? wayOf(written.entry, moment, history) : null;
-    const isShown = way && (lesson || isCurrent(way, time - written.time, moment)); // a step's text speaks of its write
-    this.wayLine.update(isShown ? way : null, moment, this.#replay.station);
+    const ageMs = way ? time - written.time : 0;
+    const isRecent = way && (lesson || isCurrent(way, ageMs, moment)); // a step's text speaks of its write
+    const isShown = isRecent && !isMisleading(way, written.time, moment, history);
+    this.wayLine.update(isShown ? way : null, moment, this.#replay.station, ageMs);
 
     const soon = animated && moves && time !== this.#drawnTime; // the playground's time may stand still
     this.#drawnTime = time;

@@ -20,7 +20,7 @@ function keep(map, key, value) {
 }
 
 export class Values {
-  /** @type {Map<string, number>} by index and term */
+  /** @type {Map<string, number>} by index and term; 0: the entry has changed nothing */
   #revisions = new Map();
   /** @type {Map<string, string>} by revision and key */
   #values = new Map();
@@ -32,6 +32,9 @@ export class Values {
   noteLog(before, { applied, revision, entries }) {
     const between = entries.filter(({ index }) => index > before.applied && index <= applied);
     const writes = between.filter(({ operation }) => MAY_WRITE.test(operation));
+    if (revision === before.revision) {
+      for (const { index, term } of writes) keep(this.#revisions, `${index} ${term}`, 0);
+    }
     if (between.length !== applied - before.applied || writes.length !== revision - before.revision) return;
     for (const [place, { index, term }] of writes.entries()) {
       keep(this.#revisions, `${index} ${term}`, before.revision + place + 1);
@@ -41,6 +44,14 @@ export class Values {
   /** @type {(key: string, revision: number, value: string) => void} */
   noteValue(key, revision, value) {
     keep(this.#values, `${revision} ${key}`, shortValue(value));
+  }
+
+  /**
+   * Whether an entry is a put that was refused when it was applied, as under an alarm.
+   * @type {(entry: Entry) => boolean}
+   */
+  isRefused({ index, term, operation }) {
+    return operation === "put" && this.#revisions.get(`${index} ${term}`) === 0;
   }
 
   /** @type {(entry: Entry) => string | undefined} */

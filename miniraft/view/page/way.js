@@ -1,6 +1,6 @@
 // The way of a write, as the members' logs show it: who received it, who appended it, who has it, and its answer.
 
-import { html } from "./dom.js";
+import { html, setText } from "./dom.js";
 import { areListed, NEWS_MS } from "./election.js";
 import { explained } from "./glossary.js";
 
@@ -11,9 +11,11 @@ import { explained } from "./glossary.js";
  * @typedef {object} WritePath
  * @property {Entry} entry
  * @property {string} leader the one that appended it; "" if not known
- * @property {string[]} holders the members that have it in their logs
- * @property {"waiting" | "committed" | "answered" | "overwritten"} state
+ * @property {string[]} holders the members that are known to have it, in their logs or in a snapshot
+ * @property {"waiting" | "committed" | "answered" | "refused" | "overwritten"} state
  */
+
+const REPORT_LAG_MS = 1000; // a log may show a write so much later than its answer came
 
 /** @type {(member: Member, index: number) => Entry | undefined} */
 export const entryAt = ({ log }, index) => log?.entries.find((entry) => entry.index === index);
@@ -29,16 +31,30 @@ export function wayOf(entry, moment, history) {
   const { index, term, origin } = entry;
   const known = moment.members.filter((member) => entryAt(member, index));
   if (!known.length) return null;
-  const holders = known.filter((member) => entryAt(member, index)?.term === term);
-  const commits = known.filter(({ log }) => log && log.commit >= index);
-  const answers = holders.some(({ name, log }) => name === origin && log && log.applied >= index);
-  const committed = commits.some((member) => holders.includes(member));
+  const logged = known.filter((member) => entryAt(member, index)?.term === term);
+  const commits = moment.members.filter(({ log }) => log && log.commit >= index);
+  const committed = commits.some((member) => logged.includes(member));
+  const holders = moment.members.filter((member) => logged.includes(member) || (committed && commits.includes(member)));
+  const answers = logged.some(({ name, log }) => name === origin && log && log.applied >= index);
+  const state = answers ? "answered" : committed ? "committed" : logged.length ? "waiting" : "overwritten";
   return {
-    entry,
+    entry: { ...entry, value: history.values.of(entry) },
     leader: history.leaders.get(term) ?? "",
     holders: holders.map((member) => member.name),
-    state: answers ? "answered" : committed ? "committed" : holders.length ? "waiting" : "overwritten",
+    state: committed && history.values.isRefused(entry) ? "refused" : state,
   };
+}
+
+/**
+ * Whether a successful write would be taken for a put that has failed since: one of the page, or any that is typed
+ * while puts fail. Such a put may be in no log, and so does not replace it.
+ * @type {(way: WritePath, writtenAt: number, moment: Moment, history: History) => boolean}
+ */
+export function isMisleading({ state }, writtenAt, moment, { requests }) {
+  if (state !== "committed" && state !== "answered") return false;
+  if (moment.canLose < 0 || moment.alarms.length) return true;
+  const put = requests.findLast(({ operation, time }) => operation === "put" && time <= moment.time);
+  return Boolean(put) && !put.ok && put.time > writtenAt - REPORT_LAG_MS;
 }
 
 /**
@@ -56,21 +72,24 @@ export const isCurrent = ({ entry, leader, state }, ageMs, { members }) =>
  */
 function stations({ entry, leader, holders, state }, { members, total, quorum }) {
   const voters = members.filter((member) => member.votes && holders.includes(member.name)).length;
-  const committed = state === "committed" || state === "answered";
+  const committed = state !== "waiting" && state !== "overwritten";
   const count = `${voters} of ${total} ${voters === 1 ? "has" : "have"} it`;
-  const majority = committed ? `${count}: committed` : `${count}, needs ${quorum}`;
+  // A member may have failed before it reported the entry, and the voters may have changed since.
+  const commitment = voters >= quorum ? `${count}: committed` : "committed";
+  const majority = committed ? commitment : `${count}, needs ${quorum}`;
   const answer = state === "answered" ? `${entry.origin} answers` : committed ? "applied" : "no OK";
   return [
     [`${entry.origin || "a member"} receives it`, true],
     [`${leader || "the leader"} appends entry ${entry.index}`, true],
     [state === "overwritten" ? "overwritten" : majority, committed],
-    [answer, committed],
+    state === "refused" ? ["refused when applied", false] : [answer, committed],
   ];
 }
 
 /** The line under the picture that follows the latest write. */
 export class WayLine {
   #drawn = "";
+  #age = html("small");
 
   /** @param {HTMLElement} place */
   constructor(place) {
@@ -81,16 +100,19 @@ export class WayLine {
    * @param {WritePath | null} way
    * @param {Moment} moment
    * @param {number} reached the station that the picture shows the write at
+   * @param {number} ageMs
    */
-  update(way, moment, reached) {
+  update(way, moment, reached, ageMs) {
+    setText(this.#age, `${Math.max(0, Math.floor(ageMs / 1000))}\u00a0s ago`);
     const parts = way ? stations(way, moment) : [];
-    const title = way ? `${way.entry.operation} ${way.entry.key}` : "";
+    const value = way?.entry.value === undefined ? "" : ` = ${way.entry.value}`;
+    const title = way ? `${way.entry.operation} ${way.entry.key}${value}` : "";
     const state = JSON.stringify([title, parts, reached]);
     if (state === this.#drawn) return;
     this.#drawn = state;
     const items = parts.map(([words, passed], index) =>
       html("li", { class: index > reached ? "ahead" : passed ? "passed" : "stuck" }, ...explained(words, false)),
     );
-    this.place.replaceChildren(...(way ? [html("code", { title }, title), html("ol", {}, ...items)] : []));
+    this.place.replaceChildren(...(way ? [html("code", { title }, title), this.#age, html("ol", {}, ...items)] : []));
   }
 }

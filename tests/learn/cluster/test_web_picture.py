@@ -142,7 +142,7 @@ def test_the_keyboard_cuts_a_link_and_splits(page):
 def test_a_write_is_followed_from_a_follower_into_every_log(page):
     follower = "n2" if leader(page) == "n1" else "n1"
     put(page, "followed", member=follower)
-    way = rf"followed{follower} receives it.*appends entry.*3 of 3 have it: committed{follower} answers"
+    way = rf"followed = 1.*ago{follower} receives it.*appends entry.*3 of 3 have it: committed{follower} answers"
     wait_for_text(page, "#way", re.compile(way))
     index = re.search(r"entry (\d+)", page.locator("#way li").nth(1).inner_text())[1]
     for name in ("n1", "n2", "n3"):
@@ -263,7 +263,7 @@ def test_votes_and_writes_of_a_scenario_are_gone_when_the_next_is_chosen(page):
     page.locator(f"[data-member={first}] [data-command=kill]").click()
     # Votes fade after a few seconds, so the web UI is asked as soon as it shows them.
     before, left = page.evaluate(LEFT_AFTER_CHOOSING, first)
-    assert "put earlier" in before
+    assert any(words.startswith("put earlier") for words in before)
     assert left == []
 
 
