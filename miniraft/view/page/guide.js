@@ -34,10 +34,11 @@ export class Guide {
     this.list = html("ol", { class: "steps" });
     // A scenario starts with all members up, because its steps depend on which member is the leader.
     this.lacks = html("p");
+    this.lines = html("div", { class: "line" });
     this.count = html("span", { class: "note" });
     this.prepare = html("button", { type: "button", class: "do", onclick: () => this.#prepare() });
     this.prepareError = html("p", { class: "bad", role: "status" });
-    this.repair = html("div", { class: "repair" }, this.lacks, this.prepare, this.prepareError);
+    this.repair = html("div", { class: "repair" }, this.lacks, this.lines, this.prepare, this.prepareError);
     this.again = html("button", { type: "button", class: "quiet right", onclick: () => {
       this.#choose(this.scenario, now());
       bringIntoView(chooser);
@@ -118,6 +119,7 @@ export class Guide {
     const typed = this.preparing && this.#typed?.action;
     if (typed) setText(this.lacks, "In a terminal, type the command that is shown below the diagram.");
     else if (lacking) setText(this.lacks, lacking.words);
+    drawLines(this.lines, lacking?.lines ?? []);
     setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
     this.prepare.hidden = !this.preparing && !lacking?.actions.length;
     this.prepare.disabled = !usable || Boolean(this.preparing);
@@ -139,6 +141,7 @@ export class Guide {
     const written = history.requests.filter(({ writer, ok, time }) => writer && ok && time > this.known?.doneAt).length;
     return {
       ...(this.known ?? this.#assignRoles()), now: present, writer: this.ask.writer, written, events: history.events, history,
+      cluster: this.cluster,
     };
   }
 
@@ -261,8 +264,10 @@ class StepView {
   }
 
   #drawLines(actions, known, cluster) {
-    const lines = actions.map((what) => what.line ?? actionLine(what, known.now, cluster)).filter(Boolean);
-    if (this.lines.textContent === lines.join("")) return;
-    this.lines.replaceChildren(...lines.map(commandOf));
+    drawLines(this.lines, actions.map((what) => what.line ?? actionLine(what, known.now, cluster)).filter(Boolean));
   }
+}
+
+function drawLines(place, lines) {
+  if (place.textContent !== lines.join("")) place.replaceChildren(...lines.map(commandOf));
 }

@@ -6,7 +6,7 @@ import { Copies } from "./copies.js";
 import { byId, html, setAttributes, setText } from "./dom.js";
 import { setExplained } from "./glossary.js";
 import { closePanel, openPanel, recall, remember } from "./panels.js";
-import { isPossible, lineIfPaused, offers, preparation, repairs } from "./preparation.js";
+import { alternatives, isPossible, offers, preparation, repairs } from "./preparation.js";
 import { down, followers, kill, SCREENS, USES } from "./screens.js";
 import { actionLine } from "./shell.js";
 import { SlowElection } from "./slow-election.js";
@@ -187,15 +187,14 @@ export class Introduction {
     setText(this.failure, visit.failure);
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
     const line = typed ? actionLine(typed, now, this.cluster) : "";
-    const ifPaused = typed ? lineIfPaused(this.cluster, typed) : "";
     const lines = html("div", {}, line ? commandOf(line) : null);
-    if (ifPaused) lines.append("or, if it is paused:", commandOf(ifPaused));
+    for (const [words, other] of typed ? alternatives(cluster, typed) : []) lines.append(words, commandOf(other));
     if (this.typed.textContent !== lines.textContent) this.typed.replaceChildren(...lines.childNodes);
     this.skip.hidden = visit.state === "seen";
     if (screen?.leavesAllUp && visit.state === "seen") {
       this.#offer("Next, with all members", () => {
         this.#go(this.#index + 1);
-        this.#run(repairs(now), null, now, history);
+        this.#run(repairs(now, cluster), null, now, history);
       });
     } else if (!screen || visit.state === "seen") {
       const next = this.#index + 1 < this.#screens.length ? "Next" : "Finish";
@@ -206,7 +205,7 @@ export class Introduction {
     } else {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
       const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
-      this.#offer(lacking?.label ?? screen.label(now, copies, cluster), isReady ? press : null);
+      this.#offer(lacking?.label ?? screen.label(now, copies), isReady ? press : null);
     }
   }
 

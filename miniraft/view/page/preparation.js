@@ -5,6 +5,19 @@ import { list, quote, refusalWords } from "./words.js";
 
 /** @import { Action, Cluster, Member, Moment, Scenario } from "./types.js" */
 
+/** @type {Record<number, string[]>} by size: a sentence, and the lines to type */
+const COMPOSE_SIZES = {
+  4: [
+    "Compose runs three or five. Switch to a local cluster, and choose this scenario again: it then adds a fourth.",
+    "docker compose down",
+    "make cluster",
+  ],
+  5: [
+    "This grows it, and keeps the keys:",
+    "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait",
+  ],
+};
+
 /** @type {(cluster: Cluster, command: string) => boolean} */
 export const offers = ({ can, commands }, command) => can.includes(command) || command in commands;
 
@@ -19,12 +32,18 @@ export function lineOfSource({ commands }, command, name) {
 }
 
 /**
- * Returns the line to type in place of a start if the member is paused, or "". A viewer cannot tell a paused member
- * from a dead one, and Docker refuses to start a paused container.
- * @type {(cluster: Cluster, action: Action) => string}
+ * Returns what else may bring a member back, each as words and a line to type. A viewer cannot tell a paused, stopped,
+ * removed or disconnected container from the others, and each needs another command.
+ * @type {(cluster: Cluster, action: Action) => string[][]}
  */
-export const lineIfPaused = (cluster, { command, member = "" }) =>
-  command === "restart" ? lineOfSource(cluster, "resume", member) : "";
+export function alternatives(cluster, { command, member = "" }) {
+  if (command !== "restart" && command !== "resume") return [];
+  const [state, other] = command === "restart" ? ["paused", "resume"] : ["stopped", "restart"];
+  return [
+    [`or, if it is ${state}: `, lineOfSource(cluster, other, member)],
+    ["If it stays unreachable: ", lineOfSource(cluster, "doctor", "")],
+  ].filter(([, line]) => line);
+}
 
 /**
  * Whether a command that was typed in a terminal has had its effect.
@@ -40,32 +59,35 @@ export function hasHappened({ command, member }, { members }) {
 export const isPossible = ({ uses = [], hurried }, cluster) =>
   uses.every((command) => (hurried ? cluster.can.includes(command) : offers(cluster, command)));
 
-/** @type {(member: Member) => Action[]} */
-function start({ name, status, state }) {
+/** @type {(member: Member, cluster: Cluster) => Action[]} */
+function start({ name, status }, { paused }) {
   if (status === "running") return [];
-  return [{ command: status === "paused" || state === "paused" ? "resume" : "restart", member: name }];
+  return [{ command: status === "paused" || paused.has(name) ? "resume" : "restart", member: name }];
 }
 
 /**
  * Returns what heals the network and starts every member.
- * @type {(moment: Moment) => Action[]}
+ * @type {(moment: Moment, cluster: Cluster) => Action[]}
  */
-export const repairs = ({ members, cuts }) => [...(cuts.links.length ? [HEAL] : []), ...members.flatMap(start)];
+export const repairs = ({ members, cuts }, cluster) => [
+  ...(cuts.links.length ? [HEAL] : []),
+  ...members.flatMap((member) => start(member, cluster)),
+];
 
 /**
  * Returns what is missing for a scenario, and the next actions towards it; null if it can start.
  * @param {Pick<Scenario, "needs" | "size">} scenario
  * @param {Moment} moment
  * @param {Cluster} cluster
- * @returns {{words: string, label: string, actions: Action[]} | null}
+ * @returns {{words: string, lines?: string[], label: string, actions: Action[]} | null}
  */
 export function preparation({ needs, size }, moment, cluster) {
   if (moment.refusing.length) return { words: refusalWords(moment), label: "", actions: [] };
   const { members, leader, cuts } = moment;
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;
-  const starts = members.flatMap(start);
-  const first = repairs(moment);
+  const first = repairs(moment, cluster);
+  const starts = first.filter(({ command }) => command);
   const settled = !first.length && leader && members.every((one) => one.answers && one.leader === leader.name);
   if (!more) {
     const label = cuts.links.length ? `heal${starts.length ? " and start all" : ""}` : "start all members";
@@ -74,8 +96,8 @@ export function preparation({ needs, size }, moment, cluster) {
   }
   const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
   if (!cluster.can.includes(more > 0 ? "add" : "remove")) {
-    const five = cluster.source === "compose" && wanted === 5;
-    return { words: five ? `${words} docker-compose.five.yml starts five.` : words, label: "", actions: [] };
+    const [how = "", ...lines] = (cluster.source === "compose" && COMPOSE_SIZES[wanted]) || [];
+    return { words: `${words} ${how}`.trim(), lines, label: "", actions: [] };
   }
   const leaving = members.slice(wanted).map((member) => member.name);
   const label = more > 0 ? `add ${more} member${more > 1 ? "s" : ""}` : `remove ${list(leaving)}`;

@@ -142,7 +142,8 @@ export const scenarios = [
       {
         say: (c) => `Write through the paused ${c.leader}.`,
         run: (c) => [put("colour", "ice", c.leader)],
-        expect: "No answer. The picture shows it as paused, still leader of the old term.",
+        expect: (c) => (c.cluster.can.includes("pause") ? "No answer. The picture shows it as paused, still leader of the old term."
+          : "No answer. The picture shows it as unreachable: from outside, a paused member looks like a dead one."),
         why: "A paused process neither answers nor refuses. Only its own timeout tells a client to try another member.",
         seen: refused,
       },

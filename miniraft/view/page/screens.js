@@ -20,13 +20,13 @@ import { list } from "./words.js";
  * @property {boolean} [leavesAllUp] going on to the next screen starts the members that this one has killed
  * @property {string} [shows] the panel to open
  * @property {number[]} [sizes] of the clusters to compare, in place of the picture
- * @property {(now: Moment, copies: Copies, cluster: Cluster) => string} label of the button
+ * @property {(now: Moment, copies: Copies) => string} label of the button
  * @property {(now: Moment, cluster: Cluster) => Action[]} [run]
  * @property {(now: Moment, before: Moment, copies: Copies) => Action[] | false} [writes] after `run`; false: not yet
  * @property {(now: Moment, before: Moment, copies: Copies, writes: Action[]) => string | false | null} seen
  */
 
-export const USES = ["kill", "restart", "partition", "key"];
+export const USES = ["kill", "restart", "pause", "resume", "partition", "key"];
 
 /** @type {(member: string) => Action} */
 export const kill = (member) => ({ command: "kill", member });
@@ -75,11 +75,7 @@ const putWithOnly = (count) => (now, _before, copies) =>
   running(now).length === count &&
   areLeaderless(now, running(now)) && [hopelessPut("city", fresh(copies, "city"), running(now)[0])];
 
-/**
- * A killed process closes its connections, which the others notice at once. A paused one only falls silent.
- * @param {Cluster} cluster
- */
-const silencing = ({ can }) => (can.includes("pause") ? "pause" : "kill");
+// For a user who kills the leader instead of pausing it.
 const NO_TIMER =
   "It did not even wait for its timer: miniraft notices a killed leader at once. " +
   'etcd waits for a random timer, which the scenario "A paused leader" shows. ';
@@ -123,9 +119,8 @@ export const SCREENS = [
       "the timers run down. Their lengths are random, so one follower asks for votes first.",
     begins: { size: 3, down: 0 },
     marks: ["heartbeat", "timer", "follows", "request", "vote", "tally"],
-    label: (now, _copies, cluster) =>
-      `${silencing(cluster) === "pause" ? "Pause" : "Kill"} the leader, ${leaderOf(now)}`,
-    run: (now, cluster) => [{ command: silencing(cluster), member: leaderOf(now) }],
+    label: (now) => `Pause the leader, ${leaderOf(now)}`,
+    run: (now) => [{ command: "pause", member: leaderOf(now) }],
     seen: ({ leader }, before) =>
       leader &&
       leader.term > before.term &&
@@ -200,7 +195,7 @@ export const SCREENS = [
     marks: [...COPIES, "behind", "follows", "link", "rift", "tally"],
     keys: KEYS,
     label: () => "Heal the network",
-    run: (now) => (now.cuts.links.length ? repairs(now) : [HEAL, ...repairs(now)]),
+    run: (now, cluster) => [...(now.cuts.links.length ? [] : [HEAL]), ...repairs(now, cluster)],
     seen: (now, _before, copies) =>
       areAlike(copies, now) && `All follow ${leaderOf(now)}, and all copies are the same.`,
   },

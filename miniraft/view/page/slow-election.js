@@ -71,8 +71,8 @@ export class SlowElection {
     const hasStood = this.#hasAnyStood || Boolean(winner);
     return [
       [`${this.old} falls silent`, true],
-      [winner ? noticed : "a timer runs out", hasStood],
-      [`${name ?? "its member"} asks for votes`, hasStood],
+      [winner ? noticed : "a follower notices", hasStood],
+      [`${name ?? "it"} asks for votes`, hasStood],
       [hasWon ? `${list(voters.map(({ member }) => member))} votes for ${name}` : "it gets a vote", hasWon],
     ];
   }

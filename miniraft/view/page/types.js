@@ -90,6 +90,7 @@
  * @typedef {object} Cluster
  * @property {Map<string, {name: string, url: string, start?: string}>} members also removed ones
  * @property {number} size the number of members now
+ * @property {Set<string>} paused the unreachable members that the page has asked the user to pause
  * @property {string} source
  * @property {string[]} can
  * @property {Record<string, string>} commands

@@ -25,7 +25,6 @@ _COMPOSE_WORDS = {
     "pause": "pause",
     "resume": "unpause",
     "restart": "start",
-    "logs": "logs",
 }
 
 
@@ -48,6 +47,7 @@ class Remote(LiveSource):
             self.offer.commands = {
                 name: f"{self._compose} {word} {{name}}" for name, word in _COMPOSE_WORDS.items()
             }
+            self.offer.commands["doctor"] = f"{self.container} miniraft doctor"
             self.offer.facts = {"etcdctl": f"{self.container} etcdctl-py"}
         self._process_commands = self.offer.commands
         self._network_commands = {"partition": f"{view} partition {{groups}}", "heal": f"{view} heal"}

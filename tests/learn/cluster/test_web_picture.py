@@ -273,6 +273,9 @@ const parse = JSON.parse;
 const only = { can: ["key", "writer"], commands: { kill: "kill it {name}", restart: "start it {name}" } };
 JSON.parse = (text) => (parse(text)?.type === "hello" ? { ...parse(text), ...only } : parse(text));
 """
+WITH_PAUSE = ONLY_COMMANDS.replace('"writer"', '"partition"').replace(
+    "kill:", 'pause: "pause it {name}", resume: "resume it {name}", kill:'
+)
 
 
 def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
@@ -307,17 +310,17 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
     urls = {member["name"]: member["client_url"] for member in status(cluster.directory)["members"]}
     with opened(cluster, browser) as page:
         put(page, "city", "Oslo")
-        page.add_init_script(ONLY_COMMANDS.replace('"writer"', '"partition"'))
+        page.add_init_script(WITH_PAUSE)
         page.reload()
         page.locator("#scenario").select_option("introduction")
         wait_for_text(page, "#introduction", "See in 9 short steps")  # none with a fourth member
         page.get_by_role("button", name="Start the introduction").click()
         for name in urls:
             page.locator(f"[data-copy={name}]", has_text="city = Oslo").wait_for()
-        for label in ("skip", "skip", "Kill the leader"):
+        for label in ("skip", "skip", "Pause the leader"):
             page.locator("#introduction").get_by_role("button", name=label).click()
-        name = wait_for_text(page, "#introduction .line", "kill it ").split()[-1]
-        miniraft(cluster.directory, "kill", name)
+        name = wait_for_text(page, "#introduction .line", "pause it ").split()[-1]
+        miniraft(cluster.directory, "kill", name)  # not what it has asked for
         result = wait_for_text(page, "#introduction .result", "won the election")
         # After two split votes, the winner does wait for its timer. The web UI must say what happened.
         leaders = [record for record in hello_of(cluster.url)["records"] if record.get("role") == "leader"]
@@ -395,6 +398,19 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         finally:
             miniraft(cluster.directory, "resume", "n3")
 
+        open_panels(page)
+        wait_for_text(page, "#quorum-words", "alive 3/3")
+        page.locator("[data-member=n3] [data-command=pause]").click()
+        miniraft(cluster.directory, "pause", "n3")
+        try:
+            wait_for_text(page, "#picture-words", re.compile(r"alive.2/3.*n3 is unreachable"))
+            page.get_by_role("button", name="start all members").click()
+            wait_for_text(page, "#result", "Type in a terminal: docker compose -f my.yml unpause n3")
+        finally:
+            miniraft(cluster.directory, "resume", "n3")
+        page.locator("#scenario").select_option(label="Split four members 2 + 2")
+        wait_for_text(page, ".repair code", "make cluster")
+
         now = time.time()
         page.clock.set_fixed_time(now)
         assert viewer.stop() == 0
@@ -412,10 +428,11 @@ def test_members_that_do_not_answer_may_be_running(cluster, browser, tmp_path):
         try:
             for name in ("n2", "n3"):
                 miniraft(cluster.directory, "pause", name)
-            wait_for_text(page, "#why", "are running, read their output: docker compose -f my.yml logs n2 n3")
-            _, first_step, _ = page.locator("#why").inner_text().splitlines()
-            assert first_step == "Start n2 and n3: docker compose -f my.yml start n2 n3"
-            assert page.locator("#why [data-word=Log]").count() == 0, "that is not Raft's log"
+            assert wait_for_text(page, "#why", "unpause n2 n3").splitlines()[1:] == [
+                "If stopped: docker compose -f my.yml start n2 n3",
+                "If paused: docker compose -f my.yml unpause n2 n3",
+                "If removed, disconnected or waiting: docker compose -f my.yml exec view miniraft doctor",
+            ]
         finally:
             for name in ("n2", "n3"):
                 miniraft(cluster.directory, "resume", name)
