@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.remedies import NAME_MISMATCH
@@ -22,7 +23,13 @@ class Refusal(NamedTuple):
 
 
 def rehearse(tls: TlsOptions) -> Refusal | None:
-    """Returns why a connection would fail if both ends had these options, apart from the host name."""
+    """Returns why a connection would fail if both ends had these options, apart from the host name.
+
+    The revocation list and the allowed names are left out: they apply to the certificates of others.
+    """
+    tls = replace(tls, crl_file="", allowed_hostnames=(), allowed_common_names=())
+    if not (tls.flag_prefix and tls.trusted_ca_file):  # which CA the other end trusts is not known
+        tls = replace(tls, trusted_ca_file=tls.cert_file, require_client_certificate=False)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
         server = server_context(tls).wrap_bio(to_server, to_client, server_side=True)

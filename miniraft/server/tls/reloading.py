@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniraft.server.tls.context import TlsError, server_context
+from miniraft.server.tls.handshake import describe_tls_error
+from miniraft.server.tls.rehearsal import rehearse
 
 if TYPE_CHECKING:
     from miniraft.server.tls.context import TlsOptions
@@ -30,9 +32,14 @@ class ReloadingContext:
     async def follow_files(self, interval_seconds: float) -> None:
         """Periodically loads changed files, if they are valid. Runs until cancelled."""
         rejected: _Signature = ()
+        rehearsed = self._loaded  # by the checks of the start
         while True:
             await sleep(interval_seconds)
             signature = self._signature()
+            # One interval after the reload, so that a copy of several files has ended.
+            if signature == self._loaded and signature != rehearsed:
+                rehearsed = signature
+                await self._warn_if_refused()
             if signature in ((), self._loaded, rejected):
                 continue
             try:
@@ -46,11 +53,31 @@ class ReloadingContext:
                 self._loaded = signature
                 _log.info("serving with the changed certificate files")
 
+    async def _warn_if_refused(self) -> None:
+        """Repeats the start's trial handshake, because open connections hide a mistake until a restart."""
+        tls = self._options
+        refusal = await asyncio.to_thread(rehearse, tls)
+        if refusal is None or self._signature() != self._loaded:
+            return
+        flags = [f"--{tls.flag_prefix}cert-file={tls.cert_file}"]
+        if tls.client_cert_file not in ("", tls.cert_file):
+            flags.append(f"--peer-client-cert-file={tls.client_cert_file}")
+        if tls.flag_prefix and tls.trusted_ca_file:
+            flags.append(f"--peer-trusted-ca-file={tls.trusted_ca_file}")
+        _log.warning(
+            "a trial handshake with the changed certificate files failed (%s). Open connections go on, but "
+            "new ones may fail: before you restart any member, check %s",
+            describe_tls_error(refusal.error),
+            " and ".join(flags),
+            extra={"cause": "tls-files"},
+        )
+
     def _signature(self) -> _Signature:
         """Returns a value that changes with the files; empty while one is missing, because it is replaced."""
         tls = self._options
+        files = (tls.cert_file, tls.key_file, tls.trusted_ca_file, tls.client_cert_file, tls.client_key_file)
         try:
-            found = [Path(file).stat() for file in (tls.cert_file, tls.key_file, tls.trusted_ca_file) if file]
+            found = [Path(file).stat() for file in files if file]
         except OSError:
             return ()
         return tuple((file.st_mtime_ns, file.st_size, file.st_ino) for file in found)
