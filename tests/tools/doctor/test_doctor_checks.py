@@ -244,6 +244,12 @@ def test_under_compose_a_failing_link_leads_to_healing_the_partition(faults, mon
     assert re.findall("`(.*?)`", finding.advice) == ["docker compose exec view miniraft view heal"]
 
 
+@pytest.mark.parametrize("metrics", [MINIRAFT, ""], ids=["miniraft", "etcd"])
+def test_leaderless_members_of_miniraft_may_be_partitioned_in_the_view(metrics):
+    (finding,) = judge(cluster(*(member(n, now=metrics, leader=0) for n in (1, 2, 3)))).findings
+    assert ("miniraft view heal" in finding.advice) == bool(metrics)
+
+
 def test_a_shell_refuses_the_placeholder_for_a_moved_peers_url():
     (finding,) = judge(linked([31])).findings
     assert "member update ID --peer-urls=<URL>`" in finding.advice
@@ -450,6 +456,7 @@ def test_a_member_with_an_open_port_is_not_to_be_started(peer_answer, is_paused)
     assert ("unpause n2" in report) == is_paused
     assert ("view heal" in report) != is_paused, "a majority that runs may be partitioned"
     assert "Start" not in report
+    assert "start it" not in report
 
 
 @pytest.mark.parametrize("container", [Deployment.COMPOSE, Deployment.STATEFULSET])

@@ -70,10 +70,12 @@ def quorum_recipe(facts: Facts) -> str:
 
 def healing_partition(facts: Facts) -> str:
     """Returns a further sentence for members that cannot reach each other, if the web UI may be the cause."""
-    if facts.deployment is not Deployment.COMPOSE:
-        return ""
-    heal = Shell("docker compose exec view miniraft view heal")
-    return Advice(" If you have partitioned the network, as in the web UI, heal it: ", heal, ".")
+    if_partitioned = " If you have partitioned the network, as in the web UI, heal it"
+    if facts.deployment is Deployment.COMPOSE:
+        return Advice(f"{if_partitioned}: ", Shell("docker compose exec view miniraft view heal"), ".")
+    # Neither etcd nor the chart has --allow-partitions.
+    may_be_cut = facts.is_miniraft and facts.deployment is not Deployment.STATEFULSET
+    return f"{if_partitioned} with 'miniraft view heal'." if may_be_cut else ""
 
 
 def url_update(facts: Facts, member_id: int | None) -> str:

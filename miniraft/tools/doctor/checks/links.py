@@ -9,6 +9,7 @@ from __future__ import annotations
 from itertools import permutations
 from typing import TYPE_CHECKING
 
+from miniraft.common.deployment import Deployment
 from miniraft.tools.doctor.checks.common import check, healing_partition, listed, url_update
 from miniraft.tools.doctor.report import Finding
 
@@ -59,11 +60,16 @@ def links(facts: Facts) -> Results:
                 f"The other members cannot connect to {member.name}, so a long pause would cut it off.",
                 (f"the member list has it at {', '.join(member.peerURLs)}",),
                 "Check its --listen-peer-urls, its peer certificate and the firewall."
-                + (healing_partition(facts) or if_moved + "."),
+                + _other_causes(facts, if_moved + "."),
             )
             faults = {pair: fault for pair, fault in faults.items() if member.ID not in pair}
     if faults:
         yield _failing_links(facts, faults)
+
+
+def _other_causes(facts: Facts, if_moved: str) -> str:
+    """Returns the advice for a partition, and `if_moved` unless Compose gives the members their URLs."""
+    return healing_partition(facts) + ("" if facts.deployment is Deployment.COMPOSE else if_moved)
 
 
 def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
@@ -91,5 +97,5 @@ def _failing_links(facts: Facts, faults: Faults) -> Finding[Command]:
         (*faults.values(), *places),
         "The member that cannot call says why in its log: look for 'prober detected unhealthy status' or"
         " 'cannot connect to peer'. Check the firewall, the name resolution and the peer certificate of that"
-        " machine." + (healing_partition(facts) or " If a peer has moved, run " + update + "."),
+        " machine." + _other_causes(facts, " If a peer has moved, run " + update + "."),
     )

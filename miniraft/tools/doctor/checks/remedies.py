@@ -63,9 +63,12 @@ def starting_container(facts: Facts, name: str, *, is_silent: bool = False) -> s
         )
     if not is_service(facts, name):
         return ""
-    start = Advice("Start it, and it catches up by itself: ", Shell(compose_up([name])))
+    start = Advice("If it is stopped or removed, start it: ", Shell(compose_up([name])))
     if is_silent:
         start = Advice("Its port is open. If it is paused, run ", Shell(f"docker compose unpause {name}"))
+    else:
+        start += f". Undo a 'docker network disconnect' with 'docker network connect --alias {name}'"
+        start += " and the same network and container"
     return start + ". If it still does not serve, its log says why" + reading_log(facts, name)
 
 
