@@ -86,11 +86,26 @@ def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
     missing = sorted(name for voter_id, name in voters.items() if voter_id not in present_ids)
     count = len(voters) - len(missing)
     if count > len(voters) // 2:
-        return LostQuorum(
-            f"{count} of {len(voters)} members are {state}, but have not elected a leader",
+        return _partition(reports, voters) or LostQuorum(
+            f"{count} of {len(voters)} members are up, but have not elected a leader",
             "Try again. If it lasts, 'miniraft doctor' checks the members.",
         )
     # A member that waits, as on an empty data directory, answers no client.
     logs = "If it is running, read its log." if len(missing) == 1 else "If they are running, read their logs."
     next_step = f"Start or reconnect {', '.join(missing)}. {logs}"
     return LostQuorum(count_words(count, len(voters), state), next_step)
+
+
+def _partition(reports: Sequence[MemberReport], voters: dict[int, str]) -> LostQuorum | None:
+    """Explains that no reporting member is connected to a majority. Returns None if one is, or may be."""
+    reach = 0
+    for report in reports:
+        if report.connected_ids is None:
+            return None
+        reach = max(reach, len(voters.keys() & {report.status.header.member_id, *report.connected_ids}))
+    if reach > len(voters) // 2:
+        return None
+    return LostQuorum(
+        f"no endpoint reaches more than {reach} of {len(voters)} members; {len(voters) // 2 + 1} are needed",
+        "The network may be partitioned. 'miniraft doctor' checks the members.",
+    )

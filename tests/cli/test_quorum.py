@@ -30,6 +30,14 @@ def test_members_that_are_up_are_not_blamed():
     )
 
 
+@pytest.mark.parametrize("endpoints", [(1, 2, 3), (1, 2, 3, 4, 5)])
+def test_the_sides_of_a_partition_are_not_added_up(endpoints):
+    peers = {1: {2}, 2: {1}, 3: {4}, 4: {3}, 5: set()}
+    reports = [report(number, peers[number]) for number in endpoints]
+    assert explain(reports).sentence == "no endpoint reaches more than 2 of 5 members; 3 are needed"
+    assert "have not elected" in explain([report(1, {2, 3}), *reports[1:]]).sentence
+
+
 @pytest.mark.parametrize(
     "reports",
     [
