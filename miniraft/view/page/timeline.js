@@ -2,7 +2,7 @@
 // requests. Dragging selects an earlier moment.
 
 import { clock, roleWords, termClass } from "./words.js";
-import { setDrawing, svg } from "./dom.js";
+import { byId, setDrawing, svg } from "./dom.js";
 import { eventWords } from "./picture.js";
 
 const LEFT = 56;
@@ -231,11 +231,18 @@ export class Timeline {
       Home: () => this.playback.goTo(this.history.begin),
       End: () => this.playback.goLive(),
     };
-    this.slider.addEventListener("keydown", (event) => {
-      if (!keys[event.key]) return;
+    document.addEventListener("keydown", (event) => {
+      if (!keys[event.key] || (event.target !== this.slider && !this.#isFreeArrow(event))) return;
       event.preventDefault();
       keys[event.key]();
     });
+  }
+
+  // Whether an arrow key means nothing else. The playground has its own controls for time, and "Keys" hides the diagram.
+  #isFreeArrow({ key, target, altKey, ctrlKey, metaKey, shiftKey }) {
+    if (!key.startsWith("Arrow") || altKey || ctrlKey || metaKey || shiftKey) return false;
+    if (getComputedStyle(this.slider).display === "none" || !byId("stage").clientWidth) return false;
+    return !target.closest("input:not([type=checkbox]), select, textarea, .scroll");
   }
 }
 

@@ -142,8 +142,8 @@ def test_the_keyboard_cuts_a_link_and_splits(page):
 def test_a_write_is_followed_from_a_follower_into_every_log(page):
     follower = "n2" if leader(page) == "n1" else "n1"
     put(page, "followed", member=follower)
-    way = rf"followed = 1.*ago{follower} receives it.*appends entry.*3 of 3 have it: committed{follower} answers"
-    wait_for_text(page, "#way", re.compile(way))
+    way = rf"{follower} receives it.*appends entry.*3 of 3 have it: committed{follower} answers"
+    wait_for_text(page, "#way", re.compile(f"put followed = 1.*ago{way}"))
     index = re.search(r"entry (\d+)", page.locator("#way li").nth(1).inner_text())[1]
     for name in ("n1", "n2", "n3"):
         cell = page.locator(f"[data-log={name}] td.applied[title*='index {index}:']")
