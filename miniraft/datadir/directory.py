@@ -50,6 +50,7 @@ from miniraft.datadir.disk import (
 from miniraft.datadir.identity import read_identity, write_identity
 from miniraft.datadir.keyspace.lmdb_file import check_structure, create_file
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
+from miniraft.datadir.keyspace.page_links import check_page_links
 from miniraft.datadir.layout import FORMAT, OUTGOING_PREFIX, TRANSFER_SUFFIX
 from miniraft.datadir.space import OutOfSpaceError, require_disk
 from miniraft.datadir.staging import Staging
@@ -57,6 +58,7 @@ from miniraft.datadir.upgrade import UpgradeError, upgrade
 from miniraft.member.identity.ids import new_identity
 from miniraft.member.position import load_position
 from miniraft.member.start.restore import is_in_log, needs_received_snapshot
+from miniraft.member.start.small_tables import verify_small_tables
 from miniraft.storage.log.segment import segments_in
 from miniraft.storage.log.write_ahead_log import create_log, log_exists, open_log
 from miniraft.storage.store import StoreDamaged
@@ -261,7 +263,7 @@ class DataDirectory:
         """Opens the keyspace that belongs to the `recovered` log. Without a log, creates it if it is missing.
 
         Finishes the installation of a snapshot that a crash has interrupted. Raises StoreDamaged if the
-        keyspace ends before the log begins.
+        keyspace is corrupt, or ends before the log begins.
         """
         if recovered is None:
             with self._creating():
@@ -274,7 +276,7 @@ class DataDirectory:
                 raise
             self._log("info", "finishing the installation of a snapshot", index=recovered.snapshot.index)
             self.put_in_place(received)
-            store = self._open()
+            store = self._open_reaching(recovered)
         with suppress(OSError):  # the next start tries again
             self.remove_received()
         return store
@@ -282,6 +284,8 @@ class DataDirectory:
     def _open_reaching(self, recovered: RecoveredLog) -> LmdbStore:
         with ExitStack() as opened:
             store = opened.enter_context(closing(self._open()))
+            check_page_links(self.store_file)
+            verify_small_tables(store)
             if not needs_received_snapshot(recovered, store):
                 opened.pop_all()
                 return store

@@ -49,11 +49,14 @@ class Lessor:
     """
 
     def __init__(self, store: Store) -> None:
-        """Reads the leases in the store. Raises ValueError if one is invalid."""
+        """Reads the leases in the store. Raises StoreDamaged if one is invalid."""
         self._store = store
         self._leases: dict[int, Lease] = {}
         for key, value in store.scan(Bucket.LEASE):
-            lease = _decode(key, value)
+            try:
+                lease = _decode(key, value)
+            except ValueError as error:
+                raise store.damaged(str(error)) from error
             self._leases[lease.id] = lease
 
     def __len__(self) -> int:

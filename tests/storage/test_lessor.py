@@ -9,7 +9,7 @@ from miniraft.pb.lease_pb2 import Lease as StoredLease
 from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.leases import LARGEST_TTL_SECONDS, Lessor
 from miniraft.storage.memory_store import MemoryStore
-from miniraft.storage.store import Bucket
+from miniraft.storage.store import Bucket, StoreDamaged
 from tests.storage.keyspace.helpers import delete, delete_keys, get, put
 
 
@@ -133,8 +133,9 @@ def test_a_removed_lease_is_gone_from_the_store_and_its_id_free(keyspace):
 def test_an_invalid_stored_lease_is_an_error():
     store = MemoryStore()
     store.put(Bucket.LEASE, b"\0" * 8, StoredLease(ID=3, TTL=1).SerializeToString())
-    with pytest.raises(ValueError, match="has the id 3"):
+    with pytest.raises(StoreDamaged, match="has the id 3"):
         Lessor(store)
+    store = MemoryStore()
     store.put(Bucket.LEASE, b"\0" * 8, b"\xff")
-    with pytest.raises(ValueError, match="0000000000000000 is invalid"):
+    with pytest.raises(StoreDamaged, match="0000000000000000 is invalid"):
         Lessor(store)

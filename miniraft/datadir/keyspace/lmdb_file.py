@@ -43,7 +43,14 @@ _RUN_PAIRS_OF_LARGE = 4  # in a table with values larger than a page: each may t
 _OPEN_ATTEMPTS, _OPEN_PAUSE_SECONDS = 200, 0.01
 _UNFINISHED_SUFFIX = ".tmp"
 _LOCKS_SUFFIX = "-lock"
-_DAMAGE = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
+_DAMAGE = (
+    lmdb.CorruptedError,
+    lmdb.PageNotFoundError,
+    lmdb.InvalidError,
+    lmdb.BadTxnError,  # some calls do not report a damaged page, but fail their transaction
+    lmdb.CursorFullError,  # a branch page leads back to itself
+    lmdb.IncompatibleError,  # wrong flags on a table or a record
+)
 _SYSTEM_ERRORS = (
     errno.ENOSPC,
     errno.EDQUOT,
@@ -140,6 +147,7 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
                 str(path), f"it was not written by this program, or is damaged ({error})"
             ) from error
         return environment, int(environment.info()["map_size"])
+    check_structure(path)  # LMDB maps as many pages as the file claims to have
     raise no_address_space(path, small_bytes)
 
 

@@ -403,8 +403,11 @@ class LmdbStore(CheckedStore):
 
     def _begin_with_file(self) -> None:
         """Prepares the reclaimer and the reader for a file that was just opened. Raises StoreDamaged."""
-        with self._file.environment.begin() as transaction:
-            self._reclaimer.use(self._file.tables, transaction)
+        try:
+            with self._file.environment.begin() as transaction:
+                self._reclaimer.use(self._file.tables, transaction)
+        except lmdb.Error as error:
+            raise self.fail(error) from error
         self._begin_reader()
 
     def _begin_reader(self) -> None:
@@ -413,10 +416,10 @@ class LmdbStore(CheckedStore):
         self._databases = self._file.tables.buckets
         try:
             self._packed = PackedValues(self._reader, self._file.tables)
+            stats = [*map(self._reader.stat, (*self._databases, *self._file.tables.packing))]
         except lmdb.Error as error:
             raise self.fail(error) from error
         page_bytes = self._file.environment.stat()["psize"]
-        stats = [self._reader.stat(database) for database in (*self._databases, *self._file.tables.packing)]
         self._has_large = [stat["overflow_pages"] > 0 for stat in stats]  # plain values larger than a page
         self._has_packed = [bucket is Bucket.KEY and self._packed.count > 0 for bucket in Bucket]
         key_pages = sum(stats[Bucket.KEY][kind] for kind in ("branch_pages", "leaf_pages", "overflow_pages"))

@@ -67,7 +67,7 @@ async def replace_keyspace(
     wal, recovered = await asyncio.to_thread(directory.open_log)
     try:
         cluster_id, member_id = recovered.metadata
-        members = await asyncio.to_thread(_members_in, directory)
+        members = await asyncio.to_thread(stored_members, directory)
         if not members:
             if not other_urls(config):
                 others_listed = Setting("--initial-cluster", ". If there are other members, list them in {}")
@@ -121,7 +121,7 @@ async def replace_keyspace(
     log.event("info", "the damaged keyspace has been replaced", index=copy.index)
 
 
-def _members_in(directory: DataDirectory) -> Sequence[MemberInfo]:
+def stored_members(directory: DataDirectory) -> Sequence[MemberInfo]:
     """Returns the member list of the damaged keyspace, or an empty one if it cannot be read."""
     try:
         with closing(directory.open_damaged_keyspace()) as store:

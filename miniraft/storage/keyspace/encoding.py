@@ -121,6 +121,11 @@ def tombstone_key(main: int, sub: int) -> bytes:
     return _MARKED.pack(main, b"_", sub, b"t")
 
 
+def is_revision(key: bytes) -> bool:
+    """Returns whether a store key has the form of a put's or a delete's."""
+    return len(key) in (_PLAIN.size, _MARKED.size) and key[8:9] == b"_"
+
+
 def is_tombstone(key: bytes) -> bool:
     """Returns whether a store key is that of a delete."""
     return len(key) == _TOMBSTONE_BYTES

@@ -7,7 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 from miniraft.pb.kv_pb2 import KeyValue
 from miniraft.pb.rpc_pb2 import RangeRequest, TxnRequest
-from miniraft.storage.keyspace.encoding import encode_numbers, encode_pair, encode_tombstone, main_of
+from miniraft.storage.keyspace.encoding import (
+    encode_numbers,
+    encode_pair,
+    encode_tombstone,
+    is_revision,
+    main_of,
+)
 from miniraft.storage.keyspace.key_index import (
     PLACE,
     SIZE,
@@ -76,6 +82,9 @@ class Pairs:
         attached: dict[bytes, tuple[bytes, int]] = {}  # key -> (place, lease) of its last pair with one
         for batch in _in_batches(self.store.scan(Bucket.KEY)):
             places, pairs = zip(*batch, strict=True)
+            # The keys of another table sort before or after all revisions.
+            if not (is_revision(places[0]) and is_revision(places[-1])):
+                raise self.store.damaged("the table key has records of another kind")
             self.index.restore(places, pairs, compact_revision)
             if len(self.leases):
                 for place, pair in batch:

@@ -48,7 +48,7 @@ def damaged(tmp_path, monkeypatch, logged):
     damaged = Member(tmp_path)
     monkeypatch.setattr(replacement, "PeerTransport", damaged.connect)
     monkeypatch.setattr(replacement, "store_identity", Mock())
-    monkeypatch.setattr(replacement, "_members_in", lambda _: [member(1), member(2), member(3)])
+    monkeypatch.setattr(replacement, "stored_members", lambda _: [member(1), member(2), member(3)])
     return damaged
 
 
@@ -106,6 +106,6 @@ def test_a_removed_member_stops_asking_for_a_copy(damaged):
 
 @pytest.mark.parametrize(("members", "error"), [([member(1)], StoreDamaged), ([], BootstrapError)])
 def test_a_member_that_knows_no_other_does_not_wait_for_a_copy(damaged, monkeypatch, members, error):
-    monkeypatch.setattr(replacement, "_members_in", lambda _: members)
+    monkeypatch.setattr(replacement, "stored_members", lambda _: members)
     with pytest.raises(error, match="a wrong checksum"):
         damaged.replace_keyspace(Mock(side_effect=AssertionError))
