@@ -1,6 +1,7 @@
 """Checks a configuration as a whole, in particular combinations of flags.
 
-Errors use etcd's wording where it exists, and say what to write. `certificates.py` checks the certificates.
+Errors use etcd's wording where it exists, and say what to write. If flags disagree, an error shows them all
+instead, because any of them may be the wrong one. `certificates.py` checks the certificates.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from miniraft.common.system import read_named_file
-from miniraft.common.urls import Reach, Url, parse_url, reach_of
+from miniraft.common.urls import Reach, Url, check_peer_urls, parse_url, reach_of
 from miniraft.server.config.remedies import remedy
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.config.tokens import read_token_options
@@ -106,8 +107,11 @@ def check(
         return  # as in etcd, a member with data ignores --initial-cluster and the related flags
     _check_discovery(config)
     if config.discovery_srv or config.discovery_endpoints:
+        _check_new_peer_urls(config, "initial-advertise-peer-urls", config.initial_advertise_peer_urls)
         return  # the members are not known yet
-    _check_reachable(config, check_own_entry(config), warnings)
+    members = check_own_entry(config)
+    _check_reachable(config, members, warnings)
+    _check_listeners(config, members, warnings)
 
 
 def already_bootstrapped(config: ServerConfig) -> bool:
@@ -291,13 +295,17 @@ def _listened(config: ServerConfig) -> Iterable[tuple[str, tuple[str, ...]]]:
     )
 
 
+def can_bind(url: str) -> bool:
+    """Whether a URL is allowed as a listen URL. A host name is not, because its addresses can change."""
+    host = urlsplit(url).hostname or ""
+    return is_socket(url) or host == "localhost" or is_ip(host)
+
+
 def _check_bindings(config: ServerConfig) -> None:
-    """Rejects host names in listen URLs, because their addresses can change."""
     for flag, listed in _listened(config):
         for url in listed:
-            parts = urlsplit(url)
-            host = parts.hostname or ""
-            if parts.scheme in ("http", "https") and host != "localhost" and not is_ip(host):
+            if not can_bind(url):
+                parts = urlsplit(url)
                 raise ConfigError(
                     f"expected IP in URL for binding ({url})",
                     f"write the address, as in --{flag}={parts.scheme}://0.0.0.0:{parts.port}; "
@@ -416,21 +424,51 @@ def _initial_members(config: ServerConfig) -> dict[str, tuple[str, ...]]:
     except ValueError as error:
         raise ConfigError(
             f"error setting up initial cluster: {error}",
-            "write --initial-cluster=n1=https://10.0.0.1:2380,n2=https://10.0.0.2:2380",
+            "list each member with its peer URL, as in n1=https://10.0.0.1:2380,n2=https://10.0.0.2:2380",
         ) from None
+
+
+def _check_new_peer_urls(config: ServerConfig, flag: str, urls: Iterable[str]) -> None:
+    """Rejects malformed peer URLs before ids are derived from them, which corrected flags cannot change."""
+    if config.initial_cluster_state == "existing":
+        return  # the running cluster may have stored such URLs
+    try:
+        for url in urls:
+            if not is_socket(url):  # a path may contain any character
+                check_peer_urls([url])
+    except ValueError as error:
+        raise ConfigError(
+            f"error setting up initial cluster: --{flag}: {error}",
+            "correct that URL in every flag that has it, on all members",
+        ) from None
+
+
+def explain_disagreement(config: ServerConfig, *more_flags: str) -> str:
+    """Returns the fix for flags that contradict each other about who this member is."""
+    flags = (
+        f"--name={config.name}",
+        *more_flags,
+        f"--initial-advertise-peer-urls={','.join(config.initial_advertise_peer_urls)}",
+        f"--initial-cluster={config.initial_cluster}",
+    )
+    return (
+        f"correct whichever of these is wrong: {' '.join(flags)}. Every member must pass the same list to "
+        "--initial-cluster, and be in it with its own name and its own peer URL"
+    )
 
 
 def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
     """Checks this member's entry in --initial-cluster, and returns the peer URLs of all members by name.
 
-    Raises ConfigError if the entry is missing, or its URLs are not the advertised ones.
+    Raises ConfigError if a URL is malformed, the entry is missing, or its URLs are not the advertised ones.
     """
     members = _initial_members(config)
+    _check_new_peer_urls(config, "initial-advertise-peer-urls", config.initial_advertise_peer_urls)
+    _check_new_peer_urls(config, "initial-cluster", (url for urls in members.values() for url in urls))
     if config.name not in members:
         raise ConfigError(
             f'couldn\'t find local name "{config.name}" in the initial cluster configuration',
-            f"write --name as one of {', '.join(members)}, "
-            f"or add {config.name}=PEER-URL to --initial-cluster",
+            explain_disagreement(config),
         )
     written, advertised = set(members[config.name]), set(config.initial_advertise_peer_urls)
     if config.initial_cluster_state == "existing":
@@ -442,7 +480,7 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
         raise ConfigError(
             f"failed to resolve --initial-advertise-peer-urls={','.join(sorted(advertised))} to match "
             f"--initial-cluster={config.name}={','.join(sorted(written))}: {describe_unresolved(match)}",
-            "add the name to DNS, or write the same URLs in both flags",
+            f"add the name to DNS, or {explain_disagreement(config)}",
         )
     missing = sorted(written - advertised)
     listed = ",".join(sorted(advertised))
@@ -450,13 +488,13 @@ def check_own_entry(config: ServerConfig) -> dict[str, tuple[str, ...]]:
         raise ConfigError(
             f"--initial-cluster has {config.name}={missing[0]} but missing from "
             f"--initial-advertise-peer-urls={listed}",
-            f"write --initial-advertise-peer-urls={','.join(sorted(written))}",
+            explain_disagreement(config),
         )
     surplus = min(advertised - written)
     raise ConfigError(
         f"--initial-advertise-peer-urls has {surplus} but missing from "
         f"--initial-cluster={config.name}={','.join(sorted(written))}",
-        f"write {','.join(f'{config.name}={url}' for url in sorted(advertised))} in --initial-cluster",
+        explain_disagreement(config),
     )
 
 
@@ -474,7 +512,8 @@ def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], 
             raise ConfigError(
                 f"--initial-advertise-peer-urls={url} would make every other member connect to itself",
                 f"write an address that the others can reach: --initial-advertise-peer-urls="
-                f"{_with_host(url, 'THIS-MACHINE')}, and the same in --initial-cluster",
+                f"{_with_host(url, 'THIS-MACHINE')}, and the same in every member's --initial-cluster. "
+                "It must lead to --listen-peer-urls",
             )
     for url in config.advertise_client_urls:
         if reach_of(url) is Reach.UNSPECIFIED or (
@@ -495,6 +534,40 @@ def _check_reachable(config: ServerConfig, members: dict[str, tuple[str, ...]], 
                 initial_advertise_peer_urls=url,
                 listen_peer_urls=",".join(config.listen_peer_urls),
             )
+
+
+def _check_listeners(config: ServerConfig, members: dict[str, tuple[str, ...]], warnings: Warnings) -> None:
+    """Rejects a new cluster in which all peer URLs of a member lead to a wrong listener of this one.
+
+    That is certain only for identical URLs. NAT, a proxy or a published port may forward any other.
+    """
+    if len(members) == 1 or config.initial_cluster_state == "existing":
+        return  # no peer dials these URLs, or the running cluster has its own list
+    peer_flag = f"--listen-peer-urls={','.join(config.listen_peer_urls)}"
+    client_flag = f"--listen-client-urls={','.join(config.listen_client_urls)}"
+    for name, urls in members.items():
+        entry = f"--initial-cluster has {name}={','.join(urls)}"
+        if set(urls) <= set(config.listen_client_urls):
+            raise ConfigError(
+                f"{entry}, but that is a client URL of this member",
+                explain_disagreement(config, client_flag, peer_flag),
+            )
+        if name != config.name and set(urls) <= set(config.listen_peer_urls):
+            raise ConfigError(
+                f"{entry}, but this member listens there, and is named {config.name}",
+                explain_disagreement(config, peer_flag),
+            )
+    client_ports = _ports(config.listen_client_urls) - _ports(config.listen_peer_urls)
+    if _ports(config.initial_advertise_peer_urls) & client_ports:
+        warnings.add(
+            "the advertised peer URL has this member's client port",
+            fix="unless that URL is forwarded to the peer port, "
+            + explain_disagreement(config, client_flag, peer_flag),
+        )
+
+
+def _ports(urls: Iterable[str]) -> set[int]:
+    return {parse_url(url).port for url in urls if not is_socket(url)}
 
 
 def _with_host(url: str, host: str) -> str:

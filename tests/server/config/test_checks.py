@@ -157,7 +157,6 @@ def test_refusals_say_what_to_type():
     assert "--advertise-client-urls=http://ADDRESS-CLIENTS-REACH:2379" in (
         refused("--listen-client-urls=http://0.0.0.0:2379").fix
     )
-    assert "one of n1, n2, n3" in refused("--name=n4", f"--initial-cluster={THREE}").fix
 
 
 def test_a_host_name_equals_the_address_it_resolves_to(monkeypatch):
