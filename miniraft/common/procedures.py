@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
 QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
 RESCUE_RECIPE = "docs/operating/recovery.md#restore-rescued-data"
+ADD_RECIPE = "docs/operating/members.md#add-or-remove-a-member"
+MOVE_RECIPE = "docs/operating/members.md#change-an-ip-address-or-peer-url"
+MISMATCH_RECIPE = "docs/operating/members.md#fix-a-cluster-id-mismatch"
 LOST_NODE_RECIPE = "docs/operating/helm.md#replace-a-lost-node"
 CONTAINER_QUORUM_RECIPES = {
     Deployment.COMPOSE: "docs/operating/docker.md#quorum-loss",
@@ -204,9 +207,12 @@ def _with_command(sentence: str, command: str) -> Advice:
     return Advice(sentence, ": ", Shell(command)) if command else Advice(sentence)
 
 
-def replacing(commands: Commands) -> Advice:
-    """Returns the replacement for a member's log, which rewords it if the member heals itself."""
-    return Advice(Steps(Task.REPLACE_MEMBER, worded(replace_member(commands))))
+def replacing(commands: Commands, precondition: str = "") -> Advice:
+    """Returns the replacement for a member's log, which rewords it if the member heals itself.
+
+    `precondition` comes before the commands, and is left out with them.
+    """
+    return Advice(Steps(Task.REPLACE_MEMBER, precondition + worded(replace_member(commands))))
 
 
 def words_in(deployment: Deployment, name: str = "", peer_urls: Sequence[str] = ()) -> Words:

@@ -11,8 +11,10 @@ from typing import ClassVar
 from miniraft.common.loss import without_destructive_advice
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
 from tests.documentation.pages import recipe
+from tests.support.etcdctl import run_ours
 from tests.support.member_processes import initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
+from tests.support.processes import MINIRAFT
 from tests.support.waiting import retry_until, until
 
 _TOO_EARLY = re.compile("etcdserver: (unhealthy cluster|can only promote a learner member which is in sync)")
@@ -97,6 +99,26 @@ class Operator:
         """Adds a member as after a loss of quorum, starts it on an empty directory, and promotes it."""
         self.join(member, self.follow_page("member list", member, contact), contact)
 
+    def rescue(self, member):
+        """Returns what `miniraft rescue` reports of a stopped member."""
+        return subprocess.run([*MINIRAFT, "rescue", member.data], capture_output=True, text=True).stdout
+
+    def leave_other_cluster(self, strays, kept):
+        """Follows "Fix a cluster ID mismatch" in members.md, to keep the cluster of the member `kept`."""
+        self.stop(*strays)
+        for stray in strays:
+            shutil.rmtree(stray.data)
+            listed = {entry.name: entry for entry in retry_until(kept.members, "the member list")}
+            entry = listed.get(stray.name)
+            if entry is None:
+                self.add(stray, kept)
+            elif entry.clientURLs:
+                self.join(stray, self.follow_page("member remove", stray, kept, f"{entry.ID:x}"), kept)
+            else:
+                self.etcdctl(kept, "member", "update", f"{entry.ID:x}", f"--peer-urls={stray.peer_url}")
+                stray.start(initial_cluster(*self.members), "existing")
+            self.write(stray)
+
     def follow_page(self, words, member, contact, member_id=""):
         """Runs the block of recovery.md with these words for a member; returns its last output."""
         text = re.sub(r"\b(NEW_)?ID\b", member_id, recipe("recovery.md", words))
@@ -172,6 +194,16 @@ class Following:
             self.operator.write(contact)  # the cluster does not depend on its start
         elif words[1] == "promote":
             until(lambda: not subject.status().isLearner, f"{subject.name} to apply its promotion")
+
+    def check_is_gone(self, member_id, command):
+        contact = self.contact()
+        retry_until(contact.members, "the member list")
+        answers = run_ours(f"--endpoints={contact.client}", *command.split()).out.decode()
+        assert contact.client in answers
+        assert member_id not in answers
+
+    def leave_other_cluster(self):
+        self.operator.leave_other_cluster([self.subject], self.contact())
 
     def move_away(self):
         self.operator.stop(self.subject)
@@ -257,6 +289,8 @@ class Following:
         r"start it with an empty data directory, --initial-cluster-state=existing and all": start_as_existing,
         r"start it with an empty data directory, and it joins by itself": start_empty,
         r"move its data directory away .* start it with the same two flags": start_empty,
+        r"check whether (\w+) still answers: `etcdctl-py (.*?)`": check_is_gone,
+        r"see docs/operating/members.md#fix-a-cluster-id-mismatch": leave_other_cluster,
         r"omit the flag|the next start is a normal one": start_as_usual,
         r"start the missing members": start_missing,
         r"stop all members": stop_all,

@@ -372,7 +372,7 @@ def test_an_isolated_leader_catches_up_after_reconnecting(healthy):
     writer.check_nothing_lost(others)
     log = healthy.compose("logs", "--no-color").stdout
     assert not re.findall(
-        r".*(?:never retrieved|Traceback|Errno|member update|issue it with IP:|(?:old|stale) copy).*", log
+        r".*(?:never retrieved|Traceback|Errno|member update|and add IP:|(?:old|stale) copy).*", log
     )
 
 

@@ -330,7 +330,7 @@ def one_has_moved(operator):
 def all_have_moved(operator):
     first, *_ = run(operator)
     move(operator, *operator.members)
-    return first, fix_in_log(first, '"fix":"etcdctl member update')
+    return first, fix_in_log(first, '"fix":"first check that the move is real')
 
 
 def one_of_two_has_moved(operator):
@@ -344,7 +344,7 @@ def two_have_swapped_their_urls(operator):
     operator.stop(second, third)
     second.peer_url, third.peer_url = third.peer_url, second.peer_url
     operator.start(second, third)
-    return second, fix_in_log(second, '"fix":"etcdctl member update')
+    return second, fix_in_log(second, '"fix":"first check that the move is real')
 
 
 def one_has_moved_while_the_others_are_down(operator):
@@ -363,7 +363,7 @@ def all_have_moved_and_one_lists_old_urls(operator):
     first.start(f"{initial_cluster(first)},{old_flags}")
     operator.follow(first, part_of(fix_in_log(first, "another peer address"), end="Otherwise"))
     operator.start(*others)
-    return first, fix_in_log(first, '"fix":"etcdctl member update')
+    return first, fix_in_log(first, '"fix":"first check that the move is real')
 
 
 # A wrong first start --------------------------------------------------------------------------

@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Fix
+from miniraft.common.procedures import MISMATCH_RECIPE, REPLACE_RECIPE
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import DirectoryIdentity, format_id
 from miniraft.member.identity.log_summary import LogSummary
@@ -25,6 +26,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from miniraft.member.membership.member_list import MemberInfo
+
+_REPLACE_ONE_SIDE = (
+    f"{remedies.WHICH_TO_KEEP}. Stop all members of the other cluster, and replace each: see {REPLACE_RECIPE}"
+)
 
 
 class Record(NamedTuple):
@@ -61,6 +66,11 @@ class Introduction(NamedTuple):
     has_other_entries: bool = False  # the sender has found that the receiver's log contradicts its own
     # The sender's commit index. Earlier releases send none, and `last_index` is then used instead.
     held_index: int | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the sender has never served, and has nothing but the initial member list."""
+        return self.last_index <= 1 and not self.directory.is_established and not self.directory.lineage
 
     def record_of(self, member_id: int) -> Record | None:
         """Returns what the sender's member list says about a member."""
@@ -106,9 +116,8 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                 f"{format_id(other.cluster_id)}. Their data directories were made for different "
                 "clusters, or with different values of --initial-cluster or --initial-cluster-token",
                 Fix(". "),
-                "Those flags count only on an empty directory. Stop the member that is in the wrong cluster, "
-                "move its data directory away with any writes that only it has, and start it with the same "
-                "two flags as the others",
+                "Those flags count only on an empty directory. ",
+                _how_to_unite(one, other),
                 f". If they were restored, {remedies.RESTORE_ALIKE}" if is_restored else "",
             ),
         )
@@ -122,8 +131,9 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                     f"{subject} has another data directory than the one that {witness} knows: it was wiped, "
                     "restored again or exchanged",
                     Fix(". "),
-                    "Put back its own directory. If that is lost, remove it and add it again. If "
-                    "you are restoring the whole cluster, go on with the other members",
+                    f"If {subject.name} runs twice, stop the one with copied flags. If you are restoring the "
+                    "whole cluster, go on with the other members. Otherwise put back the directory of "
+                    f"{subject.name}, or, if that is lost, replace {subject.name}: see {REPLACE_RECIPE}",
                 ),
             )
     for record in one.records:
@@ -135,11 +145,33 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                     f"{one} and {other} know member {format_id(record.member_id)} with different data "
                     "directories: the cluster was formed twice with the same flags",
                     Fix(". "),
-                    "Stop the members of the one that you do not want, and replace each in the other: see "
-                    "docs/operating/recovery.md",
+                    _REPLACE_ONE_SIDE,
                 ),
             )
     return _compare_logs(one, other)
+
+
+def _how_to_unite(one: Introduction, other: Introduction) -> str:
+    """Returns the remedy for members of two clusters. It chooses between them only if one has no data."""
+    if one.is_empty and other.is_empty:
+        return (
+            f"Neither {one.name} nor {other.name} has data yet. Stop whichever first started with wrong "
+            "flags, move its data directory away with any --wal-dir, and start it with the same two flags as "
+            "the others"
+        )
+    for formed, empty in ((one, other), (other, one)):
+        if empty.is_empty and formed.directory.is_established:
+            return (
+                f"Keep the data of {formed.name}; {empty.name} has none yet. If {empty.name} is to join that "
+                f"cluster, run 'etcdctl member list' on {formed.name}. If it has {empty.name} at a wrong "
+                "URL, where no member runs, use 'member update'; if it lacks it, 'member add --learner'. "
+                f"Then stop {empty.name}, move the data directory of {empty.name} away, and start it with "
+                f"--initial-cluster-state=existing: see {MISMATCH_RECIPE}"
+            )
+    return (
+        f"{remedies.WHICH_TO_KEEP}. The members of the other cluster must give up their data, and may need "
+        f"'member add' to join: see {MISMATCH_RECIPE}"
+    )
 
 
 def _explain_other_lineage(one: Introduction, other: Introduction) -> str:
@@ -155,7 +187,8 @@ def _explain_other_lineage(one: Introduction, other: Introduction) -> str:
     return Advice(
         f"{differ}: only one of them was restored or forced, or they were restored from different snapshots",
         Fix(". "),
-        f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory",
+        f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory "
+        "of each restored member",
     )
 
 
@@ -181,9 +214,7 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
                 f"{one} and {other} have committed different entries: the cluster was continued from stale "
                 "data directories, without the members that had newer data",
                 Fix(". "),
-                "Stop the members whose data you do not want, remove them, and add them again "
-                "with empty data "
-                "directories",
+                _REPLACE_ONE_SIDE,
             ),
         )
     for subject, witness in pairs:
@@ -194,9 +225,8 @@ def _compare_logs(one: Introduction, other: Introduction) -> Verdict | None:
                     f"{subject} has less data than {witness} knows it to have: its data directory is a stale "
                     "copy",
                     Fix(". "),
-                    "If it does not catch up by itself, put back the current one. If that is "
-                    "lost, remove the "
-                    "member and add it again",
+                    f"If {subject.name} does not catch up by itself, put back its current directory. If that "
+                    f"is lost, replace {subject.name}: see {REPLACE_RECIPE}",
                 ),
             )
     return None

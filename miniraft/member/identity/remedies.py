@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Setting
+from miniraft.common.advice import Advice, Setting, Shell
 from miniraft.common.deployment import by_hand
 from miniraft.common.procedures import FORCE_NEWEST, LINK_TO_FORCE_NEWEST, replacing
 from miniraft.member.identity.ids import format_id
@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 
 LOST_MAJORITY = "if a majority of the members is lost permanently, " + FORCE_NEWEST
 IF_DATA_IS_SAFE = "if the cluster has the data that you need"  # the condition for emptying a directory
+WHICH_TO_KEEP = (
+    "Keep the cluster that has your keys: 'etcdctl get' shows those of a member that serves, and "
+    "'miniraft rescue DATA-DIR' counts those of a stopped one"
+)
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
 RESTORE_ALIKE = (
     "restore the same snapshot file with the same flags for every member that has not run since the restore "
@@ -37,8 +41,18 @@ def add_again(name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
 
 
 def replace_member(member_id: int, name: str, peer_urls: Sequence[str], *, has_leader: bool) -> str:
-    """Returns the instructions, for an error message, to replace a member whose data is lost."""
-    steps = replacing(by_hand(name, peer_urls, format_id(member_id)))
+    """Returns the instructions, for an error message, to replace a member whose data is lost.
+
+    A process with a copy of another member's flags looks the same, but must not have that member removed.
+    """
+    shown_id = format_id(member_id)
+    check = Advice(
+        f"first check whether {shown_id} still answers: ",
+        Shell("etcdctl-py endpoint status --cluster"),
+        ". If it does, leave it alone, and give this member its own --name, URLs and data directory. "
+        "If not, ",
+    )
+    steps = replacing(by_hand(name, peer_urls, shown_id), check)
     return steps if has_leader else once_there_is_a_leader(steps)
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
-from miniraft.common.procedures import LINK_TO_FORCE_THIS
+from miniraft.common.procedures import LINK_TO_FORCE_THIS, MISMATCH_RECIPE
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 
     from miniraft.member.identity.introduction import Introduction
 
-_TO_JOIN = "To join them, if you do not need the writes that only this member has, "
+_TO_JOIN = (
+    f"{remedies.WHICH_TO_KEEP}. To join the others, if you do not need the writes that only this member has, "
+)
 _KEEP_OWN_DATA = (
     ". To keep this member's data instead, save a snapshot of the others, and then " + LINK_TO_FORCE_THIS
 )
@@ -79,13 +81,19 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
         f"by {peer.name})"
     )
     if own.records:  # it has a member list, so its data directory decides and its flags may be correct
+        choice = (
+            f"{remedies.WHICH_TO_KEEP}. If this member has them, keep its directory: the others must give up "
+            f"theirs, and join it with 'member add' (see {MISMATCH_RECIPE})"
+        )
         return Advice(
             Cause("cluster-id-mismatch"),
             f"{own.name} has formed a cluster of its own, by the flags of its first start on this data "
             f"directory, but {running}",
             Fix(". "),
-            "Other flags do not change that. To join the running cluster, move this data directory away, "
-            "with any writes that only it has. Then ",
+            "Other flags do not change that. ",
+            "This member has no data yet" if own.is_empty else choice,
+            ". To join the running cluster, move this data directory away, with any writes that only it has. "
+            "Then ",
             join,
         )
     return Advice(

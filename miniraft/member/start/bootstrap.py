@@ -200,14 +200,23 @@ def _how_to_be_listed(
         urls = " and ".join(",".join(voter.peer_urls) for voter in awaited)
         return Advice(
             f"the member list cannot be changed until a voter has started at {urls}. If that URL is right, "
-            "start one there, or correct --initial-advertise-peer-urls. If it is wrong, the majority is "
-            "lost: ",
+            "start one there, or correct this member's URL flags and --initial-cluster. If it is wrong, the "
+            "majority is lost: ",
             FORCE_NEWEST,
         )
-    add = worded(join(by_hand(name, peer_urls)))
+    steps = worded(join(by_hand(name, peer_urls)))
+    # After a typo in `member add`, a second one would leave a member that never starts.
+    if unstarted := [member for member in members if not member.has_run]:
+        updates = "".join(
+            f"If {','.join(member.peer_urls)} was meant for this member, and no other runs there, run "
+            f"'{remedies.update_member(member.id, peer_urls)}' and start this member again. "
+            for member in unstarted
+        )
+        steps = f"check the members that have never started. {updates}If this is a further member, " + steps
     return Advice(
-        "correct --initial-advertise-peer-urls, or ",
-        add if has_leader else remedies.once_there_is_a_leader(add),
+        "if this member's URL is wrong, correct it in --initial-advertise-peer-urls and --initial-cluster. "
+        "Otherwise ",
+        steps if has_leader else remedies.once_there_is_a_leader(steps),
     )
 
 

@@ -3,6 +3,8 @@
 The called member checks the ids of both sides. Members that have each other's address by mistake, or that
 are left over from an earlier cluster, must not exchange any Raft message: votes and entries of one cluster
 are meaningless in another. Then both compare their introductions (`member/identity/recognition.py`).
+
+Both members log the text of a refusal, so each step in it names the member to which it applies.
 """
 
 from __future__ import annotations
@@ -74,9 +76,14 @@ class Refused(CallError):
         self.kind = kind
 
     @classmethod
-    def of(cls, verdict: Verdict) -> Refused:
-        """Returns the refusal for a verdict that two members must not talk."""
-        return cls(RefusalKind(verdict.difference), verdict.text)
+    def of(cls, verdict: Verdict, own_name: str) -> Refused:
+        """Returns the refusal for a verdict of the member `own_name` that it must not talk to a peer."""
+        text = verdict.text
+        if verdict.must_stop:
+            # Its fix says "this data directory", which in the peer's log would mean the wrong one.
+            evidence = f'{own_name} stops, and reports "{split(text).evidence}"'
+            text = Advice(evidence, Fix(), f"see the end of the log of {own_name}")
+        return cls(RefusalKind(verdict.difference), text)
 
     @classmethod
     def cut(cls) -> Refused:
@@ -216,7 +223,7 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
     )
     # Release 0.1.0 before format 3 learns of its removal only from the kind of the refusal.
     if verdict is not None and (hello.HasField("introduction") or hello.cluster_id != local.cluster_id):
-        raise Refused.of(verdict)
+        raise Refused.of(verdict, local.name)
     if hello.member_id == local.member_id:
         raise Refused(
             RefusalKind.SAME_MEMBER,
@@ -234,8 +241,9 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
                 f"{caller} called member {hello.receiver_id:x} but reached {us}: the peer URLs in the "
                 "member list lead to the wrong member",
                 Fix("; "),
-                f"start that member at its listed URL, or, while the cluster has a leader, correct the list "
-                f"with 'etcdctl member update {hello.receiver_id:x} --peer-urls=URL'",
+                f"check where member {hello.receiver_id:x} runs. Start it at its listed URL, or, if it has "
+                "moved and the cluster has a leader, correct the list with "
+                f"'etcdctl member update {hello.receiver_id:x} --peer-urls=<URL>'",
             ),
         )
     if local.is_removed(hello.member_id):
@@ -244,11 +252,11 @@ def check_caller(local: LocalMember, hello: peer_pb2.Hello, *, is_trusted: bool)
             Advice(
                 f"{caller} has been removed from cluster {local.cluster_id:x}, and ids are not reused",
                 Fix(),
-                "stop it, or see its log for how it joins again",
+                f"stop {caller}, or see its log for how it joins again",
             ),
         )
     if verdict is not None:
-        raise Refused.of(verdict)
+        raise Refused.of(verdict, local.name)
     if hello.member_id not in local.peers and not (is_trusted and hello.peer_urls):
         raise Refused(
             RefusalKind.UNKNOWN_MEMBER,
@@ -283,7 +291,7 @@ async def check_certificate(tls: TlsOptions, caller: RemoteAddress, hosts: Itera
                     f"peer IP {caller.host} is not covered by its certificate as long as {unknown} does not "
                     "resolve",
                     Fix(),
-                    "wait for DNS, or issue it with that IP",
+                    "wait for DNS, or issue it again from the same CA, with that IP too",
                 ),
             )
         raise Refused(
@@ -291,9 +299,8 @@ async def check_certificate(tls: TlsOptions, caller: RemoteAddress, hosts: Itera
             Advice(
                 f"peer IP {caller.host} is not covered by its certificate, which names [{names}]",
                 Fix(),
-                f"issue it with IP:{caller.host}, or with a DNS name that resolves to it, or "
-                "start the called "
-                "member with --peer-skip-client-san-verification",
+                f"check that the member at {caller.host} uses its own peer certificate. If so, issue it "
+                f"again from the same CA, and add IP:{caller.host} or a DNS name that resolves to it",
             ),
         )
 

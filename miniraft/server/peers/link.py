@@ -330,7 +330,7 @@ class PeerLink:
             answer = await connection.ask(SERVICE + DESCRIBE, b"", timeout_ms)
             peer = introductions.in_description(peer_pb2.DescribeReply.FromString(answer))
         if verdict := self._meet(peer, url):
-            raise Refused.of(verdict)
+            raise Refused.of(verdict, self._local.name)
         self._local.met[self.peer.id] = peer.directory.id
 
     def _meet(self, peer: Introduction, url: str) -> Verdict | None:

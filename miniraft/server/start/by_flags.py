@@ -20,7 +20,7 @@ from random import SystemRandom
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix
-from miniraft.common.procedures import PROMOTE
+from miniraft.common.procedures import MISMATCH_RECIPE, PROMOTE
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.ids import format_id, new_identity
 from miniraft.member.position import load_position
@@ -31,6 +31,8 @@ from miniraft.member.start.bootstrap import (
     new_cluster,
     was_added_again,
 )
+from miniraft.server.config.checks import explain_disagreement
+from miniraft.server.config.settings import DEFAULT_PEER_URLS
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.network.names import await_match, describe_unresolved, find_match
 from miniraft.server.peers import introductions
@@ -119,8 +121,28 @@ async def _join_cluster(config: ServerConfig, tls: TlsOptions) -> Join:
         )
     if match.position is not None:
         urls = members[match.position].peer_urls
-    own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
+    try:
+        own = find_own_member(members, config.name, urls, has_leader=peer.has_leader)
+    except BootstrapError:
+        await _check_flags_agree(config)  # with a copied --name, that remedy would be about another member
+        raise
     return Join(own, description.cluster_id, peer.directory.lineage, members)
+
+
+async def _check_flags_agree(config: ServerConfig) -> None:
+    """Raises BootstrapError if this member advertises other URLs than --initial-cluster has for its name."""
+    advertised = config.initial_advertise_peer_urls
+    listed = config.initial_members.get(config.name, advertised)
+    if advertised != DEFAULT_PEER_URLS and (await find_match(advertised, [listed])).position is None:
+        raise BootstrapError(
+            Advice(
+                Cause("initial-cluster"),
+                f"the running cluster awaits no member at {','.join(listed)}, which --initial-cluster has "
+                f"for {config.name}, and this member advertises {','.join(advertised)}",
+                Fix(),
+                explain_disagreement(config),
+            )
+        )
 
 
 async def _with_discovered_members(config: ServerConfig) -> ServerConfig:
@@ -191,6 +213,12 @@ async def _find_cluster(
                 "'etcdctl member add' prints the value to use",
             )
         )
+    fix = "start the other members, or correct --initial-cluster"
+    if config.initial_cluster_state == "existing":
+        fix += (
+            ". With --initial-cluster-state=existing, a member only joins a running cluster. If it had data, "
+            "check --data-dir. Only if the cluster has never run, start all members with the state 'new'"
+        )
     answers: dict[str, str] = {}
     known: peer_pb2.DescribeReply | None = None
     timeout_ms, deadline = _DESCRIBE_TIMEOUT_MS, time.monotonic() + _JOIN_SECONDS
@@ -214,6 +242,7 @@ async def _find_cluster(
                 "no member of the cluster answers yet, retrying",
                 cause="cannot-join",
                 answers=list(answers.values()),
+                fix=fix,
             )
         timeout_ms = min(2 * timeout_ms, _MAX_DESCRIBE_TIMEOUT_MS)
         await sleep(_JOIN_PAUSE_SECONDS)
@@ -223,7 +252,7 @@ async def _find_cluster(
             "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given "
             f"URLs ({'; '.join(answers.values())})",
             Fix("; "),
-            "start the other members, or correct --initial-cluster",
+            fix,
         )
     )
 
@@ -242,8 +271,7 @@ async def fetch_members(config: ServerConfig, tls: TlsOptions, cluster_id: int) 
                 f"cluster ID mismatch: the data directory belongs to cluster {format_id(cluster_id)}, "
                 f"{description.member_name} to cluster {format_id(description.cluster_id)}",
                 Fix("; "),
-                "correct --initial-cluster, or, if you do not need this member's data, start with an empty "
-                "data directory",
+                f"check --initial-cluster and --data-dir. If both are right, see {MISMATCH_RECIPE}",
             )
         )
     return introductions.members_in(description)

@@ -6,9 +6,10 @@ import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from miniraft.common.advice import Advice, Fix
+from miniraft.common.advice import Advice, Fix, Setting
 from miniraft.common.deployment import by_hand
-from miniraft.common.procedures import REPLACE_THIS, join, worded
+from miniraft.common.procedures import ADD_RECIPE, REPLACE_THIS, join, worded
+from miniraft.common.urls import reach_of
 from miniraft.member.identity import remedies
 from miniraft.member.identity.new_address import find_move
 from miniraft.member.membership.member_list import MemberInfo
@@ -104,25 +105,43 @@ async def warn_of_flags(node: Node, config: ServerConfig, placement: Placement) 
         for name, urls in sorted(config.initial_members.items())
         if name not in ("", config.name) and own_urls.isdisjoint(urls)
     ]
+    if others and placement.ignores_flags_at_restart:
+        _warn_of_dropped(member, config)
     if not others or len(member.cluster.members()) > 1 or config.force_new_cluster:
-        await warn_of_move(member, config)
+        await warn_of_move(node, config)
     elif placement.ignores_flags_at_restart:
-        _warn_of_left_out(others, await _remedy_for_move(member, config))
+        _warn_of_left_out(others, await _remedy_for_move(node, config))
     else:
-        await warn_of_move(member, config)
+        await warn_of_move(node, config)
         await _warn_of_other_clusters(node, others)
+
+
+def _warn_of_dropped(member: Member, config: ServerConfig) -> None:
+    """Logs each initial member that has never run, and that --initial-cluster no longer lists."""
+    listed_urls = {url for urls in config.initial_peer_urls.values() for url in urls}
+    for other in member.cluster.members():
+        is_listed = other.name in config.initial_members or not listed_urls.isdisjoint(other.peer_urls)
+        if other.name and not other.has_run and not is_listed:
+            log.event(
+                "warn",
+                f"{other.name} has never run and is not in --initial-cluster, but still counts for quorum",
+                cause="doubtful-setting",
+                fix="new flags do not change the member list. Check that no member is to run at "
+                f"{','.join(other.peer_urls)}, and then run 'etcdctl member remove {other.id:x}'",
+            )
 
 
 def _warn_of_left_out(others: Sequence[MemberInfo], update: str) -> None:
     """Logs that a cluster of one lacks `others`. `update` corrects its own URL, if that has changed."""
     names = ", ".join(other.name for other in others)
-    first = f"first run '{update}'. Then " if update else ""
+    first = f"{update}. Then " if update else ""
     add = worded(join(by_hand(others[0].name, others[0].peer_urls), "each other member in turn"))
     log.event(
         "warn",
         f"the data directory holds a cluster of one, and --initial-cluster does not add {names}",
         cause="doubtful-setting",
-        fix=f"to keep this member's data and give up theirs, use it as the endpoint, and {first}{add}. "
+        fix=f"do this for one member only. {remedies.WHICH_TO_KEEP}. "
+        f"To keep this member's data and give up theirs, use it as the endpoint, and {first}{add}. "
         "To form an empty cluster instead, stop all members, move their data directories away, and start "
         "them again",
     )
@@ -141,13 +160,13 @@ async def _warn_of_other_clusters(node: Node, others: Sequence[MemberInfo]) -> N
             "warn",
             f"the data directory holds a cluster of one, and another cluster runs at {', '.join(names)}",
             cause="doubtful-setting",
-            fix=Advice("to give up this member's data and join them, ", REPLACE_THIS),
+            fix=f"{remedies.WHICH_TO_KEEP}. To give up this member's data and join them, " + REPLACE_THIS,
         )
 
 
-async def warn_of_move(member: Member, config: ServerConfig) -> None:
+async def warn_of_move(node: Node, config: ServerConfig) -> None:
     """Logs how to correct the member list if this member has moved."""
-    if fix := await _remedy_for_move(member, config):
+    if fix := await _remedy_for_move(node, config):
         log.event(
             "warn",
             MOVED,
@@ -157,19 +176,43 @@ async def warn_of_move(member: Member, config: ServerConfig) -> None:
         )
 
 
-async def _remedy_for_move(member: Member, config: ServerConfig) -> str:
-    """Returns the commands that correct this member's peer URLs in the member list; "" if it has not moved.
+async def _remedy_for_move(node: Node, config: ServerConfig) -> str:
+    """Returns what to do if the member list has other peer URLs for this member; "" if it has not moved.
 
     It has not moved if the list only has another name for the advertised address. If DNS does not answer,
     that is assumed.
     """
+    member = node.member
     move, own = find_own_move(member, config), member.cluster.member(member.member_id)
     if move is None or own is None:
         return ""
     match = await find_match(config.initial_advertise_peer_urls, [own.peer_urls])
     if match.position is not None or not match.unresolved.keys().isdisjoint(_hosts(config)):
         return ""
-    return "; ".join(move.commands)
+    if await _runs_under_another_name(node, own, config.name):
+        return (
+            f"{own.name} still runs at {','.join(own.peer_urls)}, and this data directory is a copy of its "
+            f"own. Stop {config.name}, move the copy away, and add {config.name} as a new member: see "
+            + ADD_RECIPE
+        )
+    moved = [own, *(peer for peer in member.cluster.members() if peer.id in move.other_urls)]
+    places = ", ".join(f"{each.name or config.name} from {','.join(each.peer_urls)}" for each in moved)
+    return (
+        f"first check that the move is real ({places}): if the original still runs there, the flags are "
+        f"wrong, or this data directory is a copy. If it is real, run '{'; '.join(move.commands)}'"
+    )
+
+
+async def _runs_under_another_name(node: Node, own: MemberInfo, name: str) -> bool:
+    """Whether another process has this member's ids at its listed URL.
+
+    Only its name tells it from this process, to which that URL may still lead.
+    """
+    findings = await check_presence([own], node.transport.tls, wait_for=())
+    answer = findings[own].description
+    if answer is None or answer.member_name == name:
+        return False
+    return (answer.cluster_id, answer.member_id) == (node.member.cluster_id, own.id)
 
 
 async def _has_leader(node: Node) -> bool:
@@ -185,6 +228,25 @@ async def _has_leader(node: Node) -> bool:
 
 def _hosts(config: ServerConfig) -> list[str]:
     return [urlsplit(url).hostname or "" for url in config.initial_advertise_peer_urls]
+
+
+def _own_address(config: ServerConfig) -> Advice:
+    """Returns where peers look for this member and where it listens, to continue "must reach "."""
+    return Advice(
+        f"this member at {','.join(config.initial_advertise_peer_urls)}",
+        Setting("--initial-advertise-peer-urls", " ({})"),
+        f"; it listens on {','.join(config.listen_peer_urls)}",
+        Setting("--listen-peer-urls", " ({})"),
+    )
+
+
+def _listens_only_locally(config: ServerConfig) -> bool:
+    """Whether the peer listeners are on loopback, although the member advertises another address."""
+
+    def are_local(urls: Sequence[str]) -> bool:
+        return all(reach_of(url).stays_on_machine for url in urls)
+
+    return are_local(config.listen_peer_urls) and not are_local(config.initial_advertise_peer_urls)
 
 
 async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> log.LogEvent:
@@ -204,8 +266,7 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
     cause, is_fix_shown = "start-incomplete", True
     if not voters:
         message = "waiting for the leader to send this new member its data"
-        urls = ",".join(config.initial_advertise_peer_urls)
-        advice = {"fix": f"the others need a leader, and must reach this member at {urls}: check that URL"}
+        advice = {"fix": "the others need a leader, and must reach " + _own_address(config)}
         is_fix_shown = is_long
     elif node.member.raft.recovery is not None:
         message = "catching up from a stale copy: it needs a majority of the other members, or all voters"
@@ -223,16 +284,23 @@ async def _describe_wait(node: Node, config: ServerConfig, *, is_long: bool) -> 
             advice = {
                 "fix": "start the missing members or restore the network to them; " + remedies.LOST_MAJORITY
             }
+        else:
+            advice = {
+                "fix": "start the missing members. If they run, they must reach " + _own_address(config)
+            }
     elif node.member.raft.leader and not node.member.is_caught_up:
         message = "catching up with what the cluster has committed"
     else:
         message = "waiting for a leader, and for this member's client URLs to be registered"
-    if (missing or not voters) and (update := await _remedy_for_move(node.member, config)):
+    if not connected and _listens_only_locally(config):
+        listened = ",".join(config.listen_peer_urls)
+        message += f"; other machines cannot connect to --listen-peer-urls={listened} without a proxy"
+    if (missing or not voters) and (update := await _remedy_for_move(node, config)):
         cause = "peer-url-changed"
         message = MOVED
         if not await _has_leader(node):
             moved_too = "if others have moved too, list their new URLs in --initial-cluster. Otherwise "
-            update = moved_too + remedies.once_there_is_a_leader(f"run '{update}'")
+            update = moved_too + remedies.once_there_is_a_leader(update)
         advice = {"fix": update}
         is_fix_shown = True
     leader = f"{node.member.raft.leader:x}"

@@ -13,6 +13,7 @@ from miniraft.member.start.bootstrap import (
     find_own_member,
     new_cluster,
     seed_store,
+    was_added_again,
 )
 from miniraft.storage.memory_store import MemoryStore
 from miniraft.storage.store import Bucket
@@ -114,6 +115,16 @@ def test_a_second_replacement_removes_the_member_that_is_listed_now():
         check_objections(first, "a", DirectoryIdentity(), [(peer, members)])
 
 
+@pytest.mark.parametrize(("token", "joins"), [("token", True), ("another", False)])
+def test_state_new_joins_a_cluster_that_awaits_its_address_only_with_the_same_token(token, joins):
+    running = new_cluster(parse_initial_cluster(THREE), "b", "token")
+    members = [member for member in running.members if member.name != "a"]
+    members.append(MemberInfo(0xDEF, "", ("http://a:2380",), (), True))
+    peer = Introduction(running.cluster_id, running.member_id, "b", records=records_of(members))
+    first = new_cluster(parse_initial_cluster(THREE), "a", token)
+    assert was_added_again(first, [(peer, members)]) == joins
+
+
 def test_an_initial_member_that_has_never_run_may_join_as_existing():
     late = MemberInfo(0xDEF, "late", ("http://late:2380",), (), False)
     assert find_own_member([late], "late", ["http://late:2380"]) == late
@@ -127,4 +138,6 @@ def test_a_mistyped_url_is_fixed_by_member_add_only_if_there_can_be_a_leader(is_
         find_own_member([first, mistyped], "n2", ["http://n2:2380"], has_leader=has_leader)
     text = str(refused.value)
     assert ("member add n2" in text) == is_learner
+    assert ("member update 2 --peer-urls=http://n2:2380" in text) == is_learner
+    assert "member update 1" not in text
     assert ("force a new cluster" in text) != (is_learner and has_leader)

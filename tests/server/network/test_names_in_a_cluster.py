@@ -98,16 +98,17 @@ def test_a_member_joins_under_a_name_that_resolves_late_and_has_not_moved(
             starting = asyncio.create_task(cluster.start("m2", initial_cluster_state="existing"))
             await eventually(lambda: "failed to resolve URL Host" in caplog.text)
             resolver.hosts["a.test"] = addresses
-            member = (await starting).node.member
+            node = (await starting).node
+            member = node.member
             assert member.cluster.member(member.member_id).peer_urls == (named(url),)
 
-            await readiness.warn_of_move(member, cluster.config("m2"))
+            await readiness.warn_of_move(node, cluster.config("m2"))
             assert readiness.MOVED not in caplog.text
             unknown = (url.replace("127.0.0.1", "unknown.test"),)  # as if it were cut off from DNS
-            await readiness.warn_of_move(member, cluster.config("m2", initial_advertise_peer_urls=unknown))
+            await readiness.warn_of_move(node, cluster.config("m2", initial_advertise_peer_urls=unknown))
             assert readiness.MOVED not in caplog.text
             elsewhere = (url.replace("127.0.0.1", "127.0.0.2"),)
-            await readiness.warn_of_move(member, cluster.config("m2", initial_advertise_peer_urls=elsewhere))
+            await readiness.warn_of_move(node, cluster.config("m2", initial_advertise_peer_urls=elsewhere))
             assert readiness.MOVED in caplog.text
 
     run_with_timeout(scenario())

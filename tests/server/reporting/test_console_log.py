@@ -232,7 +232,7 @@ def test_a_caller_whose_name_does_not_resolve_yet_needs_no_new_certificate(tmp_p
     with pytest.raises(Refused, match=r"as long as new\.test does not resolve: wait for DNS"):
         asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))
     resolver.hosts["new.test"] = ["10.0.0.8"]
-    with pytest.raises(Refused, match=r"issue it with IP:10\.0\.0\.7"):
+    with pytest.raises(Refused, match=r"same CA, and add IP:10\.0\.0\.7"):
         asyncio.run(check_certificate(TlsOptions(checks_source=True), caller))
 
 

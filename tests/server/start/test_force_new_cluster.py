@@ -287,6 +287,7 @@ def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
         await eventually(lambda: any(fields.get("cause") == "peer-url-changed" for _, _, fields in logged))
         await server.stop()
         fixes = [fields.get("fix") for _, _, fields in logged]
-        assert f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1" in fixes
+        command = f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1"
+        assert any(fix.endswith(f"run '{command}'") for fix in filter(None, fixes))
 
     asyncio.run(scenario())
