@@ -11,6 +11,11 @@ HOST_MISMATCH, ADDRESS_MISMATCH = NAME_MISMATCH = 62, 64
 WRONG_PURPOSE = 26
 EXCLUDED_NAME = 48
 
+# Advice links to these instead of printing `miniraft certs`, which makes a new CA wherever it finds none.
+CREATE_RECIPE = "docs/operating/certificates.md#create-certificates"
+RENEW_RECIPE = "docs/operating/certificates.md#renew-certificates"
+_ROTATE_RECIPE = "docs/operating/certificates.md#rotate-the-authority"
+
 
 class Weakness(NamedTuple):
     """What is wrong with a certificate, and what to do."""
@@ -28,7 +33,7 @@ _SHORT_KEY = Weakness(
 )
 _SHORT_CA_KEY = Weakness(
     "the RSA key of its CA has fewer than 2048 bits",
-    "create a new CA and certificates: miniraft certs --member NAME=HOST",
+    f"replace that CA once for the whole cluster, with all its certificates: see {_ROTATE_RECIPE}",
 )
 _WEAK_HASH = Weakness(
     "it or an intermediate certificate is signed with SHA-1 or MD5",

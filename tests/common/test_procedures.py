@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from miniraft.certs import remedies
 from miniraft.common import procedures
 from miniraft.common.deployment import Commands, Deployment, by_hand, for_pod, kubectl, under_compose
 from miniraft.common.procedures import Stage, force_cluster, replace_member, rescue_or_restore
@@ -113,8 +114,9 @@ def test_kubectl_never_acts_on_the_current_namespace(url, namespace):
     assert kubectl([url], "get", "pods") == f"kubectl --namespace {namespace} get pods"
 
 
-def test_each_recipe_is_in_the_manual():
-    links = re.findall(r"(docs/\S+\.md)#([\w-]+)", Path(procedures.__file__).read_text())
+@pytest.mark.parametrize("module", [procedures, remedies])
+def test_each_recipe_is_in_the_manual(module):
+    links = re.findall(r"(docs/\S+\.md)#([\w-]+)", Path(module.__file__).read_text())
     assert links
     for page, anchor in links:
         assert anchor in headings((Path(__file__).parents[2] / page).read_text())

@@ -10,7 +10,6 @@ from __future__ import annotations
 import shlex
 import ssl
 import stat
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -18,7 +17,8 @@ from urllib.parse import urlsplit
 from warnings import catch_warnings
 
 from miniraft.certs.hosts import CertificateNames
-from miniraft.certs.remedies import OUT_OF_DATE, UNKNOWN_CA, WRONG_PURPOSE
+from miniraft.certs.remedies import CREATE_RECIPE, OUT_OF_DATE, RENEW_RECIPE, UNKNOWN_CA, WRONG_PURPOSE
+from miniraft.common.procedures import MOVE_RECIPE
 from miniraft.server.config.assembly import client_tls, peer_tls
 from miniraft.server.config.checks import ConfigError, read_file
 from miniraft.server.tls.context import TlsError, load_pair
@@ -34,14 +34,13 @@ if TYPE_CHECKING:
     from miniraft.server.tls.rehearsal import Refusal
 
 EXPIRY_WARNING = timedelta(days=30)
-_CREATE_HINT = "issue a certificate for {hosts}, or make one: miniraft certs --member {name}={hosts}"
 
 
 class _Side(NamedTuple):
     """The settings of one of the two listeners, for clients or for members."""
 
     tls: TlsOptions
-    listen_flag: str  # without the leading hyphens
+    url_flags: str  # those whose schemes must agree
     urls: tuple[str, ...]  # to listen on
     advertised: tuple[str, ...]
     asks_for_certificates: bool
@@ -57,7 +56,7 @@ def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
     """Checks the files of both listeners. Raises ConfigError for files that cannot work."""
     clients = _Side(
         client_tls(config),
-        "listen-client-urls",
+        "--listen-client-urls and --advertise-client-urls",
         (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls),
         config.advertise_client_urls,
         config.client_cert_auth,
@@ -65,7 +64,7 @@ def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
     )
     peers = _Side(
         peer_tls(config),
-        "listen-peer-urls",
+        "--listen-peer-urls, --initial-advertise-peer-urls and every member's --initial-cluster",
         config.listen_peer_urls,
         config.initial_advertise_peer_urls,
         config.peer_client_cert_auth,
@@ -119,16 +118,15 @@ def _check_side(config: ServerConfig, side: _Side, warnings: Warnings) -> None:
         raise ConfigError(
             f"TLS key/cert (--{side.prefix}cert-file, --{side.prefix}key-file) must be provided for "
             f"{'peer' if side.prefix else 'client'} url {secure[0]} with HTTPS scheme",
-            _CREATE_HINT.format(name=config.name, hosts=_hosts(side))
-            + f", then add --{side.prefix}cert-file and --{side.prefix}key-file; "
-            f"or add --{side.prefix}auto-tls, which encrypts without authentication; "
-            f"or write --{side.listen_flag}={secure[0].replace('https', 'http', 1)} to go without TLS",
+            f"add --{side.prefix}cert-file and --{side.prefix}key-file. If the cluster has no certificates "
+            f"yet, create those of all members together: see {CREATE_RECIPE}",
         )
     if side.asks_for_certificates and not side.tls.trusted_ca_file:
         flag = f"{side.prefix}client-cert-auth"
         raise ConfigError(
             f"--{flag} requires certificates, but no trusted CA is set",
-            f"add --{side.prefix}trusted-ca-file=ca.crt",
+            f"add --{side.prefix}trusted-ca-file, with the CA that issues the "
+            f"{'peer' if side.prefix else 'client'} certificates",
         )
     _warn_plain(side, plain, warnings)
     certificate = _load_pair(side.prefix, side.tls.cert_file, side.tls.key_file)
@@ -137,18 +135,14 @@ def _check_side(config: ServerConfig, side: _Side, warnings: Warnings) -> None:
         if side.tls.trusted_ca_file
         else []
     )
-    _check_certificate(config, side, certificate, warnings)
+    _check_certificate(side, certificate, warnings)
     is_allowed = _check_usages(side, certificate, warnings)
-    if refusal := _rehearse(side):
+    if refusal := rehearse(side.tls):
         code = getattr(refusal.error, "verify_code", None)
         is_current = certificate.not_valid_before_utc <= datetime.now(UTC) <= certificate.not_valid_after_utc
         is_reported = (code == WRONG_PURPOSE and not is_allowed) or (code in OUT_OF_DATE and not is_current)
         if not is_reported:
             _warn_of_refusal(side, refusal, ca_certificates, warnings)
-
-
-def _hosts(side: _Side) -> str:
-    return ",".join(sorted({urlsplit(url).hostname or "" for url in side.advertised}))
 
 
 def _check_pair_complete(prefix: str, cert_file: str, key_file: str) -> None:
@@ -174,12 +168,15 @@ def _warn_plain(side: _Side, plain: list[str], warnings: Warnings) -> None:
     ]
     if not named:
         return
+    fix = f"for TLS, use https in {side.url_flags}"
+    if side.prefix:
+        fix += f". After the first start, a new peer URL also needs 'member update': see {MOVE_RECIPE}"
     for url in plain:
         warnings.add(
             "scheme is http or unix while TLS flags are present; this URL is served without TLS",
             url=url,
             flags=",".join(f"--{side.prefix}{flag}" for flag in named),
-            fix=f"write --{side.listen_flag}={url.replace('http', 'https', 1)}",
+            fix=fix,
         )
 
 
@@ -204,11 +201,8 @@ def _load_pair(prefix: str, cert_file: str, key_file: str) -> x509.Certificate:
     return certificate
 
 
-def _check_certificate(
-    config: ServerConfig, side: _Side, certificate: x509.Certificate, warnings: Warnings
-) -> None:
+def _check_certificate(side: _Side, certificate: x509.Certificate, warnings: Warnings) -> None:
     file = side.tls.cert_file
-    remake = _CREATE_HINT.format(name=config.name, hosts=_hosts(side))
     now = datetime.now(UTC)
     if certificate.not_valid_after_utc - now < EXPIRY_WARNING:
         warnings.add(
@@ -218,7 +212,7 @@ def _check_certificate(
             cause="certificate-expired" if certificate.not_valid_after_utc <= now else "certificate-expires",
             file=file,
             not_after=certificate.not_valid_after_utc.isoformat(),
-            fix=remake,
+            fix=f"renew it with the same CA: see {RENEW_RECIPE}",
         )
     if certificate.not_valid_before_utc > now:
         warnings.add(
@@ -236,7 +230,8 @@ def _check_certificate(
                 file=file,
                 host=host,
                 names=str(names),
-                fix=remake,
+                fix=f"check the advertised URL and --{side.prefix}cert-file. If both are right, issue the "
+                f"certificate again from the same CA, for its present hosts and {host}: see {RENEW_RECIPE}",
             )
 
 
@@ -255,20 +250,9 @@ def _check_usages(side: _Side, certificate: x509.Certificate, warnings: Warnings
         warnings.add(
             f"certificate does not allow {role} authentication: handshakes will fail with 'bad certificate'",
             file=file,
-            fix=f"issue it with extendedKeyUsage {role}Auth, or use miniraft certs",
+            fix=f"if it is the right file, issue it again from the same CA, with extendedKeyUsage {role}Auth",
         )
     return not forbidden
-
-
-def _rehearse(side: _Side) -> Refusal | None:
-    """Tries an in-memory handshake with the listener's certificate; returns why it failed, or None.
-
-    The revocation list and the allowed names are left out: they apply to the certificates of others.
-    """
-    tls = replace(side.tls, crl_file="", allowed_hostnames=(), allowed_common_names=())
-    if not (side.prefix and tls.trusted_ca_file):  # which CA the other end trusts is not known
-        tls = replace(tls, trusted_ca_file=tls.cert_file, require_client_certificate=False)
-    return rehearse(tls)
 
 
 def _warn_of_refusal(
@@ -283,7 +267,9 @@ def _warn_of_refusal(
             issuer=_load_certificates("peer-cert-file", file)[0].issuer.rfc4514_string(),
             ca_file=side.tls.trusted_ca_file,
             ca=", ".join(ca.subject.rfc4514_string() for ca in ca_certificates),
-            fix=f"add that CA to the CA file, or append the intermediate certificates to {file}",
+            fix=f"--peer-cert-file or --peer-trusted-ca-file names the wrong file, or {file} lacks an "
+            "intermediate certificate: compare them with those of the other members. If the peer port "
+            "trusts the clients' CA, a client can pose as a member",
         )
     else:
         warnings.add(

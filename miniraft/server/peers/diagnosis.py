@@ -15,6 +15,7 @@ from dataclasses import replace
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import weakness
 from miniraft.common.advice import Advice, Cause, Fix, Setting
+from miniraft.common.procedures import MOVE_RECIPE
 from miniraft.common.urls import parse_url
 from miniraft.errors import Code, EtcdError
 from miniraft.server.reporting.causes import tls_cause
@@ -22,6 +23,10 @@ from miniraft.server.tls.context import TlsOptions, client_context
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
 
 _PROBE_TIMEOUT_SECONDS = 2.0
+_COMPARE_SCHEMES = (
+    "compare that URL with that member's --listen-peer-urls. If the URL is the wrong one, new flags do not "
+    f"change it once it is stored, but 'member update' does: see {MOVE_RECIPE}"
+)
 _NO_ROUTE = (errno.EHOSTUNREACH, errno.ENETUNREACH)
 
 
@@ -59,8 +64,10 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
     elif isinstance(failure, ConnectionError) and not has_worked:
         return Advice(
             Cause("peer-closes-connection"),
-            f"{url} closed the connection immediately: it may expect TLS (then the peer URL must be "
-            f"https://{host}:{port}), or it is not a miniraft member ({describe_tls_error(failure)})",
+            f"{url} closed the connection immediately: it may expect TLS, or it is not a miniraft member "
+            f"({describe_tls_error(failure)})",
+            Fix(),
+            _COMPARE_SCHEMES,
         )
     return f"{url} cannot be reached: {describe_tls_error(failure)}"
 
@@ -90,7 +97,7 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
                 Cause("tls-scheme"),
                 f"{url} does not speak TLS",
                 Fix(),
-                f"if that member has no --peer-cert-file, its peer URL must be http://{host}:{port}",
+                _COMPARE_SCHEMES,
             )
         return _no_agreement(url, error)
     except (BrokenPipeError, ConnectionResetError) as error:
@@ -105,14 +112,15 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
             f"{url} ended the handshake: most likely it requires a certificate issued by a CA, and "
             "--peer-auto-tls uses self-signed ones",
             Fix("; "),
-            "start all members with that flag, or none",
+            "if so, give this member a peer certificate from that CA instead",
         )
     if not names.covers(host):
         return Advice(
             Cause("certificate-name"),
             f"the certificate of {url} is for [{names}] and does not cover the host {host}",
             Fix(),
-            "issue it with that name, or use one of its names in the peer URL",
+            "check that URL, and that the member there uses its own peer certificate. If both are right, "
+            f"issue it again from the same CA, for its present hosts and {host}",
         )
     if chain_error and (weak := weakness(chain_error)):
         return Advice(
@@ -135,7 +143,7 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
         f"{url} has a valid certificate but ended the handshake: unless it has just restarted, it most "
         f"likely does not accept this member's certificate ({presented}), which must allow client "
         "authentication",
-        Setting("--peer-trusted-ca-file", "; its {} must contain the CA that issued it"),
+        Setting("--peer-trusted-ca-file", " and come from the CA in that member's {}"),
         Setting("--peer-crl-file", ", and its {} must not list it"),
     )
 

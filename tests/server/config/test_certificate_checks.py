@@ -64,8 +64,7 @@ def test_https_without_a_certificate(certs):
         "TLS key/cert (--cert-file, --key-file) must be provided for client url "
         "https://127.0.0.1:2379 with HTTPS scheme"
     )
-    assert "miniraft certs --member default=127.0.0.1" in caught.fix
-    assert "--listen-client-urls=http://127.0.0.1:2379" in caught.fix
+    assert caught.fix.startswith("add --cert-file and --key-file.")
     caught = refused(certs, peer_cert_file=None, peer_key_file=None)
     assert "peer url https://127.0.0.1:2380" in caught.message
 
@@ -77,7 +76,7 @@ def test_a_certificate_without_a_key_or_a_key_without_a_certificate(certs):
 
 def test_requiring_client_certificates_without_a_ca(certs):
     assert "no trusted CA is set" in refused(certs, trusted_ca_file=None).message
-    assert refused(certs, peer_trusted_ca_file=None).fix == "add --peer-trusted-ca-file=ca.crt"
+    assert refused(certs, peer_trusted_ca_file=None).fix.endswith("the CA that issues the peer certificates")
 
 
 def test_missing_files_and_files_of_the_wrong_kind(certs, tmp_path):
@@ -143,7 +142,7 @@ def test_a_key_readable_by_every_user(certs, tmp_path):
 def test_tls_flags_with_an_http_url(certs):
     found = warned(certs, listen_client_urls="http://127.0.0.1:2379")
     assert found[0].message.startswith("scheme is http or unix while TLS flags are present")
-    assert found[0].fields["fix"] == "write --listen-client-urls=https://127.0.0.1:2379"
+    assert found[0].fields["fix"] == "for TLS, use https in --listen-client-urls and --advertise-client-urls"
 
 
 def test_certificate_revocation_lists(certs, tmp_path):
