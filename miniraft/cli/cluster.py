@@ -97,7 +97,11 @@ class Cluster:
             return None
         from miniraft.cli import quorum
 
-        ask = partial(quorum.ask, self.client, partial(_http_context, self._options), timeout_seconds)
+        client = self.client
+        login = client._connection.login
+        if login and login.token is None:  # a login needs the quorum that is in doubt
+            client = client._with(login=None)
+        ask = partial(quorum.ask, client, partial(_http_context, self._options), timeout_seconds)
         return quorum.explain(in_parallel(ask, self.urls))
 
     def send(self, rpc: Rpc[Answer], request: Message, *, limited: bool = True) -> Answer:
@@ -108,26 +112,22 @@ class Cluster:
         with self.requesting(limited=limited) as client:
             return client.call(rpc, request)
 
-    def log_in(self) -> None:
-        """Gets the token for --user, if there is one, within --command-timeout. Raises CommandError."""
+    def log_in(self, *, wait_for_ready: bool = False) -> None:
+        """Gets the token for --user, if there is one, within --command-timeout. Raises CommandError.
+
+        Without `wait_for_ready`, it fails at once if no member listens.
+        """
         with self.explaining():
-            self.client._log_in()
+            self.client.within(self._options.start_timeout_seconds, wait_for_ready=wait_for_ready)._log_in()
 
     def try_all_endpoints(self, rpc: Rpc[Answer], request: Message) -> Answer | None:
         """Returns the response to a read if any endpoint serves it soon, otherwise None. Raises CommandError.
 
         A request without a timeout would stay with the first member, even if that is paused or partitioned.
         """
-        with self.explaining():
-            # The login has its own timeout, because the server may need seconds to hash the password.
-            try:
-                self.client.within(self._options.start_timeout_seconds, wait_for_ready=False)._log_in()
-            except UnavailableError as error:
-                if error.code is Code.DEADLINE_EXCEEDED:
-                    return None
-                raise
-            with suppress(UnavailableError):
-                return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
+        self.log_in()  # with its own timeout, because the server may need seconds to hash the password
+        with self.explaining(), suppress(UnavailableError):
+            return self.client.within(_QUIET_RETRY_SECONDS, wait_for_ready=False).call(rpc, request)
         return None
 
     def send_patiently(self, rpc: Rpc[Answer], request: Message) -> Answer:
@@ -168,6 +168,7 @@ class Cluster:
             raise CommandError("context deadline exceeded", notes=(advice,))
         client = self.client
         if not limited:
+            self.log_in()
             client = self._reporting_retries(self._options.start_timeout_seconds)
         with self.explaining():
             yield client.within(timeout_seconds, wait_for_ready=False)

@@ -11,7 +11,6 @@ import pytest
 from etcdctl_py.cli import run
 from miniraft.cli.cluster import Cluster
 from miniraft.cli.console import Console
-from miniraft.cli.options import Options
 from miniraft.client import get
 from miniraft.client.connection import Connection
 from miniraft.testing import EtcdCluster
@@ -181,17 +180,12 @@ def test_the_search_for_a_leader_does_not_cut_a_slow_login_short(monkeypatch):
         assert run_ours(*flags, "--user=root:secret", "lease", "list").out == b"found 0 leases\n"
         assert len(logins) == 1
 
-        # A login that exceeds even --command-timeout is repeated without a timeout.
-        monkeypatch.setattr(Options, "start_timeout_seconds", 1e-6)
-        assert run_ours(*flags, "--user=root:secret", "lease", "list").out == b"found 0 leases\n"
-
 
 @pytest.mark.slow
-@pytest.mark.parametrize("line", ["lock a", "elect a me"])
+@pytest.mark.parametrize("line", ["lock a", "elect a me", "get a", "lease list", "user list"])
 def test_a_login_that_times_out_ends_the_command(line, monkeypatch):
     authenticate, logins = Connection._authenticate, []
     monkeypatch.setattr(Connection, "_authenticate", lambda *it: logins.append(it) or authenticate(*it))
-    monkeypatch.setattr(Cluster, "lost_quorum", lambda *_: None)  # which would log in too
     with socket.create_server(("127.0.0.1", 0)) as silent:
         flags = (f"--endpoints=127.0.0.1:{silent.getsockname()[1]}", "--command-timeout=200ms")
         assert run_ours(*flags, "--user=ann:secret", *line.split()).code == 1
