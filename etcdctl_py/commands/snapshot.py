@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 from miniraft.cli.command import Group
 from miniraft.cli.command_lines import shell_word
 from miniraft.cli.failure import CommandError, SilentExit
-from miniraft.cli.snapshots import RESTORE_FLAGS, downloaded, save_to_output, snapshot_error
-from miniraft.common import system
+from miniraft.cli.snapshots import RESTORE_FLAGS, download, save_to_output, snapshot_error
 from miniraft.common.advice import Advice, Setting
 from miniraft.common.program import module_command
+from miniraft.common.whole_file import whole_file
 
 if TYPE_CHECKING:
     from miniraft.cli.invocation import Invocation
@@ -23,7 +23,7 @@ SNAPSHOT = Group("snapshot", "save a member's store to a file, inspect and resto
 def save(call: Invocation) -> None:
     """Save a copy of one member's store to a file.
 
-    The file is written as <filename>.part and renamed when it is complete. To inspect and restore it:
+    The file is written as <filename>.*.part and renamed when it is complete. To inspect and restore it:
       etcdutl-py snapshot status <filename>
       etcdutl-py snapshot restore <filename> --data-dir <new directory>
     Only miniraft can start on that directory. For etcd, restore with its own etcdutl.
@@ -50,9 +50,8 @@ def save(call: Invocation) -> None:
         raise snapshot_error(
             f"{target} is not a regular file", "Give the name of a file, or - for standard output."
         )
-    partial = target.with_name(target.name + ".part")
-    with downloaded(call, call.cluster, partial):
-        system.rename_durably(partial, target)
+    name_in_errors = f"{target}.part"  # as in etcdctl
+    download(call, call.cluster, whole_file(target, replace=True), name_in_errors)
     call.console.line(f"Snapshot saved at {target}")
 
 

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import time
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft.cli.failure import CommandError, ExitCode
 from miniraft.cli.flags import string, switch, unsigned
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
-from miniraft.common import system
 from miniraft.common.advice import Advice, Setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
+    from contextlib import AbstractContextManager
 
     from miniraft.cli.cluster import Cluster
     from miniraft.cli.invocation import Invocation
@@ -45,27 +42,20 @@ RESTORE_FLAGS = (
 _HASH_BYTES = 32
 
 
-@contextmanager
-def downloaded(call: Invocation, member: Cluster, partial: Path) -> Iterator[None]:
-    """Downloads a member's snapshot to the file `partial` and syncs it, before the `with` block runs.
-
-    The file is deleted afterwards, unless the block has renamed it.
-    """
+def download(
+    call: Invocation, member: Cluster, new_file: AbstractContextManager[BinaryIO], name: str
+) -> None:
+    """Downloads a member's snapshot into a `new_file` of `common/whole_file.py`. `name` is for errors."""
+    file = None
     try:
-        file = _create(partial)
-    except OSError as error:
-        raise snapshot_error(f"could not open {partial} (open {partial}: {_problem(error)})") from None
-    try:
-        with file, call.console.progress("Saving") as progress:
+        with new_file as file, call.console.progress("Saving") as progress:
             _save(_answers(call, member), file, progress)
-            system.sync(file.fileno())  # now, because a mounted bucket refuses a second open for writing
-        yield
     except OSError as error:
+        if file is None:
+            raise snapshot_error(f"could not open {name} (open {name}: {_problem(error)})") from None
         raise snapshot_error(
-            f"could not write {partial}: {_problem(error)}", "Free space there, or save to another disk."
+            f"could not write {name}: {_problem(error)}", "Free space there, or save to another disk."
         ) from None
-    finally:
-        partial.unlink(missing_ok=True)
 
 
 def save_to_output(call: Invocation) -> None:
@@ -80,11 +70,6 @@ def save_to_output(call: Invocation) -> None:
 
 def _problem(error: OSError) -> str:
     return (error.strerror or str(error)).lower()
-
-
-def _create(path: Path) -> BinaryIO:
-    """Creates a file that only its owner can read, because a snapshot has every secret of the store."""
-    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
 def _answers(call: Invocation, cluster: Cluster) -> Iterator[pb.SnapshotResponse]:

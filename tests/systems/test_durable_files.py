@@ -42,7 +42,9 @@ def test_a_saved_snapshot_and_its_export(tmp_path, tmp_path_factory):
     with running_server(tmp_path_factory.mktemp("member"), program=MINIRAFT) as address, sync_order(tmp_path):
         assert run_ours("--endpoints", address, "snapshot", "save", str(saved)).code == 0
     with closing(BoltContents(saved)) as contents, sync_order(tmp_path):
-        write_snapshot(contents, exported)
+        was_visible = set()
+        write_snapshot(contents, exported, lambda *_: was_visible.add(exported.exists()))
+    assert was_visible == {False}
     assert sorted(tmp_path.iterdir()) == [saved, exported]
 
 

@@ -56,7 +56,7 @@ def test_on_macos_everything_is_synced_through_the_drives_cache(tmp_path):
     syncs = (tmp_path / "syncs").read_text().splitlines()
     assert [line for line in syncs if not line.startswith("full ")] == []
     assert sum(line.endswith(".wal") for line in syncs) >= 100
-    assert f"full {tmp_path}/backup.db.part" in syncs
+    assert any(line.startswith(f"full {tmp_path}/backup.db.") for line in syncs)
     assert f"full {tmp_path}/restored" in syncs
 
 

@@ -175,7 +175,7 @@ def test_a_wrong_target_is_refused_with_the_cause(member, tmp_path, monkeypatch,
 
 
 def test_what_a_killed_run_left_is_removed_but_not_what_another_is_writing(member, tmp_path):
-    left, growing = (tmp_path / f".etcdctl-py-backup-{name}.part" for name in ("left", "growing"))
+    left, growing = (tmp_path / f".etcdctl-py-backup-{number:016x}.part" for number in (1, 2))
     left.touch()
     growing.touch()
     os.utime(left, (0, 0))

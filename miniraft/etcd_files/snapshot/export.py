@@ -22,10 +22,11 @@ import sys
 from collections import deque
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
-from miniraft.common import system
 from miniraft.common.progress import OnProgress, no_progress
+from miniraft.common.whole_file import whole_file
+from miniraft.datadir.disk import FILE_MODE
 from miniraft.etcd_files.bolt.pages import PAGE_BYTES, BoltError
 from miniraft.etcd_files.bolt.writer import write_database
 from miniraft.etcd_files.snapshot.changed_store import ChangedStoreContents
@@ -39,52 +40,57 @@ if TYPE_CHECKING:
     from miniraft.etcd_files.snapshot.contents import Contents
 
 _STEP_BYTES = 1 << 20
-_FILE_MODE = 0o600  # a snapshot holds every secret of the store
 
 
-def write_snapshot(
-    contents: Contents, target: Path | int, progress: OnProgress = no_progress, *, for_sending: bool = False
-) -> int:
-    """Writes the snapshot sequentially to a new file, or a descriptor, and returns its size in bytes.
+def write_snapshot(contents: Contents, target: Path, progress: OnProgress = no_progress) -> int:
+    """Writes the snapshot to a new file, atomically and durably, and returns its size in bytes.
 
-    `progress` receives the number of bytes flushed. With `for_sending`, the file is temporary: it is not
-    synced and has no hash, which the sender computes while streaming. On failure the file is removed. Raises
-    FileExistsError, OSError, SnapshotError, BoltError.
+    Raises FileExistsError, OSError, SnapshotError, BoltError.
     """
-    page_count = contents.page_count()
-    digest = hashlib.sha256()
-    size_bytes = page_count * PAGE_BYTES + (0 if for_sending else digest.digest_size)
+    with whole_file(target, replace=False) as file:
+        return _write(contents, file, progress, with_hash=True)
+
+
+def _write_for_sending(contents: Contents, target: Path | int) -> None:
+    """Writes to a descriptor, or to a temporary file that the member reads as it grows, and then removes.
+
+    The member computes the hash while it sends.
+    """
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    descriptor = target if isinstance(target, int) else os.open(target, flags, _FILE_MODE)
+    descriptor = target if isinstance(target, int) else os.open(target, flags, FILE_MODE)
     try:
         with os.fdopen(descriptor, "wb") as file:
-            progress(0, size_bytes)
-            done_bytes = reported_bytes = 0
-
-            def write(data: bytes) -> None:
-                nonlocal done_bytes, reported_bytes
-                if not for_sending:
-                    digest.update(data)
-                file.write(data)
-                done_bytes += len(data)
-                if done_bytes - reported_bytes >= _STEP_BYTES:
-                    file.flush()
-                    progress(done_bytes, size_bytes)
-                    reported_bytes = done_bytes
-
-            write_database(write, _without_cluster_version(contents), page_count)
-            if not for_sending:
-                file.write(digest.digest())
-            file.flush()
-            if not for_sending:
-                system.sync(file.fileno())
-                if not isinstance(target, int):
-                    system.sync_name(target)
-            progress(size_bytes, size_bytes)
+            _write(contents, file, _print_progress, with_hash=False)
     except BaseException:
         if not isinstance(target, int):
             target.unlink(missing_ok=True)
         raise
+
+
+def _write(contents: Contents, file: BinaryIO, progress: OnProgress, *, with_hash: bool) -> int:
+    """Writes the snapshot sequentially, and returns its size. `progress` gets the number of bytes flushed."""
+    page_count = contents.page_count()
+    digest = hashlib.sha256()
+    size_bytes = page_count * PAGE_BYTES + (digest.digest_size if with_hash else 0)
+    progress(0, size_bytes)
+    done_bytes = reported_bytes = 0
+
+    def write(data: bytes) -> None:
+        nonlocal done_bytes, reported_bytes
+        if with_hash:
+            digest.update(data)
+        file.write(data)
+        done_bytes += len(data)
+        if done_bytes - reported_bytes >= _STEP_BYTES:
+            file.flush()
+            progress(done_bytes, size_bytes)
+            reported_bytes = done_bytes
+
+    write_database(write, _without_cluster_version(contents), page_count)
+    if with_hash:
+        file.write(digest.digest())
+    file.flush()
+    progress(size_bytes, size_bytes)
     return size_bytes
 
 
@@ -108,7 +114,7 @@ def main(arguments: Sequence[str]) -> int:
     try:
         parts = list(iter(lambda: marshal.load(sys.stdin.buffer), None))  # noqa: S302 (from the member)
         with closing(ChangedStoreContents(source, parts) if parts else StoreContents(source)) as contents:
-            write_snapshot(contents, target, _print_progress, for_sending=True)
+            _write_for_sending(contents, target)
     except (EOFError, OSError, SnapshotError, BoltError, ValueError) as error:
         sys.stderr.write(f"{error}\n")
         return 1

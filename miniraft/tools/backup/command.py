@@ -15,7 +15,7 @@ from miniraft.cli.command import command
 from miniraft.cli.failure import CommandError, ExitCode, SilentExit
 from miniraft.cli.flags import Flag, FlagType
 from miniraft.cli.output import unsupported
-from miniraft.cli.snapshots import downloaded
+from miniraft.cli.snapshots import download
 from miniraft.cli.splits import Standpoint, sides_of
 from miniraft.client import messages as pb
 from miniraft.client import rpcs
@@ -23,8 +23,9 @@ from miniraft.common.advice import Advice, Setting
 from miniraft.common.gotext import format_duration, humanize_bytes
 from miniraft.common.program import module_command
 from miniraft.common.system import IS_WINDOWS, clock
+from miniraft.common.whole_file import partial_path, synced_file
 from miniraft.tools.backup.retention import Backup, backups_in, parse_keep, parse_period, prune
-from miniraft.tools.backup.targets import new_partial_file, open_target
+from miniraft.tools.backup.targets import open_target
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -236,8 +237,9 @@ def _no_source(failures: dict[str, CommandError]) -> CommandError:
 # Saving ------------------------------------------------------------------------------------
 def _save(call: Invocation, source: Source, target: Target) -> tuple[Backup, int]:
     """Downloads a snapshot, verifies it and stores it in the target. Returns the new backup and its size."""
-    began, partial = datetime.now(UTC), new_partial_file(target)
-    with downloaded(call, call.cluster.at(source.endpoint), partial):
+    began = datetime.now(UTC)
+    with partial_path(target.scratch, ".etcdctl-py-backup-") as partial:
+        download(call, call.cluster.at(source.endpoint), synced_file(partial), str(partial))
         new = Backup(source.cluster_id, began, max(source.revision, _verify(partial)))
         size_bytes = partial.stat().st_size
         target.store(partial, new.name)

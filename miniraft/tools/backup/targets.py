@@ -6,7 +6,6 @@ import hashlib
 import os
 import re
 import tempfile
-import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
@@ -20,8 +19,6 @@ if TYPE_CHECKING:
 
     from miniraft.cli.console import Console
 
-_PARTIAL = ".etcdctl-py-backup-{}.part"
-_ABANDONED_SECONDS = 6 * 3600  # without a write: no other run is still saving, verifying or uploading it
 _CHUNK_BYTES = 1024 * 1024
 _CHECKSUMS = "AWS_REQUEST_CHECKSUM_CALCULATION"
 _S3_ADVICE = {  # by words of the error, in any case; the first that fits counts
@@ -70,15 +67,6 @@ def open_target(text: str, console: Console) -> Target:
     if is_url or text in ("", "-"):
         raise bad_arguments(f"cannot keep backups in {text!r}", "Give a directory, or s3://BUCKET/PREFIX.")
     return DirectoryTarget(Path(text))
-
-
-def new_partial_file(target: Target) -> Path:
-    """Returns a new temporary path to download a snapshot to, and deletes such files left by killed runs."""
-    for old in target.scratch.glob(_PARTIAL.format("*")):
-        with suppress(OSError):  # another run's, or another user's
-            if time.time() - old.stat().st_mtime > _ABANDONED_SECONDS:
-                old.unlink()
-    return target.scratch / _PARTIAL.format(os.urandom(8).hex())
 
 
 class DirectoryTarget(Target):
