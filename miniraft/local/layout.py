@@ -312,6 +312,13 @@ def check_member_ports(member: MemberLayout, advice: str) -> None:
             )
 
 
+def web_port_taken(port: int, why: str) -> ClusterError:
+    """Returns the error for a --web-port on which the web UI cannot listen."""
+    return ClusterError(
+        f"port {port} for the web UI cannot be used: {why}; choose another --web-port, or --no-web"
+    )
+
+
 def why_taken(port: int) -> str:
     """Returns why a server could not listen on a port; empty if it could."""
     with socket.socket() as probe:

@@ -31,6 +31,9 @@ class Extension:
     def check(self, values: Mapping[str, Any]) -> None:
         """Checks the options, before anything is deleted or created."""
 
+    def check_fresh(self, layout: ClusterLayout, values: Mapping[str, Any]) -> None:
+        """Checks that the extension can run beside this new cluster, before --fresh deletes the old one."""
+
     def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
         """Returns the extension's processes for this start, or None. The members have not started yet."""
         return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING
 
-from miniraft.local.state import ClusterError
+from miniraft.local.layout import web_port_taken
 from miniraft.view.web.server import listen, serving
 
 if TYPE_CHECKING:
@@ -29,9 +29,8 @@ async def served_page(source: Source, where: WebPort, *, has_keys: bool = True) 
     try:
         listener = listen(where.port)
     except OSError as error:
-        problem = f"port {where.port} for the web UI cannot be used: {error.strerror}"
         if where.chosen:
-            raise ClusterError(f"{problem}; choose another --web-port, or --no-web") from None
+            raise web_port_taken(where.port, str(error.strerror)) from None
         listener = listen(0)
         notice = f"port {where.port} is in use: this cluster's web UI is on port {listener.getsockname()[1]}"
     async with serving(source, listener, has_keys=has_keys):

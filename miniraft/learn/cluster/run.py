@@ -55,23 +55,24 @@ def run(
 
     `values` are those of the extensions' options. `interactive` shows the live view instead of plain lines.
     """
-    with (
-        locked(options.directory, fresh=options.fresh, extensions=extensions),
-        contextlib.closing(ForkServer()) as forks,
-    ):
-        layout = prepare(options)
+    with locked(options.directory), contextlib.closing(ForkServer()) as forks:
+        layout = prepare(options, extensions, values)
         page = page_place(layout, options)
         cluster = LocalCluster(layout, forks)
         parts = [part for extension in extensions if (part := extension.prepare(cluster, values or {}))]
         return asyncio.run(_run(cluster, page, parts, interactive=interactive, has_keys=options.has_keys))
 
 
-def prepare(options: Options) -> ClusterLayout:
+def prepare(
+    options: Options, extensions: Sequence[Extension] = (), values: Mapping[str, Any] | None = None
+) -> ClusterLayout:
     """Returns the layout of the cluster in the directory, first creating one if there is none.
 
-    Checks the ports and writes the certificates. Raises ClusterError.
+    Checks the ports, and only then deletes a cluster for --fresh. Writes the certificates.
+    Raises ClusterError.
     """
-    existing = layouts.load(options.directory)
+    saved = layouts.load(options.directory)
+    existing = None if options.fresh else saved
     nodes = layouts.DEFAULT_NODES if options.nodes is None else options.nodes
     layout = existing or layouts.plan(
         options.directory, nodes, options.base_port, tls=options.tls is not False
@@ -86,6 +87,10 @@ def prepare(options: Options) -> ClusterLayout:
         layout = layout._replace(members=tuple(map(layouts.avoid_taken_ports, layout.members)))
     layouts.check_ports(layout)  # before the layout is saved, which the next start would use
     page_place(layout, options)  # likewise
+    if saved and options.fresh:
+        for extension in extensions:
+            extension.check_fresh(layout, values or {})
+        _wipe(saved, extensions)
     layouts.save(layout)  # first, so that the next start recognizes the directory if this one is interrupted
     if layout.tls:
         layouts.make_certificates(layout)
@@ -119,15 +124,14 @@ def page_place(layout: ClusterLayout, options: Options) -> WebPort:
     if not 0 < web_port <= layouts.MAX_PORT or web_port in taken:
         why = "a member has it" if web_port in taken else "that is no port"
         raise ClusterError(f"--web-port {web_port}: {why}; write another one, or --no-web")
+    if why := layouts.why_taken(web_port):
+        raise layouts.web_port_taken(web_port, why)
     return WebPort(web_port, chosen=True)
 
 
 @contextlib.contextmanager
-def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extension] = ()) -> Iterator[None]:
-    """Creates the directory and locks it, so that only one cluster can run in it. Raises ClusterError.
-
-    With `fresh`, it also deletes the existing cluster and the files of the `extensions`.
-    """
+def locked(directory: Path) -> Iterator[None]:
+    """Creates the directory and locks it, so that only one cluster can run in it. Raises ClusterError."""
     known = (directory / layouts.LAYOUT_FILE).exists()
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -147,18 +151,16 @@ def locked(directory: Path, *, fresh: bool = False, extensions: Sequence[Extensi
                 f"a cluster is already running in {directory}; "
                 f"see: miniraft cluster status --data-dir {shlex.quote(str(directory))}"
             ) from None
-        if fresh:
-            _wipe(directory, extensions)
         yield
     finally:
         os.close(handle)
 
 
-def _wipe(directory: Path, extensions: Sequence[Extension]) -> None:
-    """Deletes the files of the cluster, but no other files in the directory."""
-    layout = layouts.load(directory)
-    if layout is None:
-        return
+def _wipe(layout: ClusterLayout, extensions: Sequence[Extension]) -> None:
+    """Deletes the files of the cluster, but no other files in the directory.
+
+    The layout stays until the next one replaces it, because it marks the directory as a cluster's.
+    """
     for extension in extensions:
         extension.wipe(layout)
     for member in layout.places() if layout.has_changed else layout.members:
@@ -168,7 +170,6 @@ def _wipe(directory: Path, extensions: Sequence[Extension]) -> None:
         layout.log_file(member).unlink(missing_ok=True)
         layout.log_file(member).with_suffix(".log.old").unlink(missing_ok=True)
     shutil.rmtree(layout.certificates, ignore_errors=True)
-    (directory / layouts.LAYOUT_FILE).unlink()
 
 
 async def _run(

@@ -83,7 +83,7 @@ class Kubernetes(Extension):
     )
 
     def check(self, values: Mapping[str, Any]) -> None:
-        given = [name for name in ("topology", "programs", "kubernetes_port") if values[name] is not None]
+        given = _given_options(values)
         if given and values["kubernetes"] is False:
             raise ClusterError(f"--{given[0].replace('_', '-')} contradicts --no-kubernetes; leave one out")
         if given or values["kubernetes"]:
@@ -91,10 +91,16 @@ class Kubernetes(Extension):
             directory = directory_in(Path(common["data_dir"] or DEFAULT_DIRECTORY))
             _find(values["programs"], None if common["fresh"] else lab_settings.load(directory))
 
+    def check_fresh(self, layout: ClusterLayout, values: Mapping[str, Any]) -> None:
+        if values["kubernetes"] or _given_options(values):
+            chosen_port = values["kubernetes_port"]
+            port = lab_settings.default_port(layout) if chosen_port is None else chosen_port
+            lab_settings.check_ports(LabSettings(directory_in(layout.directory), port), layout)
+
     def prepare(self, cluster: LocalCluster, values: Mapping[str, Any]) -> Running | None:
         layout = cluster.layout
         saved = lab_settings.load(directory_in(layout.directory))
-        is_asked_for = any(values[name] is not None for name in ("topology", "programs", "kubernetes_port"))
+        is_asked_for = bool(_given_options(values))
         is_on = values["kubernetes"]
         if is_on is None:
             is_on = is_asked_for or bool(saved and saved.is_on)
@@ -157,6 +163,11 @@ class Kubernetes(Extension):
         if not running:
             return []
         return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
+
+
+def _given_options(values: Mapping[str, Any]) -> list[str]:
+    """Returns the names of the given options that imply --kubernetes."""
+    return [name for name in ("topology", "programs", "kubernetes_port") if values[name] is not None]
 
 
 def _find(given: Path | None, saved: LabSettings | None) -> Programs:

@@ -112,8 +112,9 @@ async def test_one_member_grows_to_three_which_survive_a_stop_and_a_restore(tmp_
         assert names(supervisor) == ["n1", "n2", "n4"]
         assert await through(supervisor, "n1", lambda client: client.get("a\u202eb").text) == "1"
     (directory / "n1.old").rename(directory / "n1.old7")  # as if the user had deleted the earlier ones
-    with locked(directory, fresh=True):
-        assert {path.name for path in directory.iterdir()} == {"lock"}
+    with locked(directory):
+        prepare(Options(directory, 1, free_ports(2)[0], False, fresh=True))
+        assert {path.name for path in directory.iterdir()} == {"lock", "cluster.json"}
 
 
 @pytest.mark.slow

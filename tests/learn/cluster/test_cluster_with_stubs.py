@@ -316,8 +316,8 @@ def test_a_failed_start_does_not_block_the_next_one(directory, monkeypatch):
     with locked(directory):
         prepare(Options(directory, 3, 21000, False))
     monkeypatch.setattr("miniraft.local.layout.make_certificates", lambda _: sys.exit("interrupted"))
-    with pytest.raises(SystemExit), locked(directory, fresh=True):
-        prepare(Options(directory, 3, 21000, True))
+    with pytest.raises(SystemExit), locked(directory):
+        prepare(Options(directory, 3, 21000, True, fresh=True))
     monkeypatch.undo()
     with locked(directory):
         assert prepare(Options(directory)).tls

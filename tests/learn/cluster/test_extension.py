@@ -1,9 +1,11 @@
 """An extension of `miniraft cluster`, from its option to its shutdown, with stub members."""
 
 import asyncio
+import socket
 
 import aiohttp
 import click
+import pytest
 from click.testing import CliRunner
 
 from miniraft.learn.cluster.command import command, extended
@@ -12,6 +14,7 @@ from miniraft.learn.cluster.extension import Extension, Running
 from miniraft.learn.cluster.page import served_page
 from miniraft.learn.cluster.run import Options, prepare
 from miniraft.learn.cluster.supervisor import Supervisor
+from miniraft.learn.lab.extension import Kubernetes
 from miniraft.local.cluster import LocalCluster
 from miniraft.local.layout import WebPort
 from miniraft.local.state import ClusterError
@@ -37,6 +40,24 @@ def test_its_options_are_checked_before_anything_is_deleted_and_its_variables_pr
     assert str(result.exception) == "9 lamps are too many"
     assert "export LAMP='o n'\n" in CliRunner().invoke(group, ["env", directory]).output
     assert "--lamps" not in CliRunner().invoke(command, ["--help"]).output
+
+
+@pytest.mark.parametrize("option", ["nodes", "base_port", "web_port", "kubernetes_port"])
+def test_a_refused_fresh_start_deletes_nothing(tmp_path, option):
+    options = Options(tmp_path, 1, free_ports(2)[0], False, fresh=True)
+    layout = prepare(options)
+    (tmp_path / "n1").mkdir()
+    values = dict.fromkeys(("kubernetes", "topology", "programs", "kubernetes_port"))
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        if option in values:
+            values[option] = port
+        else:
+            options = options._replace(**{option: port})
+        with pytest.raises(ClusterError, match=str(port)):
+            prepare(options, [Kubernetes()], values)
+    assert (tmp_path / "n1").exists()
+    assert prepare(Options(tmp_path)) == layout
 
 
 class Lamp(Running):
