@@ -190,6 +190,10 @@ class MemberDirectory:
         """Replaces a file atomically."""
         self._draft(text).replace(file)
 
+    def check_writable(self) -> None:
+        """Raises OSError if no status could be written now, as on a full disk."""
+        self._draft(IS_STARTING).unlink()
+
     def _draft(self, text: str, *, is_synced: bool = False) -> Path:
         descriptor, name = tempfile.mkstemp(".tmp", dir=self.private)
         try:

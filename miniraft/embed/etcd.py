@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
@@ -138,10 +139,8 @@ class EmbeddedEtcd(Generic[AnyClient]):
         try:
             self._use = _Use(directory, self._with_certificates())
         except OSError as error:
-            raise EmbedError(
-                f"cannot run a member in {directory.root} ({error}): choose a directory on a local disk to "
-                "which this user may write"
-            ) from error
+            remedy = _remedy(directory, error)
+            raise EmbedError(f"cannot run a member in {directory.root} ({error}): {remedy}") from error
         self._client = kind([directory.socket_url])._with(endpoints=self._use)
 
     def _leave(self) -> None:
@@ -155,6 +154,16 @@ class EmbeddedEtcd(Generic[AnyClient]):
             return desired
         host, _ = host_and_port(desired.members[desired.name])
         return desired._replace(certificates=issue(self._secret, desired.name, host))
+
+
+def _remedy(directory: MemberDirectory, error: OSError) -> str:
+    """Returns what to do about an error. Another directory would start empty, so it must not replace data."""
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return "free some disk space, then start again"
+    with contextlib.suppress(OSError):  # a directory that cannot be read may have data
+        if not directory.has_data():
+            return "choose a directory on a local disk to which this user may write"
+    return "correct that, or move the whole directory to a local disk to which this user may write"
 
 
 class _Use(Endpoints):

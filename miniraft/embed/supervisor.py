@@ -36,6 +36,7 @@ START_TIMEOUT_SECONDS = 60.0
 _MAX_START_ATTEMPTS = 3  # of a member that ends without saying why
 _WAITING_POLL_SECONDS, _POLL_SECONDS = 0.01, 0.1
 _RESTART_DELAY_SECONDS: dict[str, float] = {Phase.STARTING: 1.0, Phase.FAILED: 5.0}  # after its last status
+_DISK_CHECK_SECONDS = 2.0
 _LOST_DIRECTORY_SECONDS = 1.0  # for whoever deletes it to finish
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING}
 
@@ -139,14 +140,20 @@ class Supervisor:
     def _wait_until_started(self) -> None:
         """Starts the member unless it runs, and waits until it has started with the stored settings."""
         attempts = 0
+        check_disk_at = time.monotonic() + _DISK_CHECK_SECONDS
 
         def has_started() -> bool:
-            nonlocal attempts
+            nonlocal attempts, check_disk_at
             if not (settings := self._join()):
                 return False
             if not self._member.take():
                 status = self._directory.read_status()
-                return status.phase == Phase.STARTED and status.settings_id == settings.id
+                if status.phase == Phase.STARTED and status.settings_id == settings.id:
+                    return True
+                if time.monotonic() >= check_disk_at:  # on a full disk, the member cannot report anything
+                    check_disk_at += _DISK_CHECK_SECONDS
+                    self._directory.check_writable()
+                return False
             self._check_attempts(attempts)
             self._start_member()
             attempts += 1
@@ -195,6 +202,7 @@ class Supervisor:
         if attempts and status.phase == Phase.FAILED:  # before the first, it is an earlier run's failure
             raise EmbedError(status.trouble)
         if attempts == _MAX_START_ATTEMPTS:
+            self._directory.check_writable()
             last_words = self._directory.log_file.read_text(errors="replace").strip().rpartition("\n")[2]
             raise EmbedError(
                 f"the member has ended {attempts} times while it started; see {self._directory.log_file}, "

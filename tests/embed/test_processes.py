@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import mmap
 import os
 import shutil
 import signal
@@ -20,6 +21,7 @@ from miniraft.embed.interpreter import member_command
 from tests.embed.helpers import addresses, member_of, program, wait_until_none_is_left
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
+from tests.support.small_disks import fill, mounted_disk
 from tests.support.waiting import until
 
 pytestmark = needs_linux("finds processes in /proc")
@@ -179,3 +181,19 @@ def test_a_private_directory_that_leads_elsewhere_is_refused(tmp_path):
     (tmp_path / "embed").symlink_to(tmp_path)
     with pytest.raises(EmbedError, match="is not a directory of this user"):
         EmbeddedEtcd(tmp_path).start()
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("free_pages", [0, 1])
+def test_on_a_full_disk_the_advice_keeps_the_data(tmp_path, free_pages):
+    with mounted_disk(tmp_path / "disk", 80 << 20) as disk:
+        with EmbeddedEtcd(disk / "data") as etcd:
+            etcd.client.put("k", "v")
+        with (disk / "data/embed/member.log").open("a") as log:  # its next line takes the last page
+            log.write("\n" * (-log.tell() % mmap.PAGESIZE))
+        fill(disk, free_pages * mmap.PAGESIZE)
+        with pytest.raises(EmbedError, match=r"free some disk space, then start again$"):
+            EmbeddedEtcd(disk / "data").start()
+        (disk / "filler").unlink()
+        with EmbeddedEtcd(disk / "data") as etcd:
+            assert etcd.client.get("k").text == "v"
