@@ -18,7 +18,8 @@ Only this module, with `staging.py` and `upgrade.py` which it calls, creates or 
 |           |                                 | damaged       | another member       |                   |
 | received  | and received-*                  | receiving     | `keep_received`      | file removed      |
 | recorded  | the log begins after received-* | received      | a snapshot record    | file put in place |
-| building  | restoring.tmp/                  | empty, etcd's | `new_directory`      | directory removed |
+| building  | restoring.tmp/                  | empty         | `new_directory`      | start refused     |
+|           | restoring.tmp/ and member/      | etcd's, whole | `new_directory`      | directory removed |
 | undecided | restored.tmp/ and member/       | building      | `Staging.decide`     | directory removed |
 | built     | restored.tmp/, no member/       | building,     | `Staging.decide`     | put in place      |
 |           |                                 | undecided     |                      |                   |
@@ -37,7 +38,7 @@ from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, Setting
-from miniraft.common.procedures import LINK_TO_FORCE_THIS, REPLACE_THIS
+from miniraft.common.procedures import LINK_TO_FORCE_THIS, LINK_TO_RESCUE, REPLACE_THIS
 from miniraft.datadir import layout
 from miniraft.datadir.disk import (
     LOCK_FILE_NAME,
@@ -133,16 +134,18 @@ class DataDirectory:
         except BlockingIOError as error:
             raise DataDirectoryError(f"{error.filename}: " + str(error.strerror)) from error
         except OSError as error:
+            remedy = Advice(
+                Setting("--data-dir", "choose another with {}, or "), "give this user write permission"
+            )
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                remedy = Advice("free some disk space")
             raise DataDirectoryError(
-                Advice(
-                    f"cannot use {root} as data directory: {error.strerror or error}; ",
-                    Setting("--data-dir", "choose another with {}, or "),
-                    "give this user write permission",
-                )
+                Advice(f"cannot use {root} as data directory: {error.strerror or error}; ", remedy)
             ) from error
         try:
             staging = Staging(root, wal)
             staging.finish()
+            self._check_no_restore_is_unfinished()
             upgrade(root, self.wal, log)
             self._check_owner()
             self._had_store = self.store_file.exists()
@@ -406,6 +409,19 @@ class DataDirectory:
         return self.snapshots / f"{OUTGOING_PREFIX}{self._outgoing_count}{TRANSFER_SUFFIX}"
 
     # Checks --------------------------------------------------------------------------------
+    def _check_no_restore_is_unfinished(self) -> None:
+        """Refuses what a killed restore has left: a member would take it for empty, and serve no keys."""
+        unfinished = self.root / layout.BUILDING_NAME
+        if unfinished.exists() and not (self.root / "member").exists():
+            raise DataDirectoryError(
+                Advice(
+                    Cause("restore-interrupted"),
+                    f"a restore into {self.root} was interrupted",
+                    Fix(". "),
+                    f"Repeat the restore. Or, to start without its data, delete {unfinished}",
+                )
+            )
+
     def _check_owner(self) -> None:
         if self._format_file.exists():
             found = self._format_file.read_text(errors="replace")
@@ -417,6 +433,16 @@ class DataDirectory:
                         Fix(". "),
                         "Copy it again",
                         _OR_ANOTHER,
+                    )
+                )
+            if not layout.names_a_format(found):
+                raise DataDirectoryError(
+                    Advice(
+                        Cause("directory-incomplete"),
+                        f"{self._format_file} is damaged: it begins with {found[:40]!r}",
+                        Fix(". "),
+                        "Copy that file from a member of the release that last ran here. If there is none, ",
+                        LINK_TO_RESCUE,
                     )
                 )
             if found != FORMAT:

@@ -21,6 +21,7 @@ restoring.tmp/, restored.tmp/             a whole new directory: being built, be
 from __future__ import annotations
 
 import itertools
+import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -76,6 +77,11 @@ def peers_file(root: Path) -> Path:
 def next_incoming_file(directory: Path, sender_id: int) -> Path:
     """Returns a name for a keyspace being received. None is reused: an earlier file may still exist."""
     return directory / f"{INCOMING_PREFIX}{sender_id:016x}-{next(_incoming_numbers)}{TRANSFER_SUFFIX}"
+
+
+def names_a_format(text: str) -> bool:
+    """Whether some release, also a later one, may have written this to member/format."""
+    return re.fullmatch(r"miniraft [1-9][0-9]*( [ -~]+)?\n", text) is not None
 
 
 def is_own_directory(root: Path) -> bool:

@@ -196,6 +196,11 @@ def test_a_new_directory(base, wal):
             assert start(again, wal) == 7
         else:
             assert start(again, wal) == 8
+    for copy in copies:
+        if {path.name for path in copy.glob("data/*")} == {"lock", "restoring.tmp"}:
+            with pytest.raises(DataDirectoryError, match="was interrupted"):
+                start(copy, wal)
+            shutil.rmtree(copy / "data" / "restoring.tmp")  # as the error advises
     assert states_after(copies, wal) == ["no log", 7]
 
 

@@ -123,6 +123,14 @@ def test_an_incomplete_copy_is_refused(tmp_path):
         DataDirectory(tmp_path)
 
 
+@pytest.mark.parametrize("content", [bytes(11), b"minirafu 6\n", b"miniraft \xb6\n", b"miniraft 6\x0b"])
+def test_a_garbled_format_file_is_not_taken_for_another_version(tmp_path, content):
+    (tmp_path / "member").mkdir()
+    (tmp_path / "member" / "format").write_bytes(content)
+    with pytest.raises(DataDirectoryError, match="member/format is damaged"):
+        DataDirectory(tmp_path)
+
+
 def test_a_newer_layout_is_refused(tmp_path):
     (tmp_path / "member").mkdir()
     (tmp_path / "member" / "format").write_text("miniraft 99\n")

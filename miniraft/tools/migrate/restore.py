@@ -74,10 +74,11 @@ def restore_snapshot(
     """
     first = _first_state(request)
     with open_contents(request.snapshot) as contents:
-        if not request.skip_hash_check:
-            contents.verify_hash(verifying)
         try:
             with new_directory(request.data_dir, request.wal_dir) as directory:
+                # Only now, so that a start finds out if the restore is killed during this long step.
+                if not request.skip_hash_check:
+                    contents.verify_hash(verifying)
                 return _build(request, contents, first, directory, importing)
         except NotEmptyError as error:
             raise SnapshotError(

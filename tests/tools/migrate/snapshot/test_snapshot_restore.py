@@ -9,7 +9,7 @@ from contextlib import closing
 
 import pytest
 
-from miniraft.datadir.directory import DataDirectory
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.identity import read_identity
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
@@ -118,17 +118,21 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
         open_log(RealDisk(wal))[0].close()
 
 
-def test_a_restore_that_was_killed_can_be_repeated(tmp_path):
+@pytest.mark.parametrize("step", ["BoltContents.verify_hash", "Staging.decide"])
+def test_a_restore_that_was_killed_prevents_a_start_and_can_be_repeated(tmp_path, step):
     snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     code = (
         "import os, sys; from pathlib import Path; import miniraft.tools.migrate.restore as r\n"
         "from miniraft.datadir.staging import Staging\n"
-        "Staging.decide = lambda *_: os.kill(os.getpid(), 9)\n"
+        "from miniraft.etcd_files.snapshot.contents import BoltContents\n"
+        f"{step} = lambda *_: os.kill(os.getpid(), 9)\n"
         "r.restore_snapshot(r.RestoreRequest(Path(sys.argv[1]), Path(sys.argv[2])))"
     )
     killed = subprocess.run([sys.executable, "-c", code, snapshot, data], timeout=PATIENCE_SECONDS)
     assert killed.returncode == -signal.SIGKILL
+    with pytest.raises(DataDirectoryError, match=r"Repeat the restore.*delete .*restoring\.tmp"):
+        DataDirectory(data)
     assert names(data) == ["lock", "restoring.tmp"]
     restore(snapshot, data)
     assert names(data) == ["lock", "member"]
