@@ -4,8 +4,8 @@ A segment is a series of frames: a little-endian 64-bit word, a `Record`, and ze
 word's low 56 bits are the record's length; with padding, its top byte is 0x80 plus the number of zeros. A
 word of zeros ends the segment. One CRC-32C runs over the data of all records, across segments.
 
-Only the end of the last segment may be torn by a crash. Such a record was never synced, hence never
-acknowledged, and is dropped. Any other damage is refused. So is a gap with intact records after it, which
+Only the end of the last segment may be torn by a crash. Such a record is taken for one that was never
+synced, and is dropped. Any other damage is refused. So is a gap with intact records after it, which
 etcd takes for the end: no record says how far the file had been synced, so they may have been acknowledged.
 """
 

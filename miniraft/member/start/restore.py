@@ -15,7 +15,7 @@ from __future__ import annotations
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
-from miniraft.common.procedures import REPLACE_THIS
+from miniraft.common.procedures import LINK_TO_RESCUE, REPLACE_THIS
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.recognition import keep_in_memory
 from miniraft.member.member import Member
@@ -88,7 +88,7 @@ def restore_member(
     """
     position = load_position(store)
     _check_owner(config, recovered)
-    check_fit(recovered, position.index)
+    check_fit(recovered, position.index, is_sole_voter=position.config.voters == (config.member_id,))
     raft = Raft(
         config.raft,
         RestoredState(
@@ -118,18 +118,19 @@ def _check_owner(config: MemberConfig, recovered: RecoveredLog) -> None:
         )
 
 
-def check_fit(recovered: RecoveredLog, applied: int) -> None:
+def check_fit(recovered: RecoveredLog, applied: int, *, is_sole_voter: bool = False) -> None:
     """Raises RestoreError if a store with this applied index is inconsistent with the log."""
     first, last = recovered.snapshot.index, recovered.last_index
+    remedy = LINK_TO_RESCUE if is_sole_voter else REPLACE_THIS
     if applied < first:
         raise RestoreError(
             f"the keyspace ends at log entry {applied}, but the log begins only after entry {first}:"
             " the entries in between are missing. If only one of the two was copied or restored, restore"
-            " both from the same time. Otherwise " + REPLACE_THIS
+            " both from the same time. Otherwise " + remedy
         )
     if applied > last:
         raise RestoreError(
             f"the keyspace contains log entry {applied}, but the log ends at entry {last}: the log has lost"
             " entries that this member may have acknowledged, so it must not rejoin the cluster."
-            " Restore the complete log, or " + REPLACE_THIS
+            " Restore the complete log, or " + remedy
         )

@@ -122,7 +122,9 @@ async def replace_keyspace(
 
 
 def stored_members(directory: DataDirectory) -> Sequence[MemberInfo]:
-    """Returns the member list of the damaged keyspace, or an empty one if it cannot be read."""
+    """Returns the member list of a keyspace that may be damaged; an empty one if it cannot be read."""
+    if not directory.store_file.exists():  # opening it would create it
+        return ()
     try:
         with closing(directory.open_damaged_keyspace()) as store:
             return Cluster(store).members()

@@ -90,38 +90,45 @@ class Case(Enum):
     UNKNOWN_RECORD = "unknown record"
 
 
+_FIRST_REMEDIES = {
+    Case.MISSING_SEGMENT: "Put the missing file back if it was moved. Otherwise, ",
+    Case.FOREIGN_SEGMENT: "Start each member with its own data directory. If the files were mixed up, ",
+    Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
+}
+
+
 class LogRefused(WalError):
     """The log has damage that no crash can cause, so acknowledged data may be missing."""
 
     def __init__(self, case: Case, name: str, offset: int, reason: str, metadata: WalMetadata | None) -> None:
         self.finding = f"{case.value} in {name} at offset {offset}: {reason}"
-        super().__init__(
-            Advice(
-                Cause("wal-damaged"),
-                f"log refused: {self.finding}. Nothing was changed",
-                Fix(". "),
-                _advice(case, metadata),
-            )
-        )
         self.case = case
         self.name = name
         self.offset = offset
+        member = f"{metadata.member_id:x}" if metadata else "MEMBER_ID"
+        replacement = replacing(by_hand(member_id=member))
+        super().__init__(
+            self._message(
+                "while the other members have a majority, ",
+                replacement,
+                ". Without a majority, ",
+                LINK_TO_RESCUE,
+            )
+        )
 
+    def for_sole_voter(self) -> WalError:
+        """Returns this error for a member that cannot be replaced, because no other has a vote."""
+        return WalError(self._message("as this member is the only voter, ", LINK_TO_RESCUE))
 
-def _advice(case: Case, metadata: WalMetadata | None) -> str:
-    member = f"{metadata.member_id:x}" if metadata else "MEMBER_ID"
-    first = {
-        Case.MISSING_SEGMENT: "Put the missing file back if it was moved. Otherwise, ",
-        Case.FOREIGN_SEGMENT: "Start each member with its own data directory. If the files were mixed up, ",
-        Case.UNKNOWN_RECORD: "Start the version that wrote it. Otherwise, ",
-    }.get(case, "")
-    return Advice(
-        f"{first}while" if first else "While",
-        " the other members have a majority, ",
-        replacing(by_hand(member_id=member)),
-        ". Without a majority, ",
-        LINK_TO_RESCUE,
-    )
+    def _message(self, condition: str, *remedy: str) -> Advice:
+        first = _FIRST_REMEDIES.get(self.case)
+        return Advice(
+            Cause("wal-damaged"),
+            f"log refused: {self.finding}. Nothing was changed",
+            Fix(". "),
+            first + condition if first else condition.capitalize(),
+            *remedy,
+        )
 
 
 @dataclass(slots=True)
@@ -198,7 +205,7 @@ def read_log(
     term, vote, commit = replay.hard_state
     if commit > last_index:
         # A torn tail: the commit index was written together with the entries, but neither was synced.
-        repairs.append(f"commit index {commit} reset to {last_index}: later entries were never synced")
+        repairs.append(f"commit index {commit} reset to {last_index}: later entries are missing")
     hard_state = HardState(term, vote, min(max(commit, snapshot.index), last_index))
     return LogContents(
         recovered=RecoveredLog(head.metadata, hard_state, snapshot, replay.entries, repairs),
@@ -384,8 +391,8 @@ class SegmentReader:
                 Case.DAMAGED_RECORD, "its checksum is wrong, but no part of it is missing as after a crash"
             )
         self.torn_tail = (
-            f"{self._segment.name}: truncated at offset {offset}: the last write was incomplete and never "
-            f"acknowledged ({written_end - offset} bytes)"
+            f"{self._segment.name}: truncated at offset {offset}: the last write was incomplete, as after "
+            f"a crash ({written_end - offset} bytes)"
         )
 
     def _find_proof_of_sync(self) -> int:

@@ -270,8 +270,8 @@ def create_log(
 ) -> WriteAheadLog:
     """Creates a log that starts after `snapshot`. It is durable when this function returns.
 
-    For a new cluster, the snapshot has index and term 0 and the initial members. For a restored cluster, it
-    has the index and term of the restored data.
+    The snapshot is the position of the initial keyspace: index and term 1 in a new cluster, and 0 for a
+    member that joins one.
     Raises WalError if the directory already contains a log. Raises OSError.
     """
     if log_exists(disk):

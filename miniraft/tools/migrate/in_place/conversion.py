@@ -91,9 +91,7 @@ def convert(etcd: EtcdMember, settings: ApplySettings) -> Conversion:
     first = _first_kept(log, applied)
     entries = [translate(entry, settings) for entry in log.between(first, log.last_index)]
     snapshot = SnapshotMetadata(first, log.term_at(first), config)
-    repairs = (
-        [f"{log.torn_end}: the last write was incomplete and never acknowledged"] if log.torn_end else []
-    )
+    repairs = [f"{log.torn_end}: the last write was incomplete, as after a crash"] if log.torn_end else []
     return Conversion(
         RecoveredLog(log.metadata, HardState(term, vote, commit), snapshot, entries, repairs),
         SnapshotMetadata(applied, log.term_at(applied), config),
