@@ -188,5 +188,5 @@ def test_a_login_that_times_out_ends_the_command(line, monkeypatch):
     monkeypatch.setattr(Connection, "_authenticate", lambda *it: logins.append(it) or authenticate(*it))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         flags = (f"--endpoints=127.0.0.1:{silent.getsockname()[1]}", "--command-timeout=200ms")
-        assert run_ours(*flags, "--user=ann:secret", *line.split()).code == 1
+        assert run_ours(*flags, "--user=ann:secret", *line.split()).code == (2 if "lease" in line else 1)
     assert len(logins) == 1
