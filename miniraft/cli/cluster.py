@@ -188,9 +188,9 @@ class Cluster:
                 return
             error = UnavailableError(attempt.failure.code, attempt.failure.message)
             is_endless = keeps_retrying(attempt, len(self._urls))
-            if attempt.failing_seconds >= give_up_seconds and not is_endless:
+            if attempt.elapsed_seconds >= give_up_seconds and not is_endless:
                 raise error
-            if attempt.failing_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
+            if attempt.elapsed_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
                 is_reported = True
                 self._console.error_line(f"{error.message}; retrying.")
                 # A request that gives up has this advice in its error.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from miniraft.client import rpcs
 from miniraft.client.errors import http_status
@@ -18,10 +18,5 @@ def keeps_retrying(attempt: FailedAttempt, endpoint_count: int) -> bool:
     if http_status(message) or (message == LearnerUnsupported.message and endpoint_count == 1):
         return False
     if attempt.rpc is rpcs.TXN:
-        return not _is_read_only(attempt.request)
+        return not rpcs.is_repeatable(attempt.rpc, attempt.request)
     return attempt.rpc not in (rpcs.AUTHENTICATE, rpcs.COMPACT, rpcs.LEASE_KEEP_ALIVE)
-
-
-def _is_read_only(transaction: Any) -> bool:
-    operations = (*transaction.success, *transaction.failure)
-    return all(operation.HasField("request_range") for operation in operations)

@@ -8,7 +8,7 @@ For alarms, grants and transactions, the request's content counts too.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from miniraft.client import messages as pb
 
@@ -27,6 +27,18 @@ class Rpc(NamedTuple, Generic[Answer]):
     # Whether the request needs a leader. A member without one then refuses it immediately, and the client
     # retries at another member. Otherwise the request would wait there for seconds.
     needs_leader: bool = True
+
+
+def is_repeatable(rpc: Rpc[Any], request: Any) -> bool:
+    """Whether a request is safe to send again, by its RPC and its content."""
+    kind = type(request).__name__
+    if kind == "TxnRequest" and not rpc.repeatable:
+        return all(operation.HasField("request_range") for operation in (*request.success, *request.failure))
+    if kind == "AlarmRequest" and request.action != request.GET:  # it could disarm the next alarm
+        return False
+    if kind == "LeaseGrantRequest" and request.ID:  # it could revive a revoked lease
+        return False
+    return rpc.repeatable
 
 
 _KV = "/etcdserverpb.KV/"
