@@ -124,7 +124,7 @@ def is_address(host: str) -> bool:
 
 def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
-        address = ipaddress.ip_address(host)
+        address = ipaddress.ip_address(host.partition("%")[0] if ":" in host else host)  # without its zone
     except ValueError:
         return None
     return getattr(address, "ipv4_mapped", None) or address

@@ -14,6 +14,7 @@ _SCHEMES = ("http", "https", "unix", "unixs")
 # Go's `url.Parse` refuses these characters in a host. Python's parser accepts them, or silently drops them.
 _INVALID_CHARACTER = r"[\x00-\x20\x7f\\^`{|}]|%(?!25)"
 _HOST_AND_PORT = r"(?:\[(?P<ipv6>[0-9a-fA-F:.]+)(?:%25[\w.-]+)?\]|[^\[\]:@]*)(?::[0-9]*)?"
+_IPV6_WITHOUT_BRACKETS = r"https?://([0-9a-fA-F]{0,4}:){2}"
 
 
 class Url(NamedTuple):
@@ -32,6 +33,8 @@ def parse_url(text: str) -> Url:
         parts = urlsplit(text)
         port = parts.port if parts.scheme in ("http", "https") else 0
     except ValueError as error:
+        if re.match(_IPV6_WITHOUT_BRACKETS, text):
+            raise ValueError(f"an IPv6 address needs brackets, as in [fd00::1]: {text}") from None
         raise ValueError(f"{error}: {text}") from None
     if parts.scheme not in _SCHEMES:
         raise ValueError(f"URL scheme must be http, https, unix, or unixs: {text}")
@@ -47,7 +50,12 @@ def parse_url(text: str) -> Url:
         raise ValueError(f"URL must not contain a path: {text}")
     if parts.username is not None:
         raise ValueError(f"URL must not contain a user: {text}")
-    return Url(text, parts.hostname, port, "", is_secure)
+    return Url(text, decode_zone(parts.hostname), port, "", is_secure)
+
+
+def decode_zone(host: str) -> str:
+    """Returns fe80::1%eth0 for fe80::1%25eth0, as a URL spells that link-local address (RFC 6874)."""
+    return re.sub(r"%25(?=.)", "%", host, count=1)
 
 
 def check_peer_urls(urls: Iterable[str]) -> list[str]:

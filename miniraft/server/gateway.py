@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 import click
 
 from miniraft.common.gotext import parse_duration
+from miniraft.common.urls import decode_zone
 from miniraft.server.discovery import DiscoveryError
 from miniraft.server.discovery.srv import Target, look_up
 from miniraft.server.network import names
@@ -154,7 +155,7 @@ def parse_endpoint(text: str) -> Target:
         port = None
     if not parts.hostname or not port:
         raise DiscoveryError(f'error parsing endpoint "{text}": write host:port, as in 10.0.0.1:2379')
-    return Target(parts.scheme, parts.hostname, port, 0, 0)
+    return Target(parts.scheme, decode_zone(parts.hostname), port, 0, 0)
 
 
 async def discover(discovery: Discovery) -> list[Target]:

@@ -82,3 +82,14 @@ def test_a_string_is_not_split_into_characters(etcd):
 
 def test_a_url_that_an_earlier_release_stored_is_still_read():
     assert parse_url("http://[fe80::1%eth0]:2380").host == "fe80::1%eth0"
+
+
+@pytest.mark.parametrize(("zone", "interface"), [("%25eth0", "eth0"), ("%25enP1s0", "enP1s0"), ("%25", "25")])
+def test_the_interface_of_a_link_local_address_is_decoded(zone, interface):
+    assert parse_url(f"http://[fe80::1{zone}]:2380").host == f"fe80::1%{interface}"
+
+
+@pytest.mark.parametrize("address", ["::1:2380", ":::2380", "fd00::1", "2001:db8:0:0:0:0:0:1:2380"])
+def test_an_ipv6_address_without_brackets_is_told_so(address):
+    with pytest.raises(ValueError, match="needs brackets"):
+        parse_url(f"https://{address}")

@@ -32,6 +32,10 @@ class CallError(EtcdError):
         self.metadata = metadata
 
 
+class NoHttp2Error(ConnectionAbortedError):
+    """The TLS handshake has succeeded, but the server did not choose HTTP/2."""
+
+
 class _Call(GrpcStream):
     """The common part of both ends of a call. A single coroutine reads, or waits for buffered output."""
 
@@ -167,6 +171,9 @@ async def connect(
     With an `ip_address`, the host is not looked up; the certificate must still be the host's.
     Raises OSError, for instance for a refused connection, an unknown host or an invalid certificate.
     """
+    if "%" in host:
+        ip_address = host
+        host = host.partition("%")[0]  # the interface of a link-local address means nothing to the server
     authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     connection = ClientConnection(authority, settings, max_message_bytes)
     loop, name = asyncio.get_running_loop(), None if tls is None else host
@@ -179,7 +186,7 @@ async def connect(
     transport = connection.transport
     if tls is not None and transport.get_extra_info("ssl_object").selected_alpn_protocol() != "h2":
         transport.abort()
-        raise ConnectionAbortedError("the server does not support HTTP/2 over TLS")
+        raise NoHttp2Error("the server does not support HTTP/2 over TLS")
     return connection
 
 

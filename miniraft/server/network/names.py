@@ -143,6 +143,8 @@ async def open_socket(addresses: Sequence[Address], port: int) -> socket.socket:
 
 async def _connect(address: Address, port: int) -> socket.socket:
     family, kind, protocol, _, (host, _, *scope) = address
+    if scope and scope[1]:  # uvloop resolves the host again, and would lose a link-local address's interface
+        host = f"{host}%{scope[1]}"
     connection = socket.socket(family, kind, protocol)
     try:
         connection.setblocking(False)
