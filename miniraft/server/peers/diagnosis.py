@@ -18,6 +18,7 @@ from miniraft.common.advice import Advice, Cause, Fix, Setting
 from miniraft.common.procedures import MOVE_RECIPE
 from miniraft.common.urls import parse_url
 from miniraft.errors import Code, EtcdError
+from miniraft.server.network.calls import NoHttp2Error
 from miniraft.server.reporting.causes import tls_cause
 from miniraft.server.tls.context import TlsOptions, client_context
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error
@@ -56,6 +57,14 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
         )
     if isinstance(failure, ConnectionRefusedError | FileNotFoundError | socket.gaierror):
         return _explain_absence(url, host, failure, has_worked=has_worked)
+    # A TLS server without HTTP/2 either chooses no protocol, or sends this alert.
+    if isinstance(failure, NoHttp2Error) or "no application protocol" in str(failure):
+        return Advice(
+            Cause("not-a-peer-url"),
+            f"{url} does not offer HTTP/2: it is a proxy that speaks only HTTP/1.1, or not a miniraft member",
+            Fix(),
+            "a proxy between members must pass TCP or gRPC through",
+        )
     is_silent = isinstance(failure, TimeoutError) or getattr(failure, "errno", None) in _NO_ROUTE
     if url.startswith("https:") and not is_silent:
         explained = await asyncio.to_thread(_explain_tls, url, host, port, tls)
@@ -64,8 +73,8 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
     elif isinstance(failure, ConnectionError) and not has_worked:
         return Advice(
             Cause("peer-closes-connection"),
-            f"{url} closed the connection immediately: it may expect TLS, or it is not a miniraft member "
-            f"({describe_tls_error(failure)})",
+            f"{url} closed the connection immediately: it may expect TLS, be a proxy that speaks only "
+            f"HTTP/1.1, or not be a miniraft member ({describe_tls_error(failure)})",
             Fix(),
             _COMPARE_SCHEMES,
         )

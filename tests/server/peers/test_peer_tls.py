@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from aiohttp import web
 
 from miniraft.member.host import PeerUnreachableError
 from miniraft.server.config.assembly import peer_tls
@@ -139,6 +140,24 @@ def test_http_to_an_https_peer(tmp_path):
             one.transport.set_members([member(2, wrong)])
             await eventually(lambda: one.logged("it may expect TLS"))
         await two.close()
+
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_a_peer_that_speaks_only_http1_may_be_a_proxy(tmp_path, scheme):
+    tls = mutual_tls(CertificateAuthority(tmp_path / "ca"), "one")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tls.cert_file, tls.key_file)
+
+    async def scenario():
+        runner = web.AppRunner(web.Application())
+        await runner.setup()
+        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context if scheme == "https" else None).start()
+        url = f"{scheme}://127.0.0.1:{runner.addresses[0][1]}"
+        with pytest.raises(PeerUnreachableError, match=r"a proxy that speaks only HTTP/1\.1"):
+            await describe_peer(url, tls, int(PATIENCE_SECONDS * 1000))
+        await runner.cleanup()
 
     asyncio.run(scenario())
 
