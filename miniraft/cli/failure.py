@@ -6,7 +6,8 @@ from enum import IntEnum
 from typing import TYPE_CHECKING
 
 from miniraft import errors
-from miniraft.common.advice import Advice, Setting, Steps, Task
+from miniraft.common.advice import Advice, Setting, Steps
+from miniraft.common.quota import DISARM, LONG_TASKS, long_command
 
 if TYPE_CHECKING:
     from miniraft.client import EtcdError
@@ -81,12 +82,7 @@ _TIMED_OUT = (
     "The member accepted the request, but no majority confirmed it in time.",
     "See which members are up with: etcdctl-py endpoint status -w table, on all endpoints",
 )
-LONG = "30m"  # the timeout for these
-LONG_TASKS = {
-    Task.COMPACT: "etcdctl-py compaction <revision> --physical --cluster",
-    Task.DEFRAGMENT: "etcdctl-py defrag --cluster",
-}
-_COMPACT, _DEFRAGMENT = (Steps(task, f"{line} --command-timeout={LONG}") for task, line in LONG_TASKS.items())
+_COMPACT, _DEFRAGMENT = (Steps(task, long_command(task)) for task in LONG_TASKS)
 _ADVICE: dict[str, tuple[str, ...]] = {
     errors.NoSpace.message: (
         "The store has reached its quota. The write that crossed it may have been",
@@ -96,7 +92,7 @@ _ADVICE: dict[str, tuple[str, ...]] = {
         "     (drops the history; 'endpoint status -w fields' shows the revision)",
         Advice("  2. ", _DEFRAGMENT),
         "     (returns the freed space)",
-        "  3. etcdctl-py alarm disarm",
+        f"  3. {DISARM}",
         "     (allows writes again)",
         "With --auto-defragment, miniraft's members do steps 2 and 3 by themselves.",
     ),

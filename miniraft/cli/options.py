@@ -5,9 +5,10 @@ from __future__ import annotations
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from miniraft.cli.failure import LONG, LONG_TASKS, CommandError, no_endpoints
+from miniraft.cli.failure import CommandError, no_endpoints
 from miniraft.cli.flags import DURATION, LIST, TEXT, Flag, number, string, switch
 from miniraft.common.advice import Advice, Setting, Words
+from miniraft.common.quota import LONG, LONG_TASKS
 from miniraft.common.system import IS_WINDOWS
 
 if TYPE_CHECKING:

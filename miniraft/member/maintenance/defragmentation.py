@@ -162,7 +162,7 @@ class Defragmenter:
         for member_id, answer in answers.items():
             name = service.name_of(member_id)
             if answer is None:
-                return f"{name} is of an earlier release: defragment it, then run 'etcdctl alarm disarm'"
+                return f"{name} is of an earlier release: defragment it, then run 'etcdctl-py alarm disarm'"
             if not answer.has_room:
                 return f"{name} is still at its quota: 'miniraft doctor' says how to free space"
         for alarm in alarms:

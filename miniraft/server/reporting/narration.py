@@ -8,8 +8,9 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Advice, Cause, Fix, Setting
+from miniraft.common.advice import Advice, Cause, Fix, Setting, Task
 from miniraft.common.procedures import FORCE_THIS
+from miniraft.common.quota import DISARM, long_command
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     from miniraft.member.service import Service
     from miniraft.raft.observation import Observation
 
-_DEFRAG = "etcdctl defrag --cluster --command-timeout=30m"  # etcdctl would give up after five seconds
+_DEFRAG = long_command(Task.DEFRAGMENT)
 _STALE_SOLE_VOTER = Advice(
     "if this is still the only voter, put back its current directory. Or go on without the newer writes: ",
     FORCE_THIS,
@@ -243,8 +244,8 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
             "new leases",
             Fix(". "),
-            f"To recover: 1. etcdctl compact {revision} (drops old revisions)  "
-            f"2. {_DEFRAG} (frees their space)  3. etcdctl alarm disarm. If that is not "
+            f"To recover: 1. {long_command(Task.COMPACT, revision)} (drops old revisions)  "
+            f"2. {_DEFRAG} (frees their space)  3. {DISARM}. If that is not "
             "enough, delete keys first",
             Setting(flag, ", or restart the members with a larger {}"),
             Setting("--auto-defragment", ". Members with {} do steps 2 and 3 by themselves"),
@@ -257,7 +258,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             Fix(". "),
             f"Take a snapshot of a healthy member (etcdctl snapshot save). Stop {member}, remove "
             f"member/snap/db in its data directory and start it again: it fetches a copy of another member's "
-            f"keyspace. Then run etcdctl alarm disarm",
+            f"keyspace. Then run {DISARM}",
         )
     return LogEvent("error", message, {"cause": "alarm", **fields})
 
@@ -303,7 +304,7 @@ class QuotaWatch(_Steps):
             Advice(
                 f"the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: etcdctl compact {revision}, then {_DEFRAG}",
+                f"To free space: {long_command(Task.COMPACT, revision)}, then {_DEFRAG}",
                 Setting("--quota-backend-bytes", "; or raise {}"),
             ),
             {
@@ -331,7 +332,7 @@ class UncompressedWatch(_Steps):
             Advice(
                 f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: etcdctl compact {revision}, after deleting keys if need be",
+                f"To free space: {long_command(Task.COMPACT, revision)}, after deleting keys if need be",
                 Setting("--quota-uncompressed-bytes", "; or raise {}"),
             ),
             {

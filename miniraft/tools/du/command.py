@@ -183,7 +183,7 @@ def _next_steps(call: Invocation, usage: Usage) -> Iterator[str]:
             yield "\nMuch is not counted. To see what it is, first run 'du --exact' on a backup that"
             yield "'miniraft open' serves."
         yield "\nTo make it smaller, at the cost of all history:"
-        steps.insert(0, line("compaction", "--physical", "--cluster", str(usage.revision), LONG_TIMEOUT))
+        steps.insert(0, line("compaction", str(usage.revision), "--physical", "--cluster", LONG_TIMEOUT))
     elif parts["free"] > worth_bytes:
         yield "\nTo return the free space:"
     else:

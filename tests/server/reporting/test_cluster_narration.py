@@ -73,7 +73,11 @@ def test_membership_changes_are_logged_with_the_quorum(kind, member, before, aft
 def test_an_alarm_is_logged_with_the_steps_to_clear_it():
     level, message = log_line(AlarmChanged(Alarm(2, NOSPACE), is_raised=True))
     assert level == "error"
-    steps = ["etcdctl compact 42", "etcdctl defrag --cluster", "etcdctl alarm disarm"]
+    steps = [
+        "etcdctl-py compaction 42 --physical --cluster",
+        "etcdctl-py defrag --cluster",
+        "etcdctl-py alarm disarm",
+    ]
     positions = [message.index(step) for step in steps]
     assert positions == sorted(positions)
     level, message = log_line(AlarmChanged(Alarm(0xBEEF, CORRUPT), is_raised=True))
@@ -105,7 +109,7 @@ def test_the_quota_warns_once_per_threshold_and_again_after_space_was_freed():
     seen = {size: watch.check(size, size // 2, 42) for size in (700, 800, 810, 890, 900, 999)}
     assert [size for size, warning in seen.items() if warning is not None] == [800, 900]
     assert "80%" in seen[800].message
-    assert "etcdctl compact 42" in seen[900].message
+    assert "etcdctl-py compaction 42" in seen[900].message
     assert seen[900].fields["percent"] == 90
     assert watch.check(300, 100, 42) is None
     assert watch.check(950, 100, 42) is not None

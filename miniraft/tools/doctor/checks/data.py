@@ -94,7 +94,7 @@ def _freeing(facts: Facts) -> tuple[Command, ...]:
     defrag = facts.command("defrag", LONG_TIMEOUT)
     if any((_compact_revision(member) or 0) >= revision for member in facts.answering):
         return defrag
-    return (*facts.command("compaction", "--physical", str(revision), LONG_TIMEOUT), *defrag)
+    return (*facts.command("compaction", str(revision), "--physical", LONG_TIMEOUT), *defrag)
 
 
 def _by_themselves(members: list[Answering]) -> str:
