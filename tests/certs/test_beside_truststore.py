@@ -63,10 +63,10 @@ with member(ca) as api, member(other_ca) as distrusting:
 @pytest.mark.parametrize(
     ("injection", "leaf"),
     [
-        ("at-startup", ()),
-        pytest.param("after-first-context", (), marks=pytest.mark.slow),
         # Only Go's rules accept this leaf, so the handshake needs a second context.
-        pytest.param("after-uvloop", (ANY,), marks=pytest.mark.slow),
+        ("at-startup", (ANY,)),
+        pytest.param("after-first-context", (), marks=pytest.mark.slow),
+        pytest.param("after-uvloop", (), marks=pytest.mark.slow),
     ],
 )
 def test_tls_works_and_refuses_another_host_name_and_the_systems_cas(
