@@ -83,7 +83,7 @@ class Endpoint:
         self.messages_received = 0
         self.messages_sent = 0
         self.handling_seconds: Histogram | None = None  # only with extensive metrics
-        self.is_observed = False  # for those, or because every call is logged or a sample runs
+        self.is_observed = False  # whether each call is recorded: for those metrics, the log or `top`
         self.request_seconds: list[list[BatchedHistogram]] = []  # by [is a read][has succeeded]
         if self.is_unary and (operation.service in _TIMED_SERVICES or operation.method in _TIMED_METHODS):
             self.request_seconds = [[BatchedHistogram(_REQUEST_SECONDS) for _ in range(2)] for _ in range(2)]

@@ -73,7 +73,7 @@ class Http2Settings(NamedTuple):
     max_concurrent_streams: int = 2**32 - 1
     max_header_bytes: int = 64 * 1024  # counted as for SETTINGS_MAX_HEADER_LIST_SIZE
     min_ping_gap_ms: int = 5000  # clients that ping more often are disconnected
-    has_tls_ping_gap: bool = True  # False: with TLS, only a flood of pings is
+    has_tls_ping_gap: bool = True  # if False, a TLS client is disconnected only for a flood of pings
     ping_interval_ms: int = 7_200_000  # without received data until this end pings; 0: never
     ping_timeout_ms: int = 20_000  # for any data after a ping
     is_viewer: bool = False  # of a client: see Setting.IS_VIEWER

@@ -49,7 +49,7 @@ def test_a_namespace_that_is_being_deleted(api, metadata):
         (200, b'{"metadata": {}, "spec": {"replicas": 3, "ordinals": {"start": 1}}}', "numbered from 0"),
     ],
 )
-def test_any_other_answer_is_no_size(api, status, body, words):
+def test_an_error_or_an_unusable_statefulset_is_reported(api, status, body, words):
     api.status, api.body = status, body
     with pytest.raises(KubernetesError, match=words):
         read_size(Kubernetes(api.account), "db")
