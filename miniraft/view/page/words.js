@@ -52,7 +52,7 @@ export function leaderWords(moment) {
 }
 
 export const writerWords = ({ acknowledged, refused, unknown }) =>
-  `acknowledged ${acknowledged}, refused ${refused}, outcome unknown ${unknown}`;
+  `acknowledged ${acknowledged}, refused ${refused}, outcome\u00a0unknown\u00a0${unknown}`;
 
 export const refusalWords = ({ refusing }) =>
   `The viewer is refused by ${list(refusing.map(({ name }) => name))}: ${refusing[0].refusal}`;
