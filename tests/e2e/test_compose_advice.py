@@ -91,7 +91,7 @@ def start_and_then_follow_the_link(cluster, report):
     bring_back(cluster, report)
     report = report_with(cluster, DOCTOR, "n1 runs, but", "n3 runs, but")
     assert "--lost" not in report
-    assert "Start" not in report
+    assert not re.search("Start|compose up", report)
     read_log = commands_in(report)[0][0]
     until(lambda: "this directory is empty" in must_work(cluster, read_log), "n1 to say why it waits")
     follow_the_link(cluster, report)

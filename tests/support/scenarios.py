@@ -53,7 +53,11 @@ def run_step(page, index):
     return pytest.fail("\n\n".join((f"step {index + 1} has not had its expected result", *parts)))
 
 
-def run_scenario(page, title):
+def run_scenario(page, title, after_step=lambda: None):
     """Returns what the web UI has observed after each step. Fails if one lacks its expected result."""
     prepare_scenario(page, title)
-    return [run_step(page, index) for index in range(page.locator(".steps > li").count())]
+    observed = []
+    for index in range(page.locator(".steps > li").count()):
+        observed.append(run_step(page, index))
+        after_step()
+    return observed
