@@ -83,8 +83,8 @@ def restore_snapshot(
         except NotEmptyError as error:
             raise SnapshotError(
                 f'{error.flag} "{error.directory}" not empty or could not be read',
-                f"A restore never overwrites data: choose another --{error.flag}, or move that directory "
-                "away",
+                f"A restore never overwrites data: choose another --{error.flag}, or stop any member on that "
+                "directory and move it away. Keep it, because it may have writes that the snapshot lacks",
             ) from error
 
 

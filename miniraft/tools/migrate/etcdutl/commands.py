@@ -303,6 +303,7 @@ def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_d
     restore inside a data directory, as `rescue` prints it: the next command moves the result into place.
     """
     from miniraft.member.identity.ids import format_id
+    from miniraft.server.config.checks import can_bind
 
     first = restored.first
     lines = [
@@ -319,16 +320,18 @@ def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_d
         lines.append("The snapshot contains alarms. Once the cluster is running: etcdctl-py alarm disarm")
     if len(first.members) > 1:
         others = ", ".join(member.name for member in first.members if member.id != first.member_id)
-        lines.append(f"Restore the same snapshot for {others} too, with the same --initial-cluster.")
+        lines.append(
+            f"Restore the same snapshot for {others} too, with the same --initial-cluster and token."
+        )
     if is_in_drill or (request.data_dir.parent / "member").is_dir():
         return lines
     # Recipes move the restored directory. With this flag, a start on its old path makes no empty cluster.
     existing = "--initial-cluster-state=existing"
     urls = request.initial_advertise_peer_urls
-    if "https:" in urls:
-        # A complete command would need the member's certificates, which are unknown here.
+    if "https:" in urls or not all(can_bind(url.strip()) for url in urls.split(",")):
+        # A complete command would need the member's certificates or its IP address, which are unknown here.
         start = shlex.join([f"--name={request.name}", f"--data-dir={request.data_dir}", existing])
-        return [*lines, f"Start the member with its previous flags, including those for TLS, and {start}"]
+        return [*lines, f"Start the member with its previous flags, including any for TLS, and {start}"]
     command = [
         "miniraft",
         f"--name={request.name}",

@@ -49,6 +49,18 @@ def test_restore_says_how_to_start_the_member(tmp_path):
     assert "--initial-cluster-state=existing" in last, "once the data is moved, it must not start empty"
 
 
+def test_restore_prints_no_command_that_listens_on_a_host_name(tmp_path):
+    flags = (
+        "--initial-cluster=default=http://a.test:2380",
+        "--initial-advertise-peer-urls=http://a.test:2380",
+    )
+    code, _, err = run(
+        "snapshot", "restore", exported_snapshot(tmp_path), *flags, "--data-dir", tmp_path / "a"
+    )
+    assert code == 0
+    assert err.splitlines()[-1].startswith("Start the member with its previous flags")
+
+
 def test_default_data_dir_is_named_after_the_member(tmp_path, monkeypatch):
     snapshot = exported_snapshot(tmp_path)
     monkeypatch.chdir(tmp_path)
