@@ -140,7 +140,7 @@ def _warn_of_left_out(others: Sequence[MemberInfo], update: str) -> None:
         "warn",
         f"the data directory holds a cluster of one, and --initial-cluster does not add {names}",
         cause="doubtful-setting",
-        fix=f"do this for one member only. {remedies.WHICH_TO_KEEP}. "
+        fix=f"only one cluster's data can be kept. {remedies.WHICH_TO_KEEP}. "
         f"To keep this member's data and give up theirs, use it as the endpoint, and {first}{add}. "
         "To form an empty cluster instead, stop all members, move their data directories away, and start "
         "them again",

@@ -9,7 +9,7 @@ from miniraft.cli.quorum import count_words
 from miniraft.common.advice import Advice, Shell
 from miniraft.common.deployment import Deployment, compose_up
 from miniraft.common.loss import Loss, Observed, Permission, declare
-from miniraft.common.procedures import REPLACE_RECIPE
+from miniraft.common.procedures import MISMATCH_RECIPE, REPLACE_RECIPE
 from miniraft.common.urls import Reach, reach_of
 from miniraft.tools.doctor.checks import remedies
 from miniraft.tools.doctor.checks.common import (
@@ -39,7 +39,8 @@ _START = (
 )
 _OF_ANOTHER_CLUSTER = (
     "It was probably started on an empty or a wrong data directory, and has formed a cluster of its own. Stop"
-    " it, keep that directory if clients have written to it, and start it on the right one."
+    " it, and keep that directory: 'miniraft rescue DATA-DIR' counts its keys. If they are the ones that you"
+    f" need, see {MISMATCH_RECIPE}. Otherwise start it on the right directory."
 )
 
 
