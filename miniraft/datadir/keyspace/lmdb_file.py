@@ -141,13 +141,16 @@ def open_file(path: Path, map_bytes: int, *, unsafe_no_fsync: bool) -> tuple[Any
         except lmdb.MemoryError:
             continue
         except lmdb.Error as error:
+            if size and _system_error(error) in (errno.EINVAL, errno.EIO):
+                check_structure(path)  # the cause may be a wrong page size, or a bad sector
             if _system_error(error) is not None:
                 raise as_os_error(error, path) from error
             raise StoreDamaged(
                 str(path), f"it was not written by this program, or is damaged ({error})"
             ) from error
         return environment, int(environment.info()["map_size"])
-    check_structure(path)  # LMDB maps as many pages as the file claims to have
+    if size:
+        check_structure(path)  # LMDB maps as many pages as the file claims to have
     raise no_address_space(path, small_bytes)
 
 
@@ -330,9 +333,21 @@ def _system_error(error: lmdb.Error) -> int | None:
     return next((code for code in _SYSTEM_ERRORS if os.strerror(code) in str(error)), None)
 
 
+@contextmanager
+def unreadable_as_damage(path: Path) -> Iterator[None]:
+    """Wraps reads of the file, and raises StoreDamaged for an I/O error, as from a bad sector."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        raise StoreDamaged(str(path), f"a part of it cannot be read ({error.strerror})") from error
+
+
 def check_structure(path: Path) -> None:
     """Raises StoreDamaged for a file that could crash LMDB. Takes as long as `verify_store`."""
-    problems = verify_store(path) if path.exists() else []
+    with unreadable_as_damage(path):
+        problems = verify_store(path) if path.exists() else []
     if problems:
         raise StoreDamaged(str(path), problems[0])
 

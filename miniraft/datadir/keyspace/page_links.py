@@ -14,6 +14,7 @@ import struct
 from array import array
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.datadir.keyspace.lmdb_file import unreadable_as_damage
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
@@ -44,11 +45,11 @@ class _Meta(NamedTuple):
 
 def check_page_links(path: Path) -> None:
     """Raises StoreDamaged if a table leads to a page that is not its own. No commit may be running."""
-    with path.open("rb") as file:
-        try:
+    try:
+        with unreadable_as_damage(path), path.open("rb") as file:
             _check(file.fileno())
-        except (ValueError, struct.error) as error:
-            raise StoreDamaged(str(path), f"its structure is broken: {error}") from error
+    except (ValueError, struct.error) as error:
+        raise StoreDamaged(str(path), f"its structure is broken: {error}") from error
 
 
 def _check(descriptor: int) -> None:

@@ -39,7 +39,7 @@ from tests.support.patience import PATIENCE_SECONDS
 
 NUMBER_BYTES = 8  # of a page number, which begins each page and ends the record of each table
 NODES_END_OFFSET = 12  # in a page; it gives the number of records
-LAST_PAGE_OFFSET = 136  # in a meta page
+PAGE_SIZE_OFFSET, LAST_PAGE_OFFSET = 40, 136  # in a meta page
 FLAGS_OFFSET = 4  # in the record of a table
 
 
@@ -152,6 +152,7 @@ def damages(path, random, bits_per_page):
         yield flipped(root * PAGE_BYTES + NODES_END_OFFSET, 1)
     for meta_page in (0, 1):
         yield flipped(meta_page * PAGE_BYTES + LAST_PAGE_OFFSET + 4, 5)  # more than any address space
+        yield flipped(meta_page * PAGE_BYTES + PAGE_SIZE_OFFSET + 3, 7)
 
     list_of_tables = content.rindex(b"meta" + tables[b"meta"]) // PAGE_BYTES * PAGE_BYTES
     auth = content.index(tables[b"auth"], list_of_tables)

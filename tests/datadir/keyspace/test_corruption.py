@@ -1,6 +1,8 @@
 """Every reader of a keyspace verifies the checksums, and a store that was found corrupt refuses all use."""
 
+import errno
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -139,3 +141,12 @@ def test_a_file_that_could_crash_lmdb_is_not_opened_to_read_what_is_left(directo
     write_corrupt(directory.store_file, erase_page)
     with pytest.raises(StoreDamaged):
         directory.open_damaged_keyspace()
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.EACCES, errno.ENOSPC, errno.EMFILE])
+def test_of_the_systems_errors_only_an_unreadable_block_is_damage(directory, monkeypatch, number):
+    directory.open_keyspace().close()
+    monkeypatch.setattr("lmdb.verify.verify", Mock(side_effect=OSError(number, "it fails")))
+    with pytest.raises(OSError, match="it fails") as caught:
+        directory.open_damaged_keyspace()
+    assert isinstance(caught.value, StoreDamaged) == (number == errno.EIO)
