@@ -49,7 +49,7 @@ def nginx_balancer(port, members, certificates=None, *, for_json=False):
 
 def haproxy_balancer(port, members, certificates=None):
     """Like `nginx_balancer`, but returns the manual's configuration for HAProxy, for both gRPC and JSON."""
-    page = (Path(__file__).parents[2] / "docs/reference/reliability.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operating/members.md").read_text()
     (config,) = [block.text for block in blocks(page) if block.title == "haproxy.cfg"]
     if certificates:
         config = config.replace("/etc/haproxy", str(certificates))
