@@ -13,6 +13,7 @@ from miniraft.datadir.disk import DirectoryLock
 from miniraft.datadir.keyspace import lmdb_store
 from miniraft.datadir.keyspace.open_file import OpenFile
 from miniraft.datadir.staging import NotEmptyError
+from miniraft.etcd_files.directory import member_directory
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from tests.storage.log.log_building import BOOTSTRAP, METADATA
 
@@ -129,6 +130,9 @@ def test_a_garbled_format_file_is_not_taken_for_another_version(tmp_path, conten
     (tmp_path / "member" / "format").write_bytes(content)
     with pytest.raises(DataDirectoryError, match="member/format is damaged"):
         DataDirectory(tmp_path)
+    (tmp_path / "member" / "wal").mkdir()
+    (tmp_path / "member" / "snap").mkdir()
+    assert member_directory(tmp_path) == tmp_path / "member"  # `rescue` reads it
 
 
 def test_a_newer_layout_is_refused(tmp_path):
