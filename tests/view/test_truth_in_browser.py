@@ -13,6 +13,7 @@ from tests.support.browser import open_panels, running_browser, wait_for_text
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.statements import contradictions, statements_of
 from tests.view.outages import START_MS, Outages, at_random, staged
+from tests.view.test_model import Viewer
 
 pytestmark = pytest.mark.programs
 
@@ -120,3 +121,32 @@ def test_a_timer_is_announced_only_if_one_starts_the_election(page, command):
 def test_a_viewer_that_reaches_no_member_counts_none(page):
     hello = Outages(seed=0).run.session.hello() | {"members": [], "records": []}
     assert show(page, hello, START_MS).headline == "the viewer reaches no member quorum unknown"
+
+
+def test_a_leader_that_only_its_follower_reaches_still_leads(page):
+    viewer = Viewer()
+    viewer.hears(2)
+    viewer.waits()
+    hello = Outages(seed=0).run.session.hello() | {"records": viewer.model.history.all()}
+    said = show(page, hello, START_MS)
+    assert said.headline.startswith("n1 leads")
+    assert contradictions(said, takes_puts=True, has_put_failed=False) == []
+
+
+def test_under_compose_a_member_that_was_to_be_paused_is_unpaused(page):
+    commands = {command: f"{command} {{name}}" for command in ("kill", "restart", "pause", "resume")}
+    compose = {"source": "compose", "can": ["key", "writer", "partition"], "commands": commands}
+    hello, viewer = Outages(seed=0).run.session.hello() | compose, Viewer()
+    viewer.hears(1, 2, 3)
+    viewer.waits()
+    show(page, hello | {"records": viewer.model.history.all()}, START_MS)
+    open_panels(page)
+    page.locator("#scenario").select_option(label="Split four members 2 + 2")
+    wait_for_text(page, ".repair code", "make cluster")
+    page.locator("#scenario").select_option(label="Kill the leader")
+    page.locator("[data-member=n3] [data-command=pause]").click()
+    viewer.loses(3)
+    viewer.waits()
+    show(page, hello | {"records": viewer.model.history.all()}, START_MS + 1)
+    page.get_by_role("button", name="start all members").click()
+    assert page.locator("#result code").all_inner_texts() == ["resume n3", "restart n3"]

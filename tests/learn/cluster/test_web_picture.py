@@ -398,19 +398,6 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         finally:
             miniraft(cluster.directory, "resume", "n3")
 
-        open_panels(page)
-        wait_for_text(page, "#quorum-words", "alive 3/3")
-        page.locator("[data-member=n3] [data-command=pause]").click()
-        miniraft(cluster.directory, "pause", "n3")
-        try:
-            wait_for_text(page, "#picture-words", re.compile(r"alive.2/3.*n3 is unreachable"))
-            page.get_by_role("button", name="start all members").click()
-            wait_for_text(page, "#result", "Type in a terminal: docker compose -f my.yml unpause n3")
-        finally:
-            miniraft(cluster.directory, "resume", "n3")
-        page.locator("#scenario").select_option(label="Split four members 2 + 2")
-        wait_for_text(page, ".repair code", "make cluster")
-
         now = time.time()
         page.clock.set_fixed_time(now)
         assert viewer.stop() == 0
