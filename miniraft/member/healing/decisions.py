@@ -301,7 +301,7 @@ def place_for_empty(
     if own is None:
         fix += f", and {name} among its desired members. Or " + add
     elif own.is_learner and not is_healed_member_id(own.id):  # desired only if the leader's flags list it
-        fix = "it was added by hand, so " + add
+        fix = f"it was added by hand, so check that no other {name} runs at its peer URL. Then " + add
     return Place(Start.WAIT, reason=reason, fix=fix)
 
 
