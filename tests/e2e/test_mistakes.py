@@ -179,7 +179,7 @@ def test_a_mismatch_chooses_a_directory_to_move_only_if_it_has_no_data(directory
     pair = Introduction(1, 1, "m1", last_index=9), Introduction(2, 2, "m2", directory, last_index)
     for verdict in (compare(*pair), compare(*reversed(pair))):
         assert re.findall("move (.*?) away", verdict.text) == (
-            [] if has_data else ["the data directory of m2"]
+            [] if has_data else ["the data directory of member m2 (2)"]
         )
         assert ("Keep the cluster that has your keys" in verdict.text) == has_data
 

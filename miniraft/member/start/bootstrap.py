@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.common.advice import Advice, Cause, Fix
 from miniraft.common.deployment import by_hand
-from miniraft.common.procedures import FORCE_NEWEST, join, worded
+from miniraft.common.procedures import FORCE_NEWEST, REPLACE_RECIPE, join, worded
 from miniraft.errors import EtcdError
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import bootstrap_member_id, cluster_id, format_id
@@ -203,6 +203,12 @@ def _how_to_be_listed(
             "start one there, or correct this member's URL flags and --initial-cluster. If it is wrong, the "
             "majority is lost: ",
             FORCE_NEWEST,
+        )
+    if namesake := next((member for member in members if member.has_run and member.name == name), None):
+        return (
+            f"the name {name} is taken by the member at {','.join(namesake.peer_urls)}. Give a further "
+            f"member its own name, in --name and --initial-cluster. If this is {name}, check its URLs and "
+            f"--data-dir; if its data is lost, see {REPLACE_RECIPE}"
         )
     steps = worded(join(by_hand(name, peer_urls)))
     # After a typo in `member add`, a second one would leave a member that never starts.

@@ -125,6 +125,13 @@ def test_state_new_joins_a_cluster_that_awaits_its_address_only_with_the_same_to
     assert was_added_again(first, [(peer, members)]) == joins
 
 
+def test_a_further_member_with_a_copied_name_is_not_told_to_add_that_name():
+    original = MemberInfo(0xDEF, "m3", ("http://three:2380",), ("http://three:2379",), False)
+    with pytest.raises(BootstrapError, match="m3 is taken by the member at http://three:2380") as refused:
+        find_own_member([original], "m3", ["http://four:2380"])
+    assert "member add" not in str(refused.value)
+
+
 def test_an_initial_member_that_has_never_run_may_join_as_existing():
     late = MemberInfo(0xDEF, "late", ("http://late:2380",), (), False)
     assert find_own_member([late], "late", ["http://late:2380"]) == late
