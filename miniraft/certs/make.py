@@ -144,7 +144,7 @@ def _check_existing(directory: CertificateDirectory, leaf: Leaf, request: Reques
     except (InvalidSignature, ValueError, TypeError):
         raise CertificateError(
             f"{path} was not signed by the {leaf.ca}.crt in its directory; "
-            "put its CA back, or move it away if it is no longer used"
+            "one of them is the wrong file. During a CA rotation, copy the new certificate here"
         ) from None
     if not request.renew and (problem := next(_problems(certificate, leaf), None)):
         if leaf.dropped_hosts:

@@ -226,7 +226,7 @@ def _check_certificate(side: _Side, certificate: x509.Certificate, warnings: War
         host = urlsplit(url).hostname or ""
         if urlsplit(url).scheme == "https" and not names.covers(host):
             warnings.add(
-                "certificate does not cover the advertised host: clients will reject it",
+                "certificate does not cover the advertised host: connections to it will fail",
                 file=file,
                 host=host,
                 names=str(names),

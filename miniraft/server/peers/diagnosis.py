@@ -144,7 +144,9 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
             Cause(tls_cause(chain_error)),
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "
             f"{chain_error.verify_message}",
-            Setting("--peer-trusted-ca-file", "; all members need the same CA in {}"),
+            Setting(
+                "--peer-trusted-ca-file", "; that member's certificate or this member's {} is the wrong one"
+            ),
         )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
     return Advice(
