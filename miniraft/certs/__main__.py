@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -39,9 +40,10 @@ def summary(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
     for outcome in outcomes:
         until = outcome.not_valid_after.strftime("%Y-%m-%d")
         yield f"{outcome.action:8} {directory / outcome.file}  (until {until})"
-    created = sum(outcome.action != "kept" for outcome in outcomes)
-    kept = len(outcomes) - created
-    yield f"{created} created, {kept} kept in {directory}" if created else f"nothing to do in {directory}"
+    counts = Counter(outcome.action for outcome in outcomes)
+    kept = counts.pop("kept", 0)
+    changes = ", ".join(f"{count} {action}" for action, count in counts.items())
+    yield f"{changes}, {kept} kept in {directory}" if changes else f"nothing to do in {directory}"
 
 
 def instructions(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
