@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from miniraft.cli.console import to_bytes
 from miniraft.cli.invocation import TOOLS
 from miniraft.cli.options import variable
+from miniraft.common.advice import LONG
 from miniraft.common.program import windows_command, windows_word
-from miniraft.common.quota import LONG
 from miniraft.common.system import IS_WINDOWS
 
 if TYPE_CHECKING:

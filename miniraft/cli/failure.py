@@ -6,8 +6,7 @@ from enum import IntEnum
 from typing import TYPE_CHECKING
 
 from miniraft import errors
-from miniraft.common.advice import Advice, Setting, Steps
-from miniraft.common.quota import DISARM, LONG_TASKS, long_command
+from miniraft.common.advice import DISARM, LONG_TASKS, Advice, Setting, Steps, long_command
 
 if TYPE_CHECKING:
     from miniraft.client import EtcdError

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.cli.failure import CommandError, no_endpoints
 from miniraft.cli.flags import DURATION, LIST, TEXT, Flag, number, string, switch
-from miniraft.common.advice import Advice, Setting, Words
-from miniraft.common.quota import LONG, LONG_TASKS
+from miniraft.common.advice import LONG, LONG_TASKS, Advice, Setting, Words
 from miniraft.common.system import IS_WINDOWS
 
 if TYPE_CHECKING:

@@ -8,9 +8,8 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import Advice, Cause, Fix, Setting, Task
+from miniraft.common.advice import DISARM, Advice, Cause, Fix, Setting, Task, long_command
 from miniraft.common.procedures import FORCE_THIS
-from miniraft.common.quota import DISARM, long_command
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
