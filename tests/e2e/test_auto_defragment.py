@@ -53,7 +53,7 @@ def test_the_steps_in_the_log_end_the_alarm(tmp_path):
         client, (member,) = cluster.client, cluster.members
         fill_with_keys_that_stay(client)
         advice = until(lambda: re.search("alarm NOSPACE: .*", member.log_file.read_text()), "the advice")[0]
-        steps = re.findall(r"\d\. etcdctl ([-\w =]+\w)", advice)
+        steps = re.findall(r"\d\. etcdctl-py ([-\w =]+\w)", advice)
         assert len(steps) == 3
         for step in steps:
             assert cluster.run(*step.split()).code == 0
