@@ -140,13 +140,17 @@ class CertificateDirectory:
         is_private = not found.st_mode & (stat.S_IXGRP | stat.S_IXOTH)
         return is_private and self.owner is not None and self.owner.uid not in (0, found.st_uid)
 
+    def is_public(self, name: str) -> bool:
+        """Whether a file's mode lets every user read it."""
+        return bool((self.path / name).stat().st_mode & stat.S_IROTH)
+
     def check_owner_can_be_kept(self, name: str) -> None:
         """Raises CertificateError if replacing a private file would take it from its owner."""
         path = self.path / name
         if self.owner is not None or not path.exists():
             return
         found = path.stat()
-        if os.geteuid() not in (0, found.st_uid) and found.st_uid != 0 and not found.st_mode & stat.S_IROTH:
+        if os.geteuid() not in (0, found.st_uid) and found.st_uid != 0 and not self.is_public(name):
             raise CertificateError(
                 f"{path} belongs to user {found.st_uid}, who could not read the new one; "
                 "run as that user or as root"

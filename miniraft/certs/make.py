@@ -81,8 +81,20 @@ def make(
             directory.set_owner(f"{leaf.file}.key")
             if action != "kept" and leaf.dropped_hosts:
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
+            if action == "replaced" and directory.is_public(f"{leaf.file}.key"):
+                warn(f"{leaf.file}.key has the old key's mode, which lets every user read it")
+        if not request.members:
+            _warn_of_missing(directory, warn)
         _admit_owner(directory, warn)
     return outcomes
+
+
+def _warn_of_missing(directory: CertificateDirectory, warn: Callable[[str], None]) -> None:
+    """Names each certificate of which only the key is left. Its hosts or its user are not known."""
+    for name in filter(_OUR_FILE.fullmatch, directory.file_names()):
+        file = name.rpartition(".")[0]
+        if file not in _CAS and not directory.exists(f"{file}.crt"):
+            warn(f"{file}.crt is missing; to create it, name it with --member, --client or --client-cn")
 
 
 def _admit_owner(directory: CertificateDirectory, warn: Callable[[str], None]) -> None:
@@ -202,6 +214,8 @@ def _plan_all(
         try:
             _check_existing(directory, leaf, request)
         except CertificateError as error:
+            if leaf.hosts and not request.members:
+                raise CertificateError(f"{error}. To leave it out, name the others with --member") from None
             if not leaf.is_optional:
                 raise
             warn(f"skipped: {error}")  # its user has taken the key away, or it is of an earlier CA

@@ -143,6 +143,30 @@ def test_a_client_that_cannot_be_renewed_does_not_hold_up_the_members(tmp_path):
     assert not expires_soon(content(tmp_path)["n1-peer.crt"])
 
 
+def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
+    certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
+    (tmp_path / "n2-peer.key").unlink()
+    with pytest.raises(CertificateError, match="name the others with --member"):
+        certs(tmp_path, "--renew")
+    certs(tmp_path, "--renew", "--member=n1")
+    assert not expires_soon(content(tmp_path)["n1-peer.crt"])
+
+
+def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
+    certs(tmp_path)
+    (tmp_path / "client.crt").unlink()
+    assert "client.crt is missing" in certs(tmp_path, "--renew")
+    assert certs(tmp_path, "--renew", "--client-cn=app") == ""
+    assert names_in(content(tmp_path)["client.crt"]) == ("app", set())
+
+
+def test_a_new_key_that_every_user_can_read_gets_a_warning(tmp_path):
+    certs(tmp_path)
+    assert certs(tmp_path, "--new-key=client") == ""
+    (tmp_path / "client.key").chmod(0o644)
+    assert "lets every user read it" in certs(tmp_path, "--new-key=client")
+
+
 def test_the_advice_to_renew_names_the_hosts_that_would_be_dropped(tmp_path):
     certs(tmp_path, "--member=n1=a.example")
     with pytest.raises(CertificateError, match=r"--renew.*To keep a\.example"):
