@@ -69,6 +69,7 @@ def wait_until_true(page, urls, **tls):
         versions, said = _versions(urls, next(timeouts_seconds), **tls), statements_of(page)
         records = hello_of(page.url)["records"]
         puts = [record for record in records if record.get("operation") == "put"]
+        puts.sort(key=lambda put: put["time"] - put["tookMs"])
         least = Counter(put["key"] for put in puts if put["ok"])
         most = least + Counter(put["key"] for put in puts if put["unknown"])
         # One of unknown outcome may have been applied after all.

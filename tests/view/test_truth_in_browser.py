@@ -86,7 +86,7 @@ def test_staged_outages(page):
     assert page.locator("#lanes .request", has_text=re.compile("put counter.*refused")).count() == 0
 
 
-@pytest.mark.parametrize("seed", range(15, 19))
+@pytest.mark.parametrize("seed", [15, 16, 17, 218])
 def test_random_outages(page, seed):
     check(page, at_random(seed))
 

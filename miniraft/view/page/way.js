@@ -53,8 +53,11 @@ export function wayOf(entry, moment, history) {
 export function isMisleading({ state }, writtenAt, moment, { requests }) {
   if (state !== "committed" && state !== "answered") return false;
   if (moment.canLose < 0 || moment.alarms.length) return true;
-  const put = requests.findLast(({ operation, time }) => operation === "put" && time <= moment.time);
-  return Boolean(put) && !put.ok && put.time > writtenAt - REPORT_LAG_MS;
+  const since = requests.findLastIndex(({ time }) => time <= writtenAt - REPORT_LAG_MS) + 1;
+  const puts = requests.slice(since).filter(({ operation, time }) => operation === "put" && time <= moment.time);
+  // An earlier put may time out after a later one has succeeded.
+  const sentLast = puts.sort((one, other) => one.time - one.tookMs - (other.time - other.tookMs)).at(-1);
+  return Boolean(sentLast) && !sentLast.ok;
 }
 
 /**
