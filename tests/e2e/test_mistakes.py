@@ -341,7 +341,10 @@ IN_A_CLUSTER = [
     Row(listener_on_another_port, (LISTEN, ADVERTISE)),
     Row(listener_on_loopback, (LISTEN, ADVERTISE)),
     Row(token_differs, ("has data yet",)),
-    Row(typo_in_the_list_is_corrected_too_late, ("n3 has none", "member update", STATE)),
+    Row(
+        typo_in_the_list_is_corrected_too_late,
+        ("Keep the data of n1", "directory of member n3", "member update", STATE),
+    ),
     Row(list_has_a_fourth_member, ("member remove",), harmful="away"),
     Row(cluster_is_grown_by_flags_alone, ("member add", "miniraft rescue")),
     Row(added_member_lacks_the_list, (LIST, STATE)),
