@@ -23,7 +23,10 @@ from tests.support.pages import PAGE_BYTES
         pytest.param(1, 1, 1, 2, id="one record in each table"),
         pytest.param(2, 2, 30, 2, id="several pages of keys"),
         pytest.param(3, 3, 3, 40, id="more bits", marks=pytest.mark.slow),
-        pytest.param(4, 2, 30, 400, id="many bits", marks=pytest.mark.slow),
+        *(
+            pytest.param(seed, 2, 30, 130, id=f"many bits {seed}", marks=pytest.mark.slow)
+            for seed in (4, 5, 6)
+        ),
     ],
 )
 def test_no_damage_gives_a_wrong_state_or_two_crashes(
