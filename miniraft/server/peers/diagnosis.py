@@ -145,7 +145,7 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
             f"the certificate of {url} was issued by [{names.issuer}] and is not trusted by {trusted}: "
             f"{chain_error.verify_message}",
             Setting(
-                "--peer-trusted-ca-file", "; that member's certificate or this member's {} is the wrong one"
+                "--peer-trusted-ca-file", "; all members need the same CA in {}, and certificates from it"
             ),
         )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
