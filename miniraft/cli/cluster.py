@@ -176,20 +176,22 @@ class Cluster:
     def _reporting_retries(self, give_up_seconds: float) -> Client:
         """Returns a client that says once why it retries.
 
-        Where etcdctl would not keep retrying, its request fails after `give_up_seconds`.
+        Where etcdctl would not keep retrying, its request fails after `give_up_seconds`, but not at its first
+        failure: an etcd follower may hold that attempt for 7 s, while a paused leader is being replaced.
         """
         from miniraft.cli.retrying import keeps_retrying
 
-        is_reported = False
+        has_failed = is_reported = False
 
         def before_retry(attempt: FailedAttempt) -> None:
-            nonlocal is_reported
+            nonlocal has_failed, is_reported
             if not attempt.failure.sent:  # a member that can be reached knows more about the cause
                 return
             error = UnavailableError(attempt.failure.code, attempt.failure.message)
             is_endless = keeps_retrying(attempt, len(self._urls))
-            if attempt.elapsed_seconds >= give_up_seconds and not is_endless:
+            if has_failed and attempt.elapsed_seconds >= give_up_seconds and not is_endless:
                 raise error
+            has_failed = True
             if attempt.elapsed_seconds >= _QUIET_RETRY_SECONDS and not is_reported:
                 is_reported = True
                 self._console.error_line(f"{error.message}; retrying.")

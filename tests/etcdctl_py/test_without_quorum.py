@@ -4,6 +4,7 @@ import contextlib
 import io
 import shlex
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -13,6 +14,9 @@ from miniraft.cli.cluster import Cluster
 from miniraft.cli.console import Console
 from miniraft.client import get
 from miniraft.client.connection import Connection
+from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.client.transport.sockets import SocketGrpc
+from miniraft.errors import TimedOut
 from miniraft.testing import EtcdCluster
 from tests.etcdctl_py.test_all_commands import COMMANDS
 from tests.support.etcdctl import run_ours, running
@@ -139,6 +143,27 @@ def test_a_command_says_why_it_waits_and_succeeds_when_quorum_returns(tmp_path):
         assert write.exit_code.result(PATIENCE_SECONDS) == 0
         assert write.error_output().count(CAUSE) == 1
         assert cluster.client.get("new").version == 1
+
+
+@pytest.mark.parametrize(("failures", "exit_code"), [(1, 0), (2, 2)])
+def test_only_the_first_attempt_is_repeated_after_the_timeout(monkeypatch, failures, exit_code):
+    """While its leader is paused, an etcd follower holds a renewal for seven seconds, and then fails it."""
+    begin, attempts = SocketGrpc.begin, []
+
+    def fail_late(*arguments):
+        attempts.append(arguments)
+        if len(attempts) > failures:
+            return begin(*arguments)
+        time.sleep(0.2)
+        raise RpcFailure(TimedOut.code, TimedOut.message)
+
+    with EtcdCluster(1) as cluster:
+        lease = cluster.client.leases.grant(600)
+        flags = ("--endpoints", cluster.endpoint("n1"), "--command-timeout=200ms")
+        with monkeypatch.context() as patch:
+            patch.setattr(SocketGrpc, "begin", fail_late)
+            done = run_ours(*flags, "lease", "keep-alive", "--once", f"{lease:x}")
+    assert done.code == exit_code, done.error_text
 
 
 @pytest.mark.slow
