@@ -94,8 +94,10 @@ def _of_member(member: Member, side: str, existing: Existing) -> Leaf:
     file = f"{member.name}-{side}"
     names = existing.get(file)
     earlier_hosts = names.hosts if names else ()
+    # Another program may have issued it, with a name that cannot be repeated, such as DNS:10.0.0.1.
+    kept_hosts = [host for host in earlier_hosts if names and names.covers(host) and _is_host(host)]
     own = (member.name,) if _is_host(member.name) else ()
-    hosts = tuple(dict.fromkeys((*own, *(member.hosts or earlier_hosts), *LOCAL_HOSTS)))
+    hosts = tuple(dict.fromkeys((*own, *(member.hosts or kept_hosts), *LOCAL_HOSTS)))
     for host in hosts:
         general_name(host)
     return Leaf(

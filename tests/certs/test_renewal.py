@@ -11,7 +11,7 @@ from cryptography import x509
 
 from miniraft.certs import CertificateError
 from miniraft.certs.__main__ import command
-from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames
+from miniraft.certs.hosts import LOCAL_HOSTS, CertificateNames, general_name
 from miniraft.compose.certificates import issue
 from tests.support.requirements import require
 
@@ -171,6 +171,19 @@ def test_the_advice_to_renew_names_the_hosts_that_would_be_dropped(tmp_path):
     certs(tmp_path, "--member=n1=a.example")
     with pytest.raises(CertificateError, match=r"--renew.*To keep a\.example"):
         certs(tmp_path, "--member=n1=b.example")
+
+
+@pytest.mark.parametrize("name", ["10.0.0.5", "not a host"])
+def test_an_unusable_dns_name_in_a_certificate_is_no_error(tmp_path, monkeypatch, name):
+    with monkeypatch.context() as patch:  # as openssl would issue it
+        patch.setattr(
+            "miniraft.certs.issue.general_name",
+            lambda host: x509.DNSName(name) if host == "odd" else general_name(host),
+        )
+        certs(tmp_path, "--member=n1=odd,a.example", "--days=10")
+    assert certs(tmp_path, "--member=n1") == ""
+    assert name in certs(tmp_path, "--renew")
+    assert names_in(content(tmp_path)["n1-peer.crt"]) == ("n1", {"n1", "a.example", *LOCAL_HOSTS})
 
 
 def test_compose_renews_every_certificate_as_it_is(tmp_path):
