@@ -88,7 +88,7 @@ class LinkReporter:
         elif outcome.was_connected:
             self._log("warn", "lost connection to peer", url, cause="peer-lost", error=str(failure))
         elif self._is_diagnosis_due(failure):
-            await self._diagnose(url, failure)
+            await self._diagnose(outcome)
         else:
             return
         self._explained_at = time.monotonic()
@@ -121,14 +121,19 @@ class LinkReporter:
         is_new_tls_error = cause != UNEXPLAINED_HANDSHAKE and cause not in self._tls_causes
         return is_new_tls_error or time.monotonic() - self._explained_at >= _DIAGNOSE_AGAIN_SECONDS
 
-    async def _diagnose(self, url: str, failure: Exception) -> None:
+    async def _diagnose(self, outcome: Outcome) -> None:
+        url = outcome.url
+        failure = outcome.failure
         self._tls_causes.add(tls_cause(failure))
         is_first_attempt = self._explained_at == -math.inf
         if is_first_attempt and isinstance(failure, ConnectionRefusedError):
             # Members that start together do not listen at the same instant. The next diagnosis warns.
             self._log("info", "waiting for peer", url, error=f"nothing listens at {url} yet")
             return
-        reason = await explain_failure(url, failure, self._tls, has_worked=url == self._working_url)
+        if outcome.lacks_call_back:
+            reason = f"{url} answers, but has not accepted this member's call in time"
+        else:
+            reason = await explain_failure(url, failure, self._tls, has_worked=url == self._working_url)
         self._log("warn", "cannot connect to peer, retrying", url, cause="peer-unreachable", error=reason)
 
     # Log lines ------------------------------------------------------------------------------

@@ -13,11 +13,12 @@ import pytest
 import uvloop
 
 from miniraft.http.exchange import RemoteAddress
+from miniraft.member.membership.member_list import MemberInfo
 from miniraft.raft.observation import ElectionStarted, LeaderChanged, LeaderElected, VoteCast, VoteReceived
 from miniraft.server.network import names
 from miniraft.server.peers import link, link_reporter
 from miniraft.server.peers.dialing import dial
-from miniraft.server.peers.handshake import Refused, check_certificate
+from miniraft.server.peers.handshake import LocalMember, Refused, check_certificate
 from miniraft.server.reporting import log
 from miniraft.server.reporting.narration import Reporter
 from miniraft.server.server import RunningServer
@@ -153,6 +154,16 @@ def test_a_peer_that_does_not_listen_yet_is_waited_for_before_its_url_is_blamed(
             assert second[1].endswith("the URL has the wrong port cause=peer-unreachable")
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("has_answered", [False, True])
+def test_a_peer_that_answers_but_cannot_call_back_is_not_called_unreachable(logged, has_answered):
+    url = "http://127.0.0.1:1"  # a timeout is explained without a connection
+    peer = MemberInfo(2, "m2", (url,), (), False)
+    reporter = link_reporter.LinkReporter(lambda: peer, LocalMember(1, 1, "m1"), TlsOptions())
+    asyncio.run(reporter.ended(link_reporter.Outcome(url, TimeoutError(), lacks_call_back=has_answered)))
+    [(_, _, fields)] = logged
+    assert fields["error"].startswith(f"{url} answers" if has_answered else f"{url} cannot be reached")
 
 
 def test_a_mistake_in_tls_is_explained_at_once_and_only_once(tmp_path, lines, monkeypatch):
