@@ -82,26 +82,27 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     )
     if own.records:  # it has a member list, so its data directory decides and its flags may be correct
         choice = (
-            f"{remedies.WHICH_TO_KEEP}. If this member has them, keep its directory: the others must give up "
-            f"theirs, and join it with 'member add' (see {MISMATCH_RECIPE})"
+            f"Other flags do not change that. {remedies.WHICH_TO_KEEP}. If this member has them, keep its "
+            f"directory: the others must give up theirs, and join it with 'member add' (see "
+            f"{MISMATCH_RECIPE}). To join the running cluster instead"
         )
         return Advice(
             Cause("cluster-id-mismatch"),
             f"{own.name} has formed a cluster of its own, by the flags of its first start on this data "
             f"directory, but {running}",
             Fix(". "),
-            "Other flags do not change that. ",
-            "This member has no data yet" if own.is_empty else choice,
-            ". To join the running cluster, move this data directory away, with any writes that only it has. "
-            "Then ",
+            "This member has no data yet. To join the running cluster" if own.is_empty else choice,
+            ", move this data directory away, with any writes that only it has. Then ",
             join,
         )
+    or_lost = ", or that its data directory is lost or elsewhere" if record.has_run else ""
     return Advice(
         Cause("cluster-id-mismatch"),
         f"with its flags and its new data directory, {own.name} would form a new cluster, but {running}. A "
         "likely cause is that its --initial-cluster-token or --initial-cluster differs from the others'",
+        or_lost,
         Fix(". "),
-        "If so, correct it. If you want a new one, stop the members of that one first. To join it, ",
+        "Correct any wrong flag. If you want a new cluster, stop the members of that one first. To join it, ",
         join,
     )
 

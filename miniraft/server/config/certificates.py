@@ -267,9 +267,9 @@ def _warn_of_refusal(
             issuer=_load_certificates("peer-cert-file", file)[0].issuer.rfc4514_string(),
             ca_file=side.tls.trusted_ca_file,
             ca=", ".join(ca.subject.rfc4514_string() for ca in ca_certificates),
-            fix=f"--peer-cert-file or --peer-trusted-ca-file names the wrong file, or {file} lacks an "
-            "intermediate certificate: compare them with those of the other members. If the peer port "
-            "trusts the clients' CA, a client can pose as a member",
+            fix="--peer-cert-file or --peer-trusted-ca-file names the wrong file, a CA rotation is "
+            f"unfinished, or {file} lacks an intermediate certificate: compare the files with those of the "
+            "other members. If the peer port trusts the clients' CA, a client can pose as a member",
         )
     else:
         warnings.add(

@@ -192,8 +192,8 @@ async def _remedy_for_move(node: Node, config: ServerConfig) -> str:
     if await _runs_under_another_name(node, own, config.name):
         return (
             f"{own.name} still runs at {','.join(own.peer_urls)}, and this data directory is a copy of its "
-            f"own. Stop {config.name}, move the copy away, and add {config.name} as a new member: see "
-            + ADD_RECIPE
+            f"own. Stop {config.name}, move the copy away, and start it as a new member, with 'member add' "
+            f"unless you have already run that: see {ADD_RECIPE}"
         )
     moved = [own, *(peer for peer in member.cluster.members() if peer.id in move.other_urls)]
     places = ", ".join(f"{each.name or config.name} from {','.join(each.peer_urls)}" for each in moved)
