@@ -235,7 +235,10 @@ class _Stream:
         self._task = transport.start(self._run, transport, endpoint, path, metadata)
         self._task.add_done_callback(lambda _: self._changed.set())
 
-    async def _run(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
+    async def _run(
+        self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata
+    ) -> RpcFailure | None:
+        """Returns the call's failure. Raised, its traceback would keep a replaced channel open."""
         channel = await transport.connected(endpoint)
         call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(path)(metadata=metadata)
         sending = transport.start(self._send_all, call)
@@ -246,10 +249,11 @@ class _Stream:
                 self._reader_waits.clear()
                 await self._reader_waits.wait()  # which holds the server back
         except grpc.RpcError as error:
-            raise _to_failure(error) from None
+            return _to_failure(error)
         finally:
             sending.cancel()
             call.cancel()
+        return None
 
     async def _send_all(self, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
         """Writes the queued messages to the call.
@@ -277,7 +281,9 @@ class _Stream:
             return self._received.popleft()
         if self._task.cancelled():
             raise RpcFailure(Code.CANCELLED, "the stream was closed")
-        return self._task.result()
+        if failure := self._task.result():
+            raise failure
+        return None
 
     def cancel(self) -> None:
         with suppress(RuntimeError):  # the event loop is closed

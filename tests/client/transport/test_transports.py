@@ -20,6 +20,7 @@ import pytest
 from miniraft.client import AsyncClient, Client, ClosedError, OutcomeUnknownError, UnavailableError, prefix
 from miniraft.client.transport import endpoints, sockets
 from miniraft.client.transport.certificates import TlsFiles, make_context
+from miniraft.client.transport.interfaces import RpcFailure
 from miniraft.client.transport.proxies import proxy_for
 from tests.client.clusters import BlockingAsyncClient
 from tests.client.relay import Relay
@@ -29,7 +30,7 @@ from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.resolver import Resolver
 from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, Tls, running_server
-from tests.support.waiting import until
+from tests.support.waiting import eventually, until
 
 OWN = {"Client": Client, "AsyncClient": BlockingAsyncClient}
 ALL = OWN | {f"{name}-grpcio": partial(kind, transport="grpcio") for name, kind in OWN.items()}
@@ -231,6 +232,22 @@ def test_an_async_client_that_nobody_closes_leaves_no_connection(plain):
         gc.collect()
         await asyncio.to_thread(until, lambda: not relay.connections)
 
+    with Relay(plain) as relay:
+        asyncio.run(main(relay))
+
+
+def test_grpcio_closes_a_replaced_connection_after_its_stream_has_failed(plain, request):
+    async def main(relay):
+        async with AsyncClient(relay.address, transport="grpcio") as client:
+            transport, endpoint = client._connection.transport, client.endpoints[0]
+            with pytest.raises(RpcFailure):
+                await transport.open(endpoint, "/unknown/Method", ()).receive(PATIENCE_SECONDS)
+            assert relay.connections
+            transport.reconnect(endpoint)
+            await eventually(lambda: not relay.connections)
+
+    gc.disable()  # an idle program may not collect for a long time
+    request.addfinalizer(gc.enable)
     with Relay(plain) as relay:
         asyncio.run(main(relay))
 
