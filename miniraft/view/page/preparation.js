@@ -13,7 +13,7 @@ const COMPOSE_SIZES = {
     "make cluster",
   ],
   5: [
-    "This grows it, and keeps the keys:",
+    "Grow it, which keeps the keys, and choose this scenario again:",
     "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait",
   ],
 };

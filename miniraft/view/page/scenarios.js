@@ -67,7 +67,7 @@ export const scenarios = [
         say: () => "Stop writing and compare the counts.",
         run: () => [write(false)],
         shows: "events",
-        expect: "The events show who voted for whom. Click one to see that moment again.",
+        expect: 'The events show who voted for whom; "Filter" can hide the writes. Click one to see that moment again.',
         seen: (_moment, { writer }) => !writer.on && writerWords(writer),
       },
     ],
@@ -240,7 +240,7 @@ export const scenarios = [
         say: (c) => `Kill ${list(c.others)}, and resume ${c.leader}, which is then alone.`,
         run: (c) => [...c.others.map(kill), resume(c.leader)],
         expect: "It steps down, and cannot win an election.",
-        seen: (moment, c) => moment.alive === 1 && of(moment, c.leader).answers && "alone, without a leader",
+        seen: (moment, c) => moment.alive === 1 && of(moment, c.leader).answers && !moment.leader && "alone, without a leader",
       },
       {
         say: (c) => `Read from ${c.leader} with a serializable read.`,
@@ -259,7 +259,7 @@ export const scenarios = [
       {
         say: (c) => `Start ${list(c.others)} again.`,
         run: (c) => c.others.map(restart),
-        expect: "They elect one of them. They refuse to vote for the member that was alone, because its log is behind.",
+        expect: "They elect one of them. The member that was alone cannot get their votes, because its log is behind.",
         seen: caughtUp,
       },
       {
