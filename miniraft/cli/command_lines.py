@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from miniraft.cli.console import to_bytes
 from miniraft.cli.invocation import TOOLS
 from miniraft.cli.options import variable
-from miniraft.common.advice import LONG
+from miniraft.common.advice import LONG_COMMAND_TIMEOUT
 from miniraft.common.program import windows_command, windows_word
 from miniraft.common.system import IS_WINDOWS
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from miniraft.cli.console import Console
     from miniraft.cli.options import Options
 
-LONG_TIMEOUT = f"--command-timeout={LONG}"  # for a compaction or a defragmentation
+LONG_TIMEOUT = f"--command-timeout={LONG_COMMAND_TIMEOUT}"  # for a compaction or a defragmentation
 _FILES = ("cacert", "cert", "key")
 _CONNECTION = (
     *("endpoints", "discovery-srv", "discovery-srv-name", "insecure-discovery", *_FILES),
@@ -87,7 +87,7 @@ def command_line(console: Console, options: Options, words: Iterable[str], *, is
         lacking = {"discovery-srv": ""} | lacking
     if "command-timeout" in options.only_variables and LONG_TIMEOUT in (words := list(words)):
         words.remove(LONG_TIMEOUT)
-        lacking["command-timeout"] = LONG
+        lacking["command-timeout"] = LONG_COMMAND_TIMEOUT
     program, before, after = spelled(list(words))
     start = (*_start(console, program), *before)
     if IS_WINDOWS:

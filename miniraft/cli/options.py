@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.cli.failure import CommandError, no_endpoints
 from miniraft.cli.flags import DURATION, LIST, TEXT, Flag, number, string, switch
-from miniraft.common.advice import LONG, LONG_TASKS, Advice, Setting, Words
+from miniraft.common.advice import LONG_COMMAND_TIMEOUT, LONG_TASKS, Advice, Setting, Words
 from miniraft.common.system import IS_WINDOWS
 
 if TYPE_CHECKING:
@@ -146,9 +146,8 @@ class Options:
         names |= {f"--{name}": variable(name) for name in self.only_variables}
         tasks = {}
         if "command-timeout" in self.only_variables:
-            tasks = {
-                task: f"{variable('command-timeout')}={LONG} {line}" for task, line in LONG_TASKS.items()
-            }
+            timeout = f"{variable('command-timeout')}={LONG_COMMAND_TIMEOUT}"
+            tasks = {task: f"{timeout} {line}" for task, line in LONG_TASKS.items()}
         return Words({**names, **(renamed or {})}, tasks)
 
 

@@ -50,7 +50,7 @@ class Break(NamedTuple):
     """Begins a new paragraph of a report. In a log line or JSON it is a space."""
 
 
-class Task(Enum):
+class OperatorTask(Enum):
     """A maintenance task whose instructions depend on how miniraft is deployed."""
 
     REPLACE_MEMBER = "replace a member whose data is lost"
@@ -61,25 +61,27 @@ class Task(Enum):
     DEFRAGMENT = "defragment large members"
 
 
+# Compacting or defragmenting a large keyspace takes longer than the default --command-timeout of five
+# seconds, so the commands that we print for these tasks set this one.
+LONG_COMMAND_TIMEOUT = "30m"
 # The commands that free space, as errors and the log spell them
-LONG = "30m"  # their --command-timeout: the default of five seconds is too short
 LONG_TASKS = {
-    Task.COMPACT: "etcdctl-py compaction <revision> --physical --cluster",
-    Task.DEFRAGMENT: "etcdctl-py defrag --cluster",
+    OperatorTask.COMPACT: "etcdctl-py compaction <revision> --physical --cluster",
+    OperatorTask.DEFRAGMENT: "etcdctl-py defrag --cluster",
 }
 DISARM = "etcdctl-py alarm disarm"
 
 
-def long_command(task: Task, revision: int | str = "<revision>") -> str:
+def long_command(task: OperatorTask, revision: int | str = "<revision>") -> str:
     """Returns the command for one of LONG_TASKS, with its timeout."""
     line = LONG_TASKS[task].replace("<revision>", str(revision))
-    return f"{line} --command-timeout={LONG}"
+    return f"{line} --command-timeout={LONG_COMMAND_TIMEOUT}"
 
 
 class Steps(NamedTuple):
     """A task, and how to do it with etcdctl and flags."""
 
-    task: Task
+    task: OperatorTask
     by_hand: str
 
 
@@ -90,7 +92,7 @@ class Words(NamedTuple):
     """How the user of a program names the settings and does the tasks. By default: with flags, by hand."""
 
     settings: Mapping[str, str] | None = None  # by flag; those that it lacks cannot be changed
-    tasks: Mapping[Task, str] = {}
+    tasks: Mapping[OperatorTask, str] = {}
 
     def render(self, text: str) -> str:
         """Renders an `Advice` with this program's wording. Returns any other string unchanged."""

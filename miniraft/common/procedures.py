@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.advice import Advice, Break, Shell, Steps, Task, Words
+from miniraft.common.advice import Advice, Break, OperatorTask, Shell, Steps, Words
 from miniraft.common.deployment import FORCE_FILE, Commands, Deployment, by_hand, for_pod, under_compose
 
 if TYPE_CHECKING:
@@ -212,7 +212,7 @@ def replacing(commands: Commands, precondition: str = "") -> Advice:
 
     `precondition` comes before the commands, and is left out with them.
     """
-    return Advice(Steps(Task.REPLACE_MEMBER, precondition + worded(replace_member(commands))))
+    return Advice(Steps(OperatorTask.REPLACE_MEMBER, precondition + worded(replace_member(commands))))
 
 
 def words_in(deployment: Deployment, name: str = "", peer_urls: Sequence[str] = ()) -> Words:
@@ -223,21 +223,21 @@ def words_in(deployment: Deployment, name: str = "", peer_urls: Sequence[str] = 
     elif deployment is Deployment.STATEFULSET:
         own = for_pod(name, peer_urls)
     tasks = {
-        Task.FIND_QUORUM_RECIPE: CONTAINER_QUORUM_RECIPES.get(deployment, QUORUM_RECIPE),
-        Task.REPLACE_MEMBER: worded(replace_member(own)),
-        Task.RECOVER_MAJORITY: worded(force_cluster(described)),
-        Task.FORCE_NEW_CLUSTER: worded(force_cluster(described, "this member")),
+        OperatorTask.FIND_QUORUM_RECIPE: CONTAINER_QUORUM_RECIPES.get(deployment, QUORUM_RECIPE),
+        OperatorTask.REPLACE_MEMBER: worded(replace_member(own)),
+        OperatorTask.RECOVER_MAJORITY: worded(force_cluster(described)),
+        OperatorTask.FORCE_NEW_CLUSTER: worded(force_cluster(described, "this member")),
     }
     return Words(CHART_SETTINGS if deployment is Deployment.STATEFULSET else None, tasks)
 
 
 REPLACE_THIS = replacing(by_hand(member_id="ID"))
-FORCE_THIS = Advice(Steps(Task.FORCE_NEW_CLUSTER, worded(force_cluster(by_hand(), "this member"))))
-FORCE_NEWEST = Advice(Steps(Task.RECOVER_MAJORITY, worded(force_cluster(by_hand()))))
+FORCE_THIS = Advice(Steps(OperatorTask.FORCE_NEW_CLUSTER, worded(force_cluster(by_hand(), "this member"))))
+FORCE_NEWEST = Advice(Steps(OperatorTask.RECOVER_MAJORITY, worded(force_cluster(by_hand()))))
 RESCUE = worded(rescue_or_restore())
 PROMOTE = worded([_promotion(by_hand())])
 
-_SEE_QUORUM_RECIPE = Advice(": see ", Steps(Task.FIND_QUORUM_RECIPE, QUORUM_RECIPE))
+_SEE_QUORUM_RECIPE = Advice(": see ", Steps(OperatorTask.FIND_QUORUM_RECIPE, QUORUM_RECIPE))
 LINK_TO_FORCE_THIS = _forcing_from("this member") + _SEE_QUORUM_RECIPE
 LINK_TO_FORCE_NEWEST = _forcing_from(_NEWEST) + _SEE_QUORUM_RECIPE
 LINK_TO_RESCUE = f"use 'miniraft rescue': see {RESCUE_RECIPE}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.advice import Task, Words
+from miniraft.common.advice import OperatorTask, Words
 from miniraft.common.deployment import FORCE_FILE, Deployment
 from miniraft.common.procedures import words_in
 from miniraft.raft.quorum import majority
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 _TASKS = words_in(Deployment.EMBEDDED).tasks
-_LOST_MAJORITY = f"If a majority is permanently lost, {_TASKS[Task.RECOVER_MAJORITY]}"
+_LOST_MAJORITY = f"If a majority is permanently lost, {_TASKS[OperatorTask.RECOVER_MAJORITY]}"
 
 
 def listening_argument(listen: str) -> str:

@@ -11,7 +11,7 @@ import pytest
 
 from miniraft.cli.failure import server_error
 from miniraft.cli.options import gather
-from miniraft.common.advice import Advice, Setting, Task, Words
+from miniraft.common.advice import Advice, OperatorTask, Setting, Words
 from miniraft.common.urls import Reach, reach_of
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.embed.trouble import words_for
@@ -65,7 +65,7 @@ def test_each_user_replaces_a_member_in_their_own_way(message):
     chart = words_of(*POD)
     assert "kubectl --namespace b delete pvc/data-store-0" in chart.render(text)
     for words in (chart, EMBEDDED):
-        assert words.tasks[Task.REPLACE_MEMBER] in words.render(text)
+        assert words.tasks[OperatorTask.REPLACE_MEMBER] in words.render(text)
         assert not re.search("--(?!namespace)[a-z]", words.render(text))
     assert "member remove" not in words_of("--self-heal").render(text)
 

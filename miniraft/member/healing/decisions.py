@@ -23,7 +23,7 @@ from collections import Counter
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
-from miniraft.common.advice import Advice, Shell, Steps, Task
+from miniraft.common.advice import Advice, OperatorTask, Shell, Steps
 from miniraft.common.deployment import Commands, Deployment, by_hand, kubectl
 from miniraft.common.procedures import REPLACE_THIS, admit, force_cluster, worded
 from miniraft.member.identity.ids import format_id, is_healed_member_id
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 LOST_MAJORITY = Advice(
     "start the missing members with their data. If a majority has lost it permanently, ",
-    Steps(Task.RECOVER_MAJORITY, worded(force_cluster(Commands(Deployment.OTHER)))),
+    Steps(OperatorTask.RECOVER_MAJORITY, worded(force_cluster(Commands(Deployment.OTHER)))),
 )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Cause, Fix, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix, OperatorTask, Steps
 from miniraft.common.procedures import LINK_TO_FORCE_THIS, MISMATCH_RECIPE
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
@@ -75,7 +75,7 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
             "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
             "too ('etcdutl-py snapshot restore')"
         )
-        join = Advice(Steps(Task.REPLACE_MEMBER, by_hand))
+        join = Advice(Steps(OperatorTask.REPLACE_MEMBER, by_hand))
     running = (
         f"cluster {format_id(peer.cluster_id)} is already running and has a member at this address (reported "
         f"by {peer.name})"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.advice import DISARM, Advice, Cause, Fix, Setting, Task, long_command
+from miniraft.common.advice import DISARM, Advice, Cause, Fix, OperatorTask, Setting, long_command
 from miniraft.common.procedures import FORCE_THIS
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from miniraft.member.service import Service
     from miniraft.raft.observation import Observation
 
-_DEFRAG = long_command(Task.DEFRAGMENT)
+_DEFRAG = long_command(OperatorTask.DEFRAGMENT)
 _STALE_SOLE_VOTER = Advice(
     "if this is still the only voter, put back its current directory. Or go on without the newer writes: ",
     FORCE_THIS,
@@ -243,7 +243,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             f"alarm NOSPACE: the keyspace of {member} has reached {quota}, so all members reject puts and "
             "new leases",
             Fix(". "),
-            f"To recover: 1. {long_command(Task.COMPACT, revision)} (drops old revisions)  "
+            f"To recover: 1. {long_command(OperatorTask.COMPACT, revision)} (drops old revisions)  "
             f"2. {_DEFRAG} (frees their space)  3. {DISARM}. If that is not "
             "enough, delete keys first",
             Setting(flag, ", or restart the members with a larger {}"),
@@ -303,7 +303,7 @@ class QuotaWatch(_Steps):
             Advice(
                 f"the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: {long_command(Task.COMPACT, revision)}, then {_DEFRAG}",
+                f"To free space: {long_command(OperatorTask.COMPACT, revision)}, then {_DEFRAG}",
                 Setting("--quota-backend-bytes", "; or raise {}"),
             ),
             {
@@ -331,7 +331,7 @@ class UncompressedWatch(_Steps):
             Advice(
                 f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: {long_command(Task.COMPACT, revision)}, after deleting keys if need be",
+                f"To free space: {long_command(OperatorTask.COMPACT, revision)}, after deleting keys if need be",
                 Setting("--quota-uncompressed-bytes", "; or raise {}"),
             ),
             {

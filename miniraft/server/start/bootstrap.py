@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from random import SystemRandom
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Advice, Cause, Fix, Setting, Steps, Task
+from miniraft.common.advice import Advice, Cause, Fix, OperatorTask, Setting, Steps
 from miniraft.common.deployment import FORCE_FILE
 from miniraft.common.procedures import REPLACE_THIS
 from miniraft.datadir.directory import DataDirectoryError
@@ -100,7 +100,7 @@ async def bootstrap(
                 f" creates a cluster from the data of one member, but there is no log in {directory.wal}",
                 Fix(),
                 Steps(
-                    Task.RECOVER_MAJORITY,
+                    OperatorTask.RECOVER_MAJORITY,
                     "point --data-dir (and --wal-dir) at that member's data directory, or omit the flag",
                 ),
             )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.common.advice import Task, Words
+from miniraft.common.advice import OperatorTask, Words
 from miniraft.member.identity.ids import is_healed_member_id
 from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster
 from miniraft.member.start.restore import needs_received_snapshot
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from miniraft.sim.simulation import Simulation
 
 _EMPTY_THE_VOLUME = "empty the volume"
-_WORDS = Words(tasks={Task.REPLACE_MEMBER: _EMPTY_THE_VOLUME})
+_WORDS = Words(tasks={OperatorTask.REPLACE_MEMBER: _EMPTY_THE_VOLUME})
 _VISIT_INTERVAL_US = 2_000_000
 _KEPT_SHARE = 0.7  # of the old members that could keep their data when a cluster is forced
 _MAX_LEARNERS = 1  # only for entries without a limit of their own, which no simulated member writes
