@@ -331,7 +331,8 @@ class UncompressedWatch(_Steps):
             Advice(
                 f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: {long_command(OperatorTask.COMPACT, revision)}, after deleting keys if need be",
+                f"To free space: {long_command(OperatorTask.COMPACT, revision)}, "
+                "after deleting keys if need be",
                 Setting("--quota-uncompressed-bytes", "; or raise {}"),
             ),
             {
