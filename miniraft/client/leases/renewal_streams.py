@@ -1,6 +1,18 @@
 """Presents keep-alive streams as calls, so that `HedgedCalls` can choose among them.
 
-Such a call is answered by any renewal on its stream. That stream outlives the call, and carries the next one.
+`HedgedCalls` asks a further member when the first is silent, and cancels the other calls when one answers.
+It expects each call to have one request and one response, whereas a keep-alive stream carries many renewals.
+So here a "call" means: send the renewals that are due on a stream, and wait until any of them is answered.
+Unlike a real call, the stream then stays open, and the next call uses it again.
+
+For example, the leases A and B are due, and the member n1 hangs:
+
+1. The first call opens a stream to n1, and sends the renewals of A and B. No answer arrives.
+2. `HedgedCalls` begins a second call, which opens a stream to n2 and sends both renewals there too.
+3. n2 answers for A, which completes the second call. `HedgedCalls` closes both calls. That cancels the
+   stream to n1, but the stream to n2 stays open in `RenewalStreams.kept`.
+4. B is still due, so the renewer begins another call, which takes the kept stream. It sends nothing, because
+   B's renewal is already waiting on that stream, and completes when n2 answers for B.
 """
 
 from __future__ import annotations
