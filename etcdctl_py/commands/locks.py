@@ -97,7 +97,10 @@ def _interrupt_on_signals(call: Invocation) -> None:
 
 def _wait_for_quorum(call: Invocation, name: bytes) -> None:
     """Waits as etcdctl does, by a linearizable read in the queue. The client alone would time out."""
-    call.cluster.log_in(wait_for_ready=True)  # which, as in etcdctl, does not wait for quorum
+    # `wait_for_ready` gives a member that is still starting time to open its port. As in etcdctl, the login
+    # has a timeout, so with --user the command fails if there is no quorum. Only the read below can wait
+    # without a limit.
+    call.cluster.log_in(wait_for_ready=True)
     request = pb.RangeRequest(key=name + b"/", count_only=True)
     # A simulated cluster has no keepalive that would end the wait for a paused member.
     if call.cluster.in_this_thread or call.cluster.try_all_endpoints(rpcs.RANGE, request):
