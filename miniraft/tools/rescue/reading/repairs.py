@@ -25,6 +25,19 @@ def repaired_log(directory: str, files: dict[Segment, File], cut: Segment, broke
     """Returns the log to use for a member whose segment `cut` was truncated by etcd and kept as `broken`.
 
     That is the log from before the repair, unless the member has since accepted other writes. Raises OSError.
+
+    For example, `broken` has puts in the entries 3 to 6, and etcd has truncated the segment after entry 3.
+    Which log we use depends on what the member has written since:
+
+    - It has written nothing, or only the empty entries with which new leaders begin. We use the entries 3 to
+      6 of `broken`, followed by any entries from 7 on that the repaired log has.
+    - It has written a client's put as entry 4, in a new term, although the old entry 4 was committed. The two
+      histories cannot be merged. We use the repaired log, and the report names `broken` as a doubt.
+    - It has replaced only entries that were never committed, or has received the same entries again and gone
+      on. Nothing was lost, so we use the repaired log.
+
+    If the end of `broken` is unreadable, we cannot tell how many entries followed entry 6. We then use
+    `broken` alone, unless the repaired log has new writes.
     """
     later = LogFiles(directory, files, is_repaired=cut == max(files))
     earlier_files = {segment: file for segment, file in files.items() if segment < cut} | {cut: broken}
@@ -33,7 +46,10 @@ def repaired_log(directory: str, files: dict[Segment, File], cut: Segment, broke
         found.entry.index: (found.entry.term, found.is_committed)
         for found in LogFiles(directory, earlier_files).entries(cut.first_index, before)
     }
-    has_lost_commits = has_replaced = has_other_writes = has_gone_on = False
+    has_replaced = False  # the repaired log has another entry than `broken` at some index
+    has_lost_commits = False  # one of the replaced entries was committed
+    has_other_writes = False  # one of the replacements is a client's write
+    has_gone_on = False  # a write or a membership change lies beyond the end of `broken`
     for entry, _, _ in later.entries(cut.first_index, after):
         term, is_committed = terms.get(entry.index, (entry.term, False))
         has_replaced |= term != entry.term
