@@ -12,7 +12,6 @@ import ssl
 import subprocess
 import sys
 import threading
-import time
 
 import pytest
 
@@ -322,7 +321,6 @@ async def tls_server(issued):
         server.close()
 
 
-def test_nothing_is_looked_up_without_a_domain():
-    started = time.monotonic()
+def test_nothing_is_looked_up_without_a_domain(monkeypatch):
+    monkeypatch.setattr("miniraft.server.gateway.look_up", lambda *_: pytest.fail("the DNS was asked"))
     assert asyncio.run(discover(Discovery())) == []
-    assert time.monotonic() - started < 5
