@@ -45,7 +45,11 @@ def _parse_list(text: str) -> list[str]:
         return text.split(",") if text else []
     import csv
 
-    return next(csv.reader([text]), [])
+    try:
+        # Of a value with several lines, etcdctl too reads only the first one that is not empty.
+        return next(filter(None, csv.reader(text.splitlines(keepends=True))), [])
+    except csv.Error as error:
+        raise ValueError(str(error)) from None
 
 
 TEXT = FlagType(str, quote_text)

@@ -126,3 +126,15 @@ def test_a_put_of_two_words_stores_the_first_like_etcdctl_and_suggests_quotes(me
     assert "ignored: world\n  A value with spaces needs quotes" in ours.error_text
     assert run_ours("get", "A", environment=member).out == b"A\nhello\n"
     assert not run_ours("put", "A", "hello world", environment=member).error_text
+
+
+@pytest.mark.parametrize("lines", ['"{}"\n"{}"\n', '\n"{}"\r\n"{}"'])
+def test_of_quoted_endpoints_on_several_lines_the_first_counts(member, lines):
+    """jq prints such a value if its flag -r is forgotten."""
+    endpoints = lines.format(member["ETCDCTL_ENDPOINTS"], f"127.0.0.1:{free_port()}")
+    assert run_ours("endpoint", "health", f"--endpoints={endpoints}", environment={}).code == 0
+    assert run_ours("endpoint", "health", environment={"ETCDCTL_ENDPOINTS": endpoints}).code == 0
+
+
+def test_a_quoted_endpoint_that_is_too_long_to_parse_is_refused():
+    assert 'for "--endpoints" flag' in error_of(f"""get a '--endpoints="{"a" * 200_000}"'""")
