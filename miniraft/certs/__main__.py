@@ -75,8 +75,8 @@ def warn(message: str) -> None:
     multiple=True,
     metavar="NAME=HOST,HOST",
     help="A member and the hosts at which it is reached; can be repeated. Its name, localhost, "
-    "127.0.0.1 and ::1 are always added. Default: one member called default; "
-    "with --renew or --new-key, what the directory has.",
+    "127.0.0.1 and ::1 are added. Without hosts, an existing certificate keeps its own. "
+    "Default: one member called default; with --renew or --new-key, what the directory has.",
 )
 @click.option("--client-cn", help="Common name (the etcd user) of client.crt. Default: as it is, or root.")
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")
@@ -86,8 +86,8 @@ def warn(message: str) -> None:
 @click.option(
     "--renew",
     is_flag=True,
-    help="Replace certificates that expire within 30 days, lack a host "
-    "or have a different common name. Keys and CAs are kept.",
+    help="Renew the certificates that expire within 30 days, or lack a given host or common name. "
+    "Keys, CAs and all other fields are kept.",
 )
 @click.option(
     "--new-key",

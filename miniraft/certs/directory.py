@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import secrets
 import stat
 from contextlib import suppress
@@ -31,10 +32,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+    from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+
 DIRECTORY_MODE = 0o700
 KEY_MODE = 0o600
 CERTIFICATE_MODE = 0o644
 MAX_FILE_BYTES = 1 << 20
+_PEM_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----", re.DOTALL)
 
 
 class Owner(NamedTuple):
@@ -106,14 +110,18 @@ class CertificateDirectory:
                 f"{self.path / name} contains no certificate; restore it from a copy"
             ) from None
 
-    def key(self, name: str) -> ec.EllipticCurvePrivateKey:
-        """Reads a private key. Raises CertificateError."""
+    def key_of_any_kind(self, name: str) -> PrivateKeyTypes:
+        """Reads a private key, which another program may have created. Raises CertificateError."""
         try:
-            key = load_pem_private_key(self._read(name), None)
+            return load_pem_private_key(self._read(name), None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
             raise CertificateError(
                 f"{self.path / name} contains no readable private key; restore it from a copy"
             ) from None
+
+    def key(self, name: str) -> ec.EllipticCurvePrivateKey:
+        """Reads a private key of the kind that miniraft signs with. Raises CertificateError."""
+        key = self.key_of_any_kind(name)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise CertificateError(
                 f"{self.path / name} is not an elliptic-curve key, so miniraft did not create it; "
@@ -129,6 +137,14 @@ class CertificateDirectory:
     def write_certificate(self, name: str, certificate: x509.Certificate, *, replace: bool = False) -> None:
         """Writes a certificate. An existing file is an error unless `replace` is set."""
         self.write(name, certificate.public_bytes(Encoding.PEM), CERTIFICATE_MODE, replace=replace)
+
+    def write_renewed(self, name: str, certificate: x509.Certificate) -> None:
+        """Replaces the first certificate in a file, and keeps its other PEM blocks, such as a chain."""
+        found = list(_PEM_BLOCK.finditer(self._read(name)))
+        first = next((block for block in found if block[1].endswith(b"CERTIFICATE")), None)
+        renewed = certificate.public_bytes(Encoding.PEM)
+        content = b"".join(renewed if block is first else block[0] + b"\n" for block in found)
+        self.write(name, content if first else renewed, CERTIFICATE_MODE, replace=True)
 
     def set_owner(self, name: str = "") -> None:
         """Sets the owner of a file, or of the directory itself, if an owner was requested."""

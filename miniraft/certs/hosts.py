@@ -9,7 +9,7 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from miniraft.certs import CertificateError
+from miniraft.certs import CertificateError, der
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -21,10 +21,6 @@ _LABEL = r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _DNS_NAME = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*\.?")
 _MATCHABLE = re.compile(r"\w[\w-]*(\.\w[\w-]*)*", re.ASCII)
 MAX_DNS_NAME_LENGTH = 253
-_EXTENSIONS_TAG = 0xA3
-_DNS_TAG = 0x82
-_IP_TAG = 0x87
-_ALTERNATIVE_NAMES_OID = bytes((85, 29, 17))  # 2.5.29.17
 
 
 def general_name(host: str) -> x509.GeneralName:
@@ -53,12 +49,12 @@ class CertificateNames:
         common_names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         self.common_name = str(common_names[-1].value) if common_names else ""  # the last one counts
         self.issuer = certificate.issuer.rfc4514_string()
-        names = _alternative_names(certificate.tbs_certificate_bytes)
-        self.dns_names = [value.decode("ascii", "replace") for tag, value in names if tag == _DNS_TAG]
+        names = der.members(der.extension_value(certificate.tbs_certificate_bytes, der.ALTERNATIVE_NAMES_OID))
+        self.dns_names = [value.decode("ascii", "replace") for tag, value in names if tag == der.DNS_TAG]
         self.ip_addresses = [
             str(ipaddress.ip_address(value))
             for tag, value in names
-            if tag == _IP_TAG and len(value) in (4, 16)
+            if tag == der.IP_TAG and len(value) in (4, 16)
         ]
 
     def __str__(self) -> str:
@@ -75,38 +71,6 @@ class CertificateNames:
     def covers(self, host: str) -> bool:
         """Whether the certificate names `host`, an address or a DNS name (RFC 6125)."""
         return names_cover(self.dns_names, self.ip_addresses, host)
-
-
-def _alternative_names(signed_part: bytes) -> list[tuple[int, bytes]]:
-    """Returns the tags and values of the subject alternative names (RFC 5280, 4.1 and 4.2.1.6).
-
-    `cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE.
-    """
-    for tag, field in _members(signed_part):
-        for _, extension in _members(field) if tag == _EXTENSIONS_TAG else ():
-            (_, oid), *_, (_, value) = _elements(extension)
-            if oid == _ALTERNATIVE_NAMES_OID:
-                return _members(value)
-    return []
-
-
-def _members(sequence: bytes) -> list[tuple[int, bytes]]:
-    return [member for _, content in _elements(sequence)[:1] for member in _elements(content)]
-
-
-def _elements(der: bytes) -> list[tuple[int, bytes]]:
-    """Splits consecutive DER values into tags and contents."""
-    elements, at = [], 0
-    while at + 2 <= len(der):
-        tag = der[at]
-        length = der[at + 1]
-        start = at + 2
-        if length & 0x80:  # the number of bytes that hold the length
-            start += length & 0x7F
-            length = int.from_bytes(der[at + 2 : start])
-        at = start + length
-        elements.append((tag, der[start:at]))
-    return elements
 
 
 def names_cover(dns_names: Iterable[str], ip_addresses: Iterable[str], host: str) -> bool:

@@ -15,10 +15,13 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from miniraft.certs import der
 from miniraft.certs.hosts import general_name
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 CLOCK_SKEW = timedelta(hours=1)  # other machines' clocks may be behind
 
@@ -96,10 +99,67 @@ def make_leaf(
     return builder.sign(issuer.key if issuer else key, hashes.SHA256())
 
 
+def copy_leaf(
+    old: x509.Certificate,
+    issuer: Issuer,
+    days: int,
+    *,
+    key: ec.EllipticCurvePrivateKey | None = None,
+    common_name: str = "",
+    hosts: Sequence[str] = (),
+) -> x509.Certificate:
+    """Returns a copy of a certificate of this issuer, with new dates and a new serial number.
+
+    `key`, `common_name` and `hosts` replace those of `old` if they are given. Everything else is copied
+    without being interpreted, because somebody may have signed `old` by hand, for a purpose that we do not
+    know. Raises ValueError if the copy would not be faithful.
+    """
+    extensions = der.extensions(old.tbs_certificate_bytes)
+    if hosts:
+        extensions = _with_hosts(extensions, hosts)
+    if key:
+        identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).public_bytes()
+        extensions = [
+            extension._replace(value=identifier) if extension.oid == der.KEY_IDENTIFIER_OID else extension
+            for extension in extensions
+        ]
+    if der.elements(old.subject.public_bytes())[0][1] != der.subject(old.tbs_certificate_bytes):
+        raise ValueError("its subject has an unusual encoding")
+    subject = _with_common_name(old.subject, common_name) if common_name else old.subject
+    public_key = key.public_key() if key else old.public_key()
+    builder = _builder(subject, old.issuer, public_key, days, issuer.certificate.not_valid_after_utc)
+    for oid, is_critical, value in extensions:
+        builder = builder.add_extension(
+            x509.UnrecognizedExtension(x509.ObjectIdentifier(oid), value), is_critical
+        )
+    if isinstance(old.signature_hash_algorithm, hashes.SHA384 | hashes.SHA512):
+        return builder.sign(issuer.key, old.signature_hash_algorithm)
+    return builder.sign(issuer.key, hashes.SHA256())
+
+
+def _with_hosts(extensions: list[der.Extension], hosts: Sequence[str]) -> list[der.Extension]:
+    """Replaces the DNS names and IP addresses, and keeps other alternative names, such as URIs."""
+    names = x509.SubjectAlternativeName([general_name(host) for host in hosts]).public_bytes()
+    for position, old in enumerate(extensions):
+        if old.oid == der.ALTERNATIVE_NAMES_OID:
+            others = [name for name in der.members(old.value) if name[0] not in (der.DNS_TAG, der.IP_TAG)]
+            content = b"".join(der.encode(*name) for name in (*der.members(names), *others))
+            new = old._replace(value=der.encode(der.SEQUENCE_TAG, content))
+            return [*extensions[:position], new, *extensions[position + 1 :]]
+    return [*extensions, der.Extension(der.ALTERNATIVE_NAMES_OID, is_critical=False, value=names)]
+
+
+def _with_common_name(subject: x509.Name, common_name: str) -> x509.Name:
+    """Replaces the common name, and keeps the rest of the subject, such as the organization."""
+    parts = [[field for field in part if field.oid != NameOID.COMMON_NAME] for part in subject.rdns]
+    kept = [x509.RelativeDistinguishedName(part) for part in parts if part]
+    return x509.Name([*kept, *_name(common_name).rdns])
+
+
 def _builder(
     subject: x509.Name,
     issuer: x509.Name,
-    key: ec.EllipticCurvePublicKey,
+    key: CertificatePublicKeyTypes,
     days: int,
     latest: datetime | None = None,
     *,

@@ -40,7 +40,10 @@ class Request(NamedTuple):
 
 
 class Leaf(NamedTuple):
-    """The certificate of a member or a client, as it would be issued."""
+    """The certificate of a member or a client, as it would be created.
+
+    An existing certificate gets this common name and these hosts only if the request gives them.
+    """
 
     file: str  # without the extension
     holder: str  # as in `Request.new_keys`
@@ -48,7 +51,9 @@ class Leaf(NamedTuple):
     ca: str = "ca"
     hosts: tuple[str, ...] = ()  # a client has none
     dropped_hosts: tuple[str, ...] = ()  # which only the existing certificate covers
-    is_optional: bool = False  # a further client that the request does not name
+    is_named: bool = True  # by the request; otherwise it was found in the directory
+    is_name_given: bool = False
+    are_hosts_given: bool = False
 
 
 def choose_leaves(request: Request, existing: Existing) -> list[Leaf]:
@@ -58,11 +63,12 @@ def choose_leaves(request: Request, existing: Existing) -> list[Leaf]:
     if repeated := {file for file in files if files.count(file) > 1}:
         raise CertificateError(f"a member and a client would both be {min(repeated)}.crt; rename one")
     if not request.members:
-        leaves.extend(_found(file, existing) for file in existing if file not in files)
+        found = (_found(file, existing) for file in existing if file not in files)
+        leaves.extend(leaf._replace(is_named=leaf.holder in request.new_keys) for leaf in found)
     holders = dict.fromkeys(leaf.holder for leaf in leaves)
     if unknown := [name for name in request.new_keys if name not in holders]:
         raise CertificateError(f"--new-key {unknown[0]}: expected one of {', '.join(holders)}")
-    return [leaf for leaf in leaves if request.renew or leaf.file in files or leaf.holder in request.new_keys]
+    return [leaf for leaf in leaves if request.renew or leaf.is_named]
 
 
 def _named(request: Request, existing: Existing) -> Iterator[Leaf]:
@@ -70,11 +76,11 @@ def _named(request: Request, existing: Existing) -> Iterator[Leaf]:
         yield _of_member(member, "server", existing)
         yield _of_member(member, "peer", existing)
     if request.client_name:
-        yield Leaf("client", "client", request.client_name)
+        yield Leaf("client", "client", request.client_name, is_name_given=True)
     elif request.members:
-        yield _found("client", existing)
+        yield _of_client("client", existing)
     for name in dict.fromkeys(request.extra_clients):
-        yield Leaf(f"client-{name}", f"client-{name}", name)
+        yield _of_client(f"client-{name}", existing)
 
 
 def _found(file: str, existing: Existing) -> Leaf:
@@ -84,10 +90,13 @@ def _found(file: str, existing: Existing) -> Leaf:
     is_client = file.startswith("client-") and not (names and names.hosts)
     if side in ("server", "peer") and not is_client:
         return _of_member(Member(member_name, ()), side, existing)
-    if file == "client" and names is None:
-        return Leaf(file, file, "root")
-    common_name = (names and names.common_name) or file.removeprefix("client-")
-    return Leaf(file, file, common_name, is_optional=file != "client")
+    return _of_client(file, existing)
+
+
+def _of_client(file: str, existing: Existing) -> Leaf:
+    names = existing.get(file)
+    default_name = "root" if file == "client" and names is None else file.removeprefix("client-")
+    return Leaf(file, file, (names and names.common_name) or default_name)
 
 
 def _of_member(member: Member, side: str, existing: Existing) -> Leaf:
@@ -100,13 +109,15 @@ def _of_member(member: Member, side: str, existing: Existing) -> Leaf:
     hosts = tuple(dict.fromkeys((*own, *(member.hosts or kept_hosts), *LOCAL_HOSTS)))
     for host in hosts:
         general_name(host)
+    dropped = (host for host in earlier_hosts if not names_cover(hosts, hosts, host))
     return Leaf(
         file,
         member.name,
         common_name=(names and names.common_name) or member.name,
         ca="peer-ca" if side == "peer" else "ca",
         hosts=hosts,
-        dropped_hosts=tuple(host for host in earlier_hosts if not names_cover(hosts, hosts, host)),
+        dropped_hosts=tuple(dropped) if member.hosts else (),
+        are_hosts_given=bool(member.hosts),
     )
 
 

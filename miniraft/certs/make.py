@@ -2,21 +2,25 @@
 
 An existing certificate must match its key, be signed by the directory's CA, not have expired and cover
 every requested host. Anything else is an error. Files are replaced only on request: `renew` replaces a
-certificate and keeps its key, `new_keys` replaces both.
+certificate and keeps its key, `new_keys` replaces both. In both cases the new certificate is a copy of the
+old one, except for its dates, its serial number and what the request changes.
 """
 
 from __future__ import annotations
 
 import re
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography.exceptions import InvalidSignature
 
 from miniraft.certs import CertificateError
+from miniraft.certs.chains import UNREADABLE
 from miniraft.certs.hosts import CertificateNames, missing_hosts
-from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, make_ca, make_leaf, new_key
+from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf, make_ca, make_leaf, new_key
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
+from miniraft.certs.remedies import ROTATE_RECIPE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -43,6 +47,15 @@ class Outcome(NamedTuple):
     leaf: Leaf | None = None  # None for a CA
 
 
+class _Plan(NamedTuple):
+    """What will happen to the certificate of a member or a client."""
+
+    leaf: Leaf
+    action: str  # as in `Outcome`
+    copy: x509.Certificate | None = None  # the new certificate, if it is a copy of the old one
+    key: ec.EllipticCurvePrivateKey | None = None  # the new key, if the old one is replaced
+
+
 def parse_member(text: str) -> Member:
     """Parses `n1=10.0.0.1,n1.example` or `n1`. Raises CertificateError."""
     name, _, listed = text.partition("=")
@@ -65,18 +78,21 @@ def make(
 ) -> list[Outcome]:
     """Creates the missing files and returns the outcome for each certificate.
 
-    All leaf certificates are planned before anything is written. Raises CertificateError.
+    All leaf certificates are planned before anything is written. Raises CertificateError. A faulty
+    certificate that the request does not name is skipped, so that it does not make the others expire. If it
+    is a member's, or client.crt, the error is raised after the others have been renewed.
     """
     _check(request)
     _leaves(directory, request)  # so that a wrong request creates no directory
     with directory.locked():
-        actions = dict(_plan_all(directory, request, warn))
-        ca_names = sorted({leaf.ca for leaf in actions})
+        plans, skipped = _plan_all(directory, request, warn)
+        ca_names = sorted({plan.leaf.ca for plan in plans})
         outcomes = [_ensure_ca(directory, name, request) for name in ca_names]
         for name in ca_names:
             directory.set_owner(f"{name}.crt")  # but not of its key, which no member needs
-        for leaf, action in actions.items():
-            outcomes.append(_ensure_leaf(directory, leaf, action, request))
+        for plan in plans:
+            leaf, action = plan.leaf, plan.action
+            outcomes.append(_ensure_leaf(directory, plan, request))
             directory.set_owner(f"{leaf.file}.crt")
             directory.set_owner(f"{leaf.file}.key")
             if action != "kept" and leaf.dropped_hosts:
@@ -86,6 +102,11 @@ def make(
         if not request.members:
             _warn_of_missing(directory, warn)
         _admit_owner(directory, warn)
+    if needed := [f"{leaf.file}.crt" for leaf in skipped if leaf.hosts or leaf.file == "client"]:
+        raise CertificateError(
+            f"had to skip {', '.join(needed)}; the warnings say why. This did not hold up the other "
+            "certificates. To leave a member out, name the others with --member"
+        )
     return outcomes
 
 
@@ -151,35 +172,39 @@ def _check_existing(directory: CertificateDirectory, leaf: Leaf, request: Reques
         raise CertificateError(
             f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; put it back"
         )
-    try:
-        certificate.verify_directly_issued_by(directory.certificate(f"{leaf.ca}.crt"))
-    except (InvalidSignature, ValueError, TypeError):
+    if not _is_signed_by(certificate, directory.certificate(f"{leaf.ca}.crt")):
         raise CertificateError(
             f"{path} was not signed by the {leaf.ca}.crt in its directory; "
             "one of them is the wrong file. During a CA rotation, copy the new certificate here"
-        ) from None
+        )
     if not request.renew and (problem := next(_problems(certificate, leaf), None)):
         if leaf.dropped_hosts:
             problem += f". To keep {', '.join(leaf.dropped_hosts)}, add that to --member"
         raise CertificateError(f"{path} {problem}")
 
 
+def _is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(ca)
+    except (InvalidSignature, *UNREADABLE):
+        return False
+    return True
+
+
 def _problems(certificate: x509.Certificate, leaf: Leaf) -> Iterator[str]:
     """Yields the problems that renewing the certificate would fix, each with advice."""
     if certificate.not_valid_after_utc <= datetime.now(UTC):
         yield f"expired on {_day(certificate)}; run again with --renew"
-    if missing := missing_hosts(certificate, leaf.hosts):
+    if leaf.are_hosts_given and (missing := missing_hosts(certificate, leaf.hosts)):
         yield f"is not valid for {', '.join(missing)}; run again with --renew, or leave those out"
     name = CertificateNames(certificate).common_name
-    if name != leaf.common_name:
+    if leaf.is_name_given and name != leaf.common_name:
         yield f"is for CN={name}, not for CN={leaf.common_name}; add --renew, or name the same client"
 
 
 def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Certificate) -> None:
-    if (
-        directory.exists(f"{file}.key")
-        and directory.key(f"{file}.key").public_key() != certificate.public_key()
-    ):
+    read_key = directory.key if file in _CAS else directory.key_of_any_kind
+    if directory.exists(f"{file}.key") and read_key(f"{file}.key").public_key() != certificate.public_key():
         raise CertificateError(
             f"{directory.path / file}.key is not the key of {file}.crt; put the right one back"
             + ("" if file in _CAS else ", or replace both with --new-key")
@@ -191,16 +216,20 @@ def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Cer
         )
 
 
+def _check_ca(directory: CertificateDirectory, name: str) -> x509.Certificate:
+    """Returns the certificate of an existing CA. Raises CertificateError if it cannot be used."""
+    certificate = directory.certificate(f"{name}.crt")
+    _check_key(directory, name, certificate)
+    if certificate.not_valid_after_utc <= datetime.now(UTC):
+        raise CertificateError(
+            f"the CA {directory.path / name}.crt expired on {_day(certificate)}; see {ROTATE_RECIPE}"
+        )
+    return certificate
+
+
 def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> Outcome:
     if directory.exists(f"{name}.crt"):
-        certificate = directory.certificate(f"{name}.crt")
-        _check_key(directory, name, certificate)
-        if certificate.not_valid_after_utc <= datetime.now(UTC):
-            raise CertificateError(
-                f"the CA {directory.path / name}.crt expired on {_day(certificate)}; "
-                "see docs/operating/certificates.md#rotate-the-authority"
-            )
-        return Outcome(f"{name}.crt", "kept", certificate.not_valid_after_utc)
+        return Outcome(f"{name}.crt", "kept", _check_ca(directory, name).not_valid_after_utc)
     subject = "miniraft peer authority" if name == "peer-ca" else "miniraft authority"
     certificate = make_ca(subject, _ensure_key(directory, name), request.ca_days)
     directory.write_certificate(f"{name}.crt", certificate)
@@ -209,21 +238,34 @@ def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> 
 
 def _plan_all(
     directory: CertificateDirectory, request: Request, warn: Callable[[str], None]
-) -> Iterator[tuple[Leaf, str]]:
-    for leaf in _leaves(directory, request):
+) -> tuple[list[_Plan], list[Leaf]]:
+    """Returns the plans, and the certificates that have to be skipped. Raises CertificateError."""
+    plans, skipped = [], []
+
+    @contextmanager
+    def skipping(leaf: Leaf) -> Iterator[None]:
         try:
-            _check_existing(directory, leaf, request)
+            yield
         except CertificateError as error:
-            if leaf.hosts and not request.members:
-                raise CertificateError(f"{error}. To leave it out, name the others with --member") from None
-            if not leaf.is_optional:
+            if leaf.is_named:
                 raise
-            warn(f"skipped: {error}")  # its user has taken the key away, or it is of an earlier CA
-        else:
-            yield leaf, _plan(directory, leaf, request)
+            warn(f"skipped: {error}")  # for example, its user has taken the key away
+            skipped.append(leaf)
+
+    for leaf in _leaves(directory, request):
+        with skipping(leaf):
+            _check_existing(directory, leaf, request)
+        if leaf in skipped:
+            continue
+        action = _choose_action(directory, leaf, request, warn)
+        with skipping(leaf):
+            plans.append(_plan(directory, leaf, action, request, warn))
+    return plans, skipped
 
 
-def _plan(directory: CertificateDirectory, leaf: Leaf, request: Request) -> str:
+def _choose_action(
+    directory: CertificateDirectory, leaf: Leaf, request: Request, warn: Callable[[str], None]
+) -> str:
     """Returns what to do with a certificate: "created", "kept", "renewed" or "replaced".
 
     Raises CertificateError if that is not possible.
@@ -234,32 +276,89 @@ def _plan(directory: CertificateDirectory, leaf: Leaf, request: Request) -> str:
         action = "replaced"
     elif not directory.exists(file):
         action = "created"
+    elif not (request.renew and _is_due(directory, leaf)):
+        return "kept"
     else:
-        existing = directory.certificate(file)
-        expires_soon = existing.not_valid_after_utc - datetime.now(UTC) < RENEW_WITHIN
-        if not (request.renew and (expires_soon or any(_problems(existing, leaf)))):
-            return "kept"
         action = "renewed"
-    if directory.exists(f"{leaf.ca}.crt") and not directory.exists(f"{leaf.ca}.key"):
-        raise CertificateError(
-            f"cannot create {file}: the CA's key, {directory.path / leaf.ca}.key, is missing; "
-            "put it back, or run the command where that key is"
-        )
+    if directory.exists(f"{leaf.ca}.crt"):
+        if not directory.exists(f"{leaf.ca}.key"):
+            raise CertificateError(
+                f"cannot create {file}: the CA's key, {directory.path / leaf.ca}.key, is missing; "
+                "put it back, or run the command where that key is"
+            )
+        _check_ca(directory, leaf.ca)
     return action
 
 
-def _ensure_leaf(directory: CertificateDirectory, leaf: Leaf, action: str, request: Request) -> Outcome:
+def _is_due(directory: CertificateDirectory, leaf: Leaf) -> bool:
+    certificate = directory.certificate(f"{leaf.file}.crt")
+    expires_soon = certificate.not_valid_after_utc - datetime.now(UTC) < RENEW_WITHIN
+    return expires_soon or any(_problems(certificate, leaf))
+
+
+def _plan(
+    directory: CertificateDirectory, leaf: Leaf, action: str, request: Request, warn: Callable[[str], None]
+) -> _Plan:
+    """Makes the copy that an action needs, in memory. Raises CertificateError."""
+    if action == "renewed":
+        return _Plan(leaf, action, _copy(directory, leaf, request))
+    if action != "replaced":
+        return _Plan(leaf, action)
+    key = new_key()
+    if directory.exists(f"{leaf.file}.crt"):
+        with suppress(CertificateError):  # a new key is also the remedy for a damaged certificate
+            return _Plan(leaf, action, _copy(directory, leaf, request, key), key)
+        hosts = f" and the hosts {', '.join(leaf.hosts)}" if leaf.hosts else ""
+        warn(
+            f"the old {leaf.file}.crt cannot be copied, because it is damaged, unusual or of another CA; "
+            f"the new one names only CN={leaf.common_name}{hosts}"
+        )
+    return _Plan(leaf, action, key=key)
+
+
+def _copy(
+    directory: CertificateDirectory,
+    leaf: Leaf,
+    request: Request,
+    key: ec.EllipticCurvePrivateKey | None = None,
+) -> x509.Certificate:
+    """Returns the successor of an existing certificate. Raises CertificateError."""
+    path = directory.path / f"{leaf.file}.crt"
+    old, issuer = directory.certificate(path.name), _issuer(directory, leaf)
+    if not _is_signed_by(old, issuer.certificate):  # it could claim anything, even to be a CA
+        raise CertificateError(f"{path} was not signed by the {leaf.ca}.crt in its directory")
+    names = CertificateNames(old)
+    name = leaf.common_name if leaf.is_name_given and leaf.common_name != names.common_name else ""
+    hosts = leaf.hosts if leaf.are_hosts_given and set(leaf.hosts) != set(names.hosts) else ()
+    try:
+        return copy_leaf(old, issuer, request.days, key=key, common_name=name, hosts=hosts)
+    except UNREADABLE as error:
+        raise CertificateError(
+            f"{path} cannot be copied exactly ({error}); renew it with the program that issued it"
+        ) from None
+
+
+def _issuer(directory: CertificateDirectory, leaf: Leaf) -> Issuer:
+    return Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
+
+
+def _ensure_leaf(directory: CertificateDirectory, plan: _Plan, request: Request) -> Outcome:
+    leaf, action, certificate, key = plan
     file = f"{leaf.file}.crt"
     if action == "kept":
         return Outcome(file, action, directory.certificate(file).not_valid_after_utc, leaf)
-    issuer = Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
-    if action == "replaced":
-        directory.write_key(f"{leaf.file}.key", new_key(), replace=True)
-    usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
-    certificate = make_leaf(
-        leaf.common_name, leaf.hosts, usages, _ensure_key(directory, leaf.file), issuer, request.days
-    )
-    directory.write_certificate(file, certificate, replace=action != "created")
+    if certificate is None:
+        usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
+        own_key = key or _ensure_key(directory, leaf.file)
+        certificate = make_leaf(
+            leaf.common_name, leaf.hosts, usages, own_key, _issuer(directory, leaf), request.days
+        )
+    if key:
+        directory.write_key(f"{leaf.file}.key", key, replace=True)
+    if action == "renewed":
+        directory.write_renewed(file, certificate)
+    else:
+        directory.write_certificate(file, certificate, replace=action == "replaced")
     return Outcome(file, action, certificate.not_valid_after_utc, leaf)
 
 

@@ -14,7 +14,7 @@ EXCLUDED_NAME = 48
 # Advice links to these instead of printing `miniraft certs`, which makes a new CA wherever it finds none.
 CREATE_RECIPE = "docs/operating/certificates.md#create-certificates"
 RENEW_RECIPE = "docs/operating/certificates.md#renew-certificates"
-_ROTATE_RECIPE = "docs/operating/certificates.md#rotate-the-authority"
+ROTATE_RECIPE = "docs/operating/certificates.md#rotate-the-authority"
 
 
 class Weakness(NamedTuple):
@@ -33,7 +33,7 @@ _SHORT_KEY = Weakness(
 )
 _SHORT_CA_KEY = Weakness(
     "the RSA key of its CA has fewer than 2048 bits",
-    f"replace that CA once for the whole cluster, with all its certificates: see {_ROTATE_RECIPE}",
+    f"replace that CA once for the whole cluster, with all its certificates: see {ROTATE_RECIPE}",
 )
 _WEAK_HASH = Weakness(
     "it or an intermediate certificate is signed with SHA-1 or MD5",

@@ -152,6 +152,16 @@ def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
     assert not expires_soon(content(tmp_path)["n1-peer.crt"])
 
 
+@pytest.mark.parametrize("file", ["n1-peer", "client"])
+def test_a_needed_certificate_that_cannot_be_renewed_fails_the_command_after_the_others(tmp_path, file):
+    certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
+    (tmp_path / f"{file}.key").unlink()
+    with pytest.raises(CertificateError, match=f"had to skip {file}.crt;"):
+        certs(tmp_path, "--renew")
+    due = [name for name, pem in content(tmp_path).items() if name.endswith(".crt") and expires_soon(pem)]
+    assert due == [f"{file}.crt"]
+
+
 def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
     certs(tmp_path)
     (tmp_path / "client.crt").unlink()
@@ -182,7 +192,9 @@ def test_an_unusable_dns_name_in_a_certificate_is_no_error(tmp_path, monkeypatch
         )
         certs(tmp_path, "--member=n1=odd,a.example", "--days=10")
     assert certs(tmp_path, "--member=n1") == ""
-    assert name in certs(tmp_path, "--renew")
+    assert certs(tmp_path, "--renew", "--days=10") == ""
+    assert names_in(content(tmp_path)["n1-peer.crt"]) == ("n1", {"n1", name, "a.example", *LOCAL_HOSTS})
+    assert name in certs(tmp_path, "--renew", "--member=n1=a.example")
     assert names_in(content(tmp_path)["n1-peer.crt"]) == ("n1", {"n1", "a.example", *LOCAL_HOSTS})
 
 
