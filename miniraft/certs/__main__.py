@@ -87,7 +87,8 @@ def warn(message: str) -> None:
     "--renew",
     is_flag=True,
     help="Renew the certificates that expire within 30 days, or lack a given host or common name. "
-    "Keys, CAs and all other fields are kept.",
+    "Keys, CAs and all other fields are kept. A certificate that a revocation list in the directory names "
+    "is not renewed.",
 )
 @click.option(
     "--new-key",

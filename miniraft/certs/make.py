@@ -21,6 +21,7 @@ from miniraft.certs.hosts import CertificateNames, missing_hosts
 from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf, make_ca, make_leaf, new_key
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
 from miniraft.certs.remedies import ROTATE_RECIPE
+from miniraft.certs.revocations import list_that_revokes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -277,6 +278,12 @@ def _choose_action(
     elif not directory.exists(file):
         action = "created"
     elif not (request.renew and _is_due(directory, leaf)):
+        return "kept"
+    elif revoking_list := list_that_revokes(directory, directory.certificate(file)):
+        warn(
+            f"{file} is not renewed, because {revoking_list} revokes it. If it is still needed, "
+            f"replace it with --new-key {leaf.holder}; otherwise delete it and its key"
+        )
         return "kept"
     else:
         action = "renewed"

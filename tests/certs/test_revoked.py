@@ -1,0 +1,64 @@
+"""A renewal does not let the holder of a revoked certificate back in."""
+
+import re
+from datetime import UTC, datetime
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from miniraft.certs import CertificateError
+from miniraft.certs.directory import CertificateDirectory
+from tests.certs.test_hand_signed import read
+from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
+
+
+def revocation_list(directory, *files, encoding=Encoding.PEM):
+    now = datetime.now(UTC)
+    entries = [
+        x509.RevokedCertificateBuilder(read(directory, file).serial_number, now).build() for file in files
+    ]
+    builder = x509.CertificateRevocationListBuilder(read(directory, "ca").subject, now, now, [], entries)
+    return builder.sign(CertificateDirectory(directory).key("ca.key"), hashes.SHA256()).public_bytes(encoding)
+
+
+@pytest.mark.parametrize("words", [[], ["--member=n1", "--member=n2", "--client=ada"]])
+@pytest.mark.parametrize("form", ["PEM", "DER", "the second of two lists"])
+def test_a_revoked_certificate_is_not_renewed(tmp_path, form, words):
+    certs(tmp_path, "--member=n1", "--member=n2", "--client=ada", "--days=10")
+    encoding = Encoding.DER if form == "DER" else Encoding.PEM
+    first = revocation_list(tmp_path) if form == "the second of two lists" else b""
+    (tmp_path / "revoked").write_bytes(
+        first + revocation_list(tmp_path, "client-ada", "n2-peer", encoding=encoding)
+    )
+    before = content(tmp_path)
+    warnings = certs(tmp_path, "--renew", *words)
+    named = re.findall(
+        rf"(\S+) is not renewed, because {re.escape(str(tmp_path))}/revoked revokes it", warnings
+    )
+    assert sorted(named) == ["client-ada.crt", "n2-peer.crt"]
+    renewed = {name for name, pem in content(tmp_path).items() if pem != before[name]}
+    assert renewed == {"client.crt", "n1-server.crt", "n1-peer.crt", "n2-server.crt"}
+
+    assert "--new-key client-ada" in warnings
+    assert certs(tmp_path, "--new-key", "client-ada") == ""
+    assert content(tmp_path)["client-ada.key"] != before["client-ada.key"]
+
+
+@pytest.mark.parametrize(("name", "encoding"), [("revoked", Encoding.PEM), ("ca.crl", Encoding.DER)])
+def test_a_damaged_revocation_list_prevents_the_renewal(tmp_path, name, encoding):
+    certs(tmp_path, "--days=10")
+    (tmp_path / name).write_bytes(revocation_list(tmp_path, "client", encoding=encoding)[:-40])
+    before = content(tmp_path)
+    with pytest.raises(CertificateError, match=f"cannot read the revocation list .*{name}: it is damaged"):
+        certs(tmp_path, "--renew")
+    assert content(tmp_path) == before
+
+
+def test_other_files_are_not_taken_for_revocation_lists(tmp_path):
+    certs(tmp_path, "--days=10")
+    (tmp_path / "crlnumber").write_text("01\n")
+    (tmp_path / "old.crl").mkdir()
+    (tmp_path / "dangling").symlink_to("nowhere")
+    assert certs(tmp_path, "--renew") == ""
