@@ -100,6 +100,7 @@ def make(
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
             if action == "replaced" and directory.is_public(f"{leaf.file}.key"):
                 warn(f"{leaf.file}.key has the old key's mode, which lets every user read it")
+        _warn_of_expiring_cas(outcomes, warn)
         if not request.members:
             _warn_of_missing(directory, warn)
         _admit_owner(directory, warn)
@@ -109,6 +110,21 @@ def make(
             "certificates. To leave a member out, name the others with --member"
         )
     return outcomes
+
+
+def _warn_of_expiring_cas(outcomes: list[Outcome], warn: Callable[[str], None]) -> None:
+    """Names each existing CA that expires soon, or that has shortened the life of a new certificate."""
+    new_ends = {
+        (f"{outcome.leaf.ca}.crt", outcome.not_valid_after)
+        for outcome in outcomes
+        if outcome.leaf and outcome.action != "kept"
+    }
+    for file, action, end, leaf in outcomes:
+        if leaf is None and action == "kept" and (_is_soon(end) or (file, end) in new_ends):
+            warn(
+                f"the CA {file} expires on {end:%Y-%m-%d}. Its certificates stop working on that day, even "
+                f"if they are renewed. Replace the CA before then: see {ROTATE_RECIPE}"
+            )
 
 
 def _warn_of_missing(directory: CertificateDirectory, warn: Callable[[str], None]) -> None:
@@ -299,8 +315,13 @@ def _choose_action(
 
 def _is_due(directory: CertificateDirectory, leaf: Leaf) -> bool:
     certificate = directory.certificate(f"{leaf.file}.crt")
-    expires_soon = certificate.not_valid_after_utc - datetime.now(UTC) < RENEW_WITHIN
-    return expires_soon or any(_problems(certificate, leaf))
+    end = certificate.not_valid_after_utc
+    can_be_extended = end < directory.certificate(f"{leaf.ca}.crt").not_valid_after_utc
+    return (_is_soon(end) and can_be_extended) or any(_problems(certificate, leaf))
+
+
+def _is_soon(end: datetime) -> bool:
+    return end - datetime.now(UTC) < RENEW_WITHIN
 
 
 def _plan(

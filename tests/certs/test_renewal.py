@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import stat
 from datetime import UTC, datetime, timedelta
 
@@ -168,6 +169,24 @@ def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
     assert "client.crt is missing" in certs(tmp_path, "--renew")
     assert certs(tmp_path, "--renew", "--client-cn=app") == ""
     assert names_in(content(tmp_path)["client.crt"]) == ("app", set())
+
+
+def test_a_renewal_warns_of_a_ca_that_expires_soon_and_rewrites_nothing_in_vain(tmp_path):
+    certs(tmp_path, "--ca-days=20")
+    before = content(tmp_path)
+    warnings = certs(tmp_path, "--renew")
+    assert re.findall(r"the CA (\S+) expires on .*#rotate-the-authority", warnings) == [
+        "ca.crt",
+        "peer-ca.crt",
+    ]
+    assert content(tmp_path) == before
+
+
+def test_a_renewal_warns_if_the_ca_cuts_it_short(tmp_path):
+    assert certs(tmp_path, "--ca-days=100", "--days=10") == ""
+    assert certs(tmp_path, "--renew", "--days=20") == ""
+    assert "the CA ca.crt expires on" in certs(tmp_path, "--renew")
+    assert certs(tmp_path, "--renew") == ""
 
 
 def test_a_new_key_that_every_user_can_read_gets_a_warning(tmp_path):
