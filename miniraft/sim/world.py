@@ -127,6 +127,15 @@ class World:
     all_servers: dict[int, SimServer] = field(default_factory=dict)  # by member id, including former ones
     servers: list[SimServer] = field(default_factory=list)  # those in use: the targets of clients and faults
 
+    @property
+    def may_damage_keyspace(self) -> bool:
+        """Whether a fault may now make a member replace its keyspace with another member's.
+
+        It may not while a server holds a value that was flipped under a valid checksum. No member could tell
+        that a copy from that server is wrong.
+        """
+        return not any(server.persistence.has_flipped_value for server in self.servers)
+
 
 class Trace:
     """The event log of a run. `echo` is called with each new line."""

@@ -302,6 +302,29 @@ def test_a_member_replaces_its_store_after_a_peers_request_reveals_damage():
     simulation.end()
 
 
+@pytest.mark.parametrize("is_flipped", [False, True])
+@pytest.mark.parametrize("fault", ["damaged value", "rollback that loses the keyspace"])
+def test_no_member_has_to_copy_a_keyspace_while_one_has_a_flipped_value(monkeypatch, fault, is_flipped):
+    monkeypatch.setattr("miniraft.sim.faults.mix_ups._LOST_KEYSPACE_SHARE", 1)
+    simulation = Simulation(1, replace(CALM, nodes=5, operators=0, snapshot_count=1000))
+    simulation.start()
+    simulation.scheduler.run_until(3_000_000)
+    victim, flipped, *_ = simulation.world.servers
+    for server in (victim, flipped):
+        server.crash(power_loss=False, reason="fault")
+    flipped.persistence.store.put(Bucket.KEY, bytes(17), b"value")
+    if is_flipped:
+        assert any(flipped.persistence.flip_bit().startswith("the store") for _ in range(30))
+    if fault == "damaged value":
+        simulation.faults._random.choice = lambda choices: choices[0]
+        simulation.faults._damage_value()
+    else:
+        simulation.faults.mix_ups.back_up(victim)
+        simulation.faults.mix_ups.roll_back(victim)
+    simulation.end()
+    assert victim.persistence.store.holds_damage != is_flipped
+
+
 def test_a_member_without_values_has_none_damaged():
     simulation = Simulation(1, replace(CALM, nodes=3))
     simulation.start()

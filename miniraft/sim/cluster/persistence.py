@@ -83,6 +83,7 @@ class Persistence:
         self.identity = identity
         self.disk = SimDisk(random)
         self.store = MemoryStore(self.disk.check_space)
+        self.has_flipped_value = False  # from `flip_bit` until the member has been compared with the others
         self._hanging: dict[
             bool, list[Callable[[], None]]
         ] = {}  # by whether it is the WAL: what waits for it
@@ -200,7 +201,7 @@ class Persistence:
 
         The value's checksum stays valid, as if it had been corrupted before it was stored. Only a
         comparison of members detects that, and a leader could first spread it in a snapshot. Values are
-        therefore left intact in runs that send snapshots.
+        therefore left intact in runs that send snapshots. See also `World.may_damage_keyspace`.
         """
         pairs = list(self.store.scan(Bucket.KEY))
         has_joins = self._options.operators or self._options.self_heal
@@ -212,6 +213,7 @@ class Persistence:
         flipped[self._random.randrange(len(pair))] ^= 1 << self._random.randrange(8)
         self.store.put(Bucket.KEY, place, bytes(flipped))
         self._commit_now()
+        self.has_flipped_value = True
         return f"the store at revision {int.from_bytes(place[:8])}"
 
     # The log ----------------------------------------------------------------------------------

@@ -132,7 +132,7 @@ class Process(Driver):
         if error is not None:
             self._world.scheduler.after(0, partial(self._server.destroy, str(error)))
         self.is_serving = True
-        self._server.is_damaged = False
+        self._server.is_damaged = self._server.persistence.has_flipped_value = False
 
     def end(self) -> None:
         """Ends the process and all its client calls."""

@@ -135,7 +135,7 @@ class MixUps:
         server.forgotten_index = backup.commit_index + 1
         for observer in self._world.observers:
             observer.rolled_back(server)
-        if self._random.random() < _LOST_KEYSPACE_SHARE:
+        if self._random.random() < _LOST_KEYSPACE_SHARE and self._world.may_damage_keyspace:
             server.trace("its keyspace is lost")
             server.persistence.store.damage_all()
 

@@ -350,7 +350,8 @@ class Faults:
         choices = voters_in_force(self._world, self._operators.model)
         # A member that has just joined has no values before its first snapshot.
         has_values = server.persistence.store.size_in_use_bytes() > 0
-        may_damage = has_values and server.persistence.identity.is_established
+        is_established = server.persistence.identity.is_established
+        may_damage = has_values and is_established and self._world.may_damage_keyspace
         if may_damage and all(is_majority(intact, voters) for voters in choices):
             where = server.persistence.store.damage_value(self._random)
             self._trace(f"the disk of {server.name} damages {where}")
