@@ -12,7 +12,10 @@ console  A transcript: commands after `$ `, each with its whole output. `…` ma
 python   Saved as a file if the first line is a comment with a file name.
 
 Other languages (yaml, ini, ...) are ignored. Blocks of the first three kinds with a title are examples for
-other machines or for emergencies. They are not run with their page; other tests get them from `recipe`.
+other machines or for emergencies. They are not run with their page; other tests get them from `recipe`
+or `procedure`.
+
+A block may be indented, as under a numbered step. The lines that say what to expect are then indented too.
 """
 
 import re
@@ -21,8 +24,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 _BLOCK = re.compile(
-    r"^```(\w+)(?: +title=\"([^\"]*)\")?\n(.*?)^```$((?:\s*<!--.*?-->)*)", re.DOTALL | re.MULTILINE
+    r"^(?P<indent> *)```(?P<kind>\w+)(?: +title=\"(?P<title>[^\"]*)\")?\n"
+    r"(?P<text>.*?)^(?P=indent)```$(?P<notes>(?:\s*<!--.*?-->)*)",
+    re.DOTALL | re.MULTILINE,
 )
+_OPERATING = Path(__file__).parents[2] / "docs" / "operating"
 _NOTE = re.compile(r"<!-- `(.+?)` (prints |is refused: |after Ctrl-C)(.*) -->")
 
 
@@ -33,6 +39,7 @@ class Block(NamedTuple):
     title: str
     text: str
     section: str  # the preceding second-level heading
+    heading: str  # the preceding heading of the second level or below
     line: int
     notes: str  # the HTML comments after it
 
@@ -40,13 +47,13 @@ class Block(NamedTuple):
     def commands(self):
         """The block's commands, with what its notes expect."""
         if self.kind == "console":
-            steps = re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", self.text, re.MULTILINE)
+            steps = re.findall(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", self.text, re.MULTILINE)
             return [
                 Command(text, is_refused=output.startswith("Error: "), output=output)
                 for text, output in steps
             ]
         found, start = commands(self.text), 0
-        for line in filter(None, self.notes.splitlines()):
+        for line in filter(None, map(str.strip, self.notes.splitlines())):
             note = _NOTE.fullmatch(line)
             assert note, f"not understood: {line}"
             words, verb, text = note.groups()
@@ -73,18 +80,43 @@ def blocks(page):
     """Returns all code blocks of a page."""
     found = []
     for match in _BLOCK.finditer(page):
-        headings = re.findall(r"^## (.*)$", page[: match.start()], re.MULTILINE)
-        line = page.count("\n", 0, match.start()) + 1
-        section = headings[-1] if headings else ""
-        found.append(Block(match[1], match[2] or "", match[3], section, line, match[4]))
+        before = page[: match.start()]
+        found.append(
+            Block(
+                kind=match["kind"],
+                title=match["title"] or "",
+                text=re.sub(f"(?m)^{match['indent']}", "", match["text"]),
+                section=_last_heading(before, "##"),
+                heading=_last_heading(before, "##+"),
+                line=before.count("\n") + 1,
+                notes=match["notes"],
+            )
+        )
     return found
+
+
+def _last_heading(text, marks):
+    found = re.findall(rf"^{marks} (.*)$", text, re.MULTILINE)
+    return found[-1] if found else ""
 
 
 def recipe(page, words):
     """Returns the only sh block, or else code span, with these words in a page of docs/operating/."""
-    text = (Path(__file__).parents[2] / "docs" / "operating" / page).read_text()
+    text = (_OPERATING / page).read_text()
     scripts = [block.text for block in blocks(text) if block.kind == "sh" and words in block.text]
     (found,) = scripts or [span for span in re.findall(r"`([^`\n]+)`", text) if words in span]
+    return found
+
+
+def procedure(page, heading):
+    """Returns the commands of all steps under a heading in a page of docs/operating/, up to the next heading."""
+    found = [
+        command.text
+        for block in blocks((_OPERATING / page).read_text())
+        if block.heading == heading and block.kind in ("sh", "console")
+        for command in block.commands
+    ]
+    assert found, f"{page} has no commands under {heading!r}"
     return found
 
 

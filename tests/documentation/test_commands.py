@@ -17,7 +17,7 @@ import pytest
 
 from miniraft.cli.overview import COMMANDS
 from tests.documentation.clones import ENVIRONMENT, ROOT, make_clone, run_typist, type_in
-from tests.documentation.pages import blocks, commands
+from tests.documentation.pages import blocks
 from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
@@ -80,7 +80,9 @@ def run_page(clone, *arguments, shell=""):
 def sections(page):
     """Returns the sections of a page that have commands to run."""
     found = [
-        block.section for block in blocks((ROOT / page).read_text()) if block.kind == "sh" and not block.title
+        block.section
+        for block in blocks((ROOT / page).read_text())
+        if block.kind in ("sh", "console") and not block.title
     ]
     return [(page, section) for section in dict.fromkeys(found) if section]
 
@@ -204,6 +206,15 @@ def test_a_wrong_page_is_detected(tmp_path):
         assert (problem in done.stdout) if problem else (done.returncode == 0), done.stdout
 
 
+def test_a_block_under_a_numbered_step_is_run(tmp_path):
+    page = tmp_path / "page.md"
+    step = "1. Greet.\n\n    ```sh\n    cat <<EOF\n     a\n    EOF\n    ```\n    <!-- `cat` prints {} -->\n"
+    for expected, is_true in (("a", True), ("b", False)):
+        page.write_text(step.format(expected))
+        done = run_typist(tmp_path, ENVIRONMENT, page)
+        assert (done.returncode == 0) == is_true, done.stdout
+
+
 def test_a_transcript_must_show_the_whole_output(tmp_path):
     page = tmp_path / "page.md"
     for shown, is_true in (("n2\nup", True), ("n1", False)):
@@ -226,7 +237,7 @@ def test_examples_for_other_machines():
     """Examples for other machines are not run, but their programs, commands and flags must exist."""
     for page in PAGES:
         for block in blocks((ROOT / page).read_text()):
-            if block.kind == "sh" and block.title:
-                for command in commands(block.text):
+            if block.kind in ("sh", "console") and block.title:
+                for command in block.commands:
                     if not command.text.startswith("export "):
                         check_flags(command.text)
