@@ -109,7 +109,7 @@ def recipe(page, words):
 
 
 def procedure(page, heading):
-    """Returns the commands of all steps under a heading in a page of docs/operating/, up to the next heading."""
+    """Returns the commands between a heading in a page of docs/operating/ and the next heading."""
     found = [
         command.text
         for block in blocks((_OPERATING / page).read_text())

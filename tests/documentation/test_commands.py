@@ -143,8 +143,12 @@ PROGRAMS = {
     "etcdctl-py": "etcdctl_py",
     "etcdctl": "etcdctl_py",
     "etcdutl": "miniraft.tools.migrate.etcdutl",
+    "etcdutl-py": "miniraft.tools.migrate.etcdutl",
 }
 OTHERS_PROGRAMS = (
+    "cat",
+    "cp",
+    "curl",
     "docker",
     "echo",
     "export",
@@ -154,6 +158,8 @@ OTHERS_PROGRAMS = (
     "kubectl",
     "make",
     "mkdir",
+    "mv",
+    "openssl",
     "touch",
     "uvicorn",
     "uwsgi",
@@ -208,8 +214,8 @@ def test_a_wrong_page_is_detected(tmp_path):
 
 def test_a_block_under_a_numbered_step_is_run(tmp_path):
     page = tmp_path / "page.md"
-    step = "1. Greet.\n\n    ```sh\n    cat <<EOF\n     a\n    EOF\n    ```\n    <!-- `cat` prints {} -->\n"
-    for expected, is_true in (("a", True), ("b", False)):
+    step = "1. A\n\n    ```sh\n    echo 'a\n    z' | tr -d '\\n'\n    ```\n    <!-- `echo` prints {} -->\n"
+    for expected, is_true in (("az", True), ("b", False)):
         page.write_text(step.format(expected))
         done = run_typist(tmp_path, ENVIRONMENT, page)
         assert (done.returncode == 0) == is_true, done.stdout
