@@ -131,6 +131,7 @@ def _report(message: str, fix: str) -> None:
 
 
 def _start(loaded: Loaded, words: list[str]) -> int:
+    from miniraft.common.redaction import without_secrets
     from miniraft.server.reporting import log
 
     config = loaded.config
@@ -141,7 +142,7 @@ def _start(loaded: Loaded, words: list[str]) -> int:
         fix = "let this user write to it, or " if isinstance(error, PermissionError) else ""
         _report(f"cannot open the log file {file}: {error.strerror}", f"{fix}correct --log-outputs")
         return 1
-    log.event("info", "Running: ", args=["miniraft", *words])
+    log.event("info", "Running: ", args=["miniraft", *without_secrets(words)])
     for warning in loaded.warnings:
         log.event(warning.level, warning.message, **warning.fields)
 

@@ -66,9 +66,11 @@ class Console:
         self.stdout.write(to_bytes(text) + b"\n")
 
     def error_line(self, text: str) -> None:
-        """Writes a line to standard error, after flushing standard output."""
+        """Writes a line to standard error, without the passwords of URLs, after flushing standard output."""
+        from miniraft.common.redaction import without_url_passwords
+
         self.stdout.flush()
-        self.stderr.write(to_bytes(text) + b"\n")
+        self.stderr.write(to_bytes(without_url_passwords(text)) + b"\n")
         self.stderr.flush()
 
     def flush(self) -> None:

@@ -8,7 +8,6 @@ import os
 import resource
 import socket
 import sys
-from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
@@ -16,6 +15,7 @@ from urllib.parse import urlsplit
 from miniraft.api.metrics.families import counter, gauge
 from miniraft.common import system
 from miniraft.common.advice import Advice, Fix, Setting
+from miniraft.common.redaction import without_secrets
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,9 +23,6 @@ if TYPE_CHECKING:
     from miniraft.api.metrics.families import Metric
 
 _OWN_PROCESS = Path("/proc/self")
-# The URLs of v2 discovery, which are accepted without effect, may contain a token or a password.
-_SECRET_FLAGS = ("discovery-password", "discovery-token", "discovery", "discovery-proxy")
-_REDACTED = "<redacted>"
 
 
 def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
@@ -61,22 +58,10 @@ def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
 def process_variables() -> dict[str, Any]:
     """Returns the variables that /debug/vars shows, also to clients without a login."""
     return {
-        "cmdline": list(_without_secrets(sys.argv)),
+        "cmdline": without_secrets(sys.argv),
         "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         "memstats": {"MaxResidentBytes": system.max_resident_bytes()},
     }
-
-
-def _without_secrets(words: Iterable[str]) -> Iterable[str]:
-    """Yields a command line with the values of secret flags replaced, in `-flag value` and `--flag=value`."""
-    for previous, word in pairwise(["", *words]):
-        flag, equals, _ = word.partition("=")
-        if previous.startswith("-") and previous.lstrip("-") in _SECRET_FLAGS:
-            yield _REDACTED
-        elif equals and flag.startswith("-") and flag.lstrip("-") in _SECRET_FLAGS:
-            yield f"{flag}={_REDACTED}"
-        else:
-            yield word
 
 
 def _network_bytes(text: str) -> tuple[int, int]:

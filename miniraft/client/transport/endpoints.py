@@ -30,7 +30,7 @@ def address(endpoint: str, *, tls: bool) -> str:
     if scheme in ("unix", "unixs") and not path.isdecimal():  # unix:2379 is a port of the host unix
         path = path.removeprefix("//").rstrip("/")
         if not path:
-            raise ValueError(f"endpoint {endpoint!r}: write host:port, or unix:///path for a socket")
+            raise _refusal(endpoint, "write host:port, or unix:///path for a socket")
         return f"{scheme}://{path}"
     scheme, separator, rest = text.partition("://")
     if separator:
@@ -40,16 +40,22 @@ def address(endpoint: str, *, tls: bool) -> str:
     else:
         scheme, rest = "https" if tls else "http", text.rstrip("/")
     if scheme not in ("http", "https") or not rest or "/" in rest:
-        raise ValueError(f"endpoint {endpoint!r}: write host:port, http://, https:// or unix:///path")
+        raise _refusal(endpoint, "write host:port, http://, https:// or unix:///path")
     _, colon, port = rest.rpartition("]")[2].partition(":")
     host = rest.removesuffix(colon + port) or "localhost"
     number = _port_number(port) if colon else _DEFAULT_PORT
     if number is None:
         problem = "an IPv6 address in brackets" if ":" in port else "the port a number up to 65535"
-        raise ValueError(f"endpoint {endpoint!r}: write host:port, {problem}")
+        raise _refusal(endpoint, f"write host:port, {problem}")
     if not _is_host(host):
-        raise ValueError(f"endpoint {endpoint!r}: write host:port; {host!r} is not a name or an address")
+        raise _refusal(endpoint, f"write host:port; {host!r} is not a name or an address")
     return f"{scheme}://{host}:{number}"
+
+
+def _refusal(endpoint: str, advice: str) -> ValueError:
+    from miniraft.common.redaction import without_url_passwords
+
+    return ValueError(f"endpoint {without_url_passwords(endpoint)!r}: {advice}")
 
 
 def parse_endpoints(endpoints: str | Sequence[str], *, tls: bool) -> list[str]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from miniraft.common.redaction import without_url_passwords
 from miniraft.common.system import read_named_file
 from miniraft.common.urls import Reach, Url, check_peer_urls, parse_url, reach_of
 from miniraft.server.config.remedies import remedy
@@ -46,9 +47,9 @@ class ConfigError(Exception):
     """The configuration is invalid: the process exits with code 1."""
 
     def __init__(self, message: str, fix: str = "") -> None:
-        super().__init__(message)
-        self.message = message  # in etcd's wording where it exists
-        self.fix = fix  # what to write or do
+        self.message = without_url_passwords(message)  # in etcd's wording where it exists
+        self.fix = without_url_passwords(fix)  # what to write or do
+        super().__init__(self.message)
 
 
 class UsageError(ConfigError):

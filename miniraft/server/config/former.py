@@ -104,7 +104,7 @@ def check_retired(values: Mapping[str, Any], warnings: Warnings, *, has_data: bo
             )
         if name == "discovery" and not has_data:
             raise ConfigError(
-                f"--discovery={value}: {_NO_DISCOVERY}",
+                f"--discovery: {_NO_DISCOVERY}",
                 "write --discovery-endpoints and --discovery-token, or --initial-cluster",
             )
         warnings.add("flag is accepted without effect", flag=f"--{name}", reason=RETIRED[name].reason)

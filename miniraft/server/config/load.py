@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.common.program import most_similar
+from miniraft.common.redaction import without_secrets
 from miniraft.server.config.checks import (
     ConfigError,
     InvalidValue,
@@ -166,7 +167,7 @@ def read_command_line(arguments: Sequence[str]) -> FlagValues:
             break
         name, equals, text = word[2 if word.startswith("--") else 1 :].partition("=")
         if not name or name.startswith("-"):
-            raise UsageError(f"bad flag syntax: {word}", "write --name=value")
+            raise UsageError(f"bad flag syntax: {without_secrets([word])[0]}", "write --name=value")
         if name in ("help", "h"):
             settings.help = True
             break
@@ -231,7 +232,8 @@ def read_environment(environment: Mapping[str, str], given: FlagValues, warnings
         if variable == "ETCD_VERSION":
             warnings.add("cannot set special environment variable", key=variable, value=text)
         elif variable not in _VARIABLES:
-            warnings.add("unrecognized environment variable", environment_variable=f"{variable}={text}")
+            # etcd quotes the value too, but it may be a password, as in Bitnami's ETCD_ROOT_PASSWORD.
+            warnings.add("unrecognized environment variable", environment_variable=variable)
         else:
             _set_from_variable(variable, text, given, settings)
     return settings

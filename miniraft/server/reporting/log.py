@@ -28,6 +28,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.common.advice import Advice, Fix, Words, split
+from miniraft.common.redaction import without_url_passwords
 from miniraft.common.terminal import printable
 
 if TYPE_CHECKING:
@@ -208,7 +209,8 @@ class JsonLines(logging.Formatter):
         if self._member_name and "cause" in fields:
             line["local-member"] = self._member_name
         line |= {_key(name): value for name, value in fields.items()}
-        return json.dumps(line, separators=(",", ":"), ensure_ascii=False, default=_as_json)
+        text = json.dumps(line, separators=(",", ":"), ensure_ascii=False, default=_as_json)
+        return without_url_passwords(text)
 
 
 class ConsoleLines(logging.Formatter):
@@ -301,7 +303,7 @@ def _text(event: LogEvent, message_colour: str, field_colour: str) -> str:
         f"{_key(name)}={_console_value(value)}" for name, value in event.fields.items() if name != "logger"
     )
     message = _painted(printable(event.message), message_colour)
-    return f"{message} {_painted(fields, field_colour)}" if fields else message
+    return without_url_passwords(f"{message} {_painted(fields, field_colour)}" if fields else message)
 
 
 def _painted(text: str, colour: str) -> str:

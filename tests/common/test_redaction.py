@@ -1,0 +1,107 @@
+"""No message quotes a password that was given in a variable, a flag or a URL."""
+
+import json
+import logging
+import subprocess
+import sys
+
+import pytest
+
+from miniraft.client import Client
+from miniraft.common.redaction import without_secrets, without_url_passwords
+from miniraft.server.config.checks import ConfigError
+from miniraft.server.config.load import load
+from miniraft.server.config.settings import FLAGS
+from miniraft.server.reporting.log import ConsoleLines, JsonLines, LogEvent
+from tests.support.etcdctl import run_ours
+from tests.support.free_ports import free_port
+from tests.support.patience import PATIENCE_SECONDS
+
+PASSWORD = "hunter2"
+URL = f"http://ann:{PASSWORD}@127.0.0.1:2380"
+
+
+@pytest.mark.parametrize("password", ["plain", "12345", "with@sign", "with/slash", "with:colon,comma"])
+def test_only_the_password_of_a_url_is_removed(password):
+    text = 'invalid value "a=http://a:1,b=https://ann:{0}@b:2,c=http://:{0}@[::1]:3": write to ann@b'
+    assert without_url_passwords(text.format(password)) == text.format("<redacted>")
+
+
+@pytest.mark.parametrize(
+    "text", ["http://ann@a:1", "http://a:1/@ann", "http://[::1]:1/@ann", "unix:///a:b@c", "http://a:1 ann@a"]
+)
+def test_a_url_without_a_password_is_unchanged(text):
+    assert without_url_passwords(text) == text
+
+
+@pytest.mark.parametrize("separator", ["=", " "])
+def test_the_discovery_user_keeps_only_its_name(separator):
+    line = f"--discovery-user{separator}ann:{{0}} --discovery-endpoints{separator}http://ann:{{0}}@a:1"
+    assert without_secrets(line.format("a=b").split()) == line.format("<redacted>").split()
+
+
+def said_by_load(words, environment):
+    try:
+        return repr(load(words, environment).warnings)
+    except ConfigError as error:
+        return f"{error} {error.message} {error.fix}"
+
+
+@pytest.mark.parametrize("name", [name for name in FLAGS if name.endswith("-urls")])
+def test_a_refused_url_is_quoted_without_its_password(name):
+    variable = "ETCD_" + name.upper().replace("-", "_")
+    for said in (said_by_load([f"--{name}={URL}"], {}), said_by_load([], {variable: URL})):
+        assert "ann:<redacted>@" in said
+        assert PASSWORD not in said
+
+
+@pytest.mark.parametrize(
+    ("word", "named"),
+    [
+        (f"--initial-cluster=default={URL}", "--initial-cluster"),
+        (f"--discovery=http://127.0.0.1/{PASSWORD}", "--discovery"),
+        (f"---discovery-password={PASSWORD}", "bad flag syntax"),
+    ],
+)
+def test_a_refused_flag_is_named_without_its_secret(tmp_path, word, named):
+    said = said_by_load([f"--data-dir={tmp_path}", word], {})
+    assert named in said
+    assert PASSWORD not in said
+
+
+def test_a_member_logs_its_command_line_and_unknown_variables_without_secrets(tmp_path):
+    (tmp_path / "member").mkdir()
+    (tmp_path / "member/format").touch()  # the member refuses this, and so exits by itself
+    client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    flags = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
+    flags += [f"--listen-peer-urls={peer}", f"--data-dir={tmp_path}", "--discovery-password", PASSWORD]
+    log = subprocess.run(
+        [sys.executable, "-m", "miniraft", *flags],
+        env={"ETCD_ROOT_PASSWORD": PASSWORD, "ETCD_LOGIN": PASSWORD},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_SECONDS,
+    ).stderr
+    assert all(name in log for name in ("--discovery-password", "ETCD_ROOT_PASSWORD", "ETCD_LOGIN"))
+    assert PASSWORD not in log
+
+
+def test_no_line_of_the_log_has_the_password_of_a_url():
+    event = LogEvent("warn", f"cannot reach {URL}", {"endpoints": [URL, URL], "user": "ann@a"})
+    record = logging.makeLogRecord({"msg": event})
+    assert ConsoleLines().format(record).count("ann:<redacted>@") == 3
+    assert JsonLines().format(record).count("ann:<redacted>@") == 3
+    assert json.loads(JsonLines().format(record))["user"] == "ann@a"
+
+
+@pytest.mark.parametrize("command", ["get a", "endpoint health", f"member add a --peer-urls={URL}"])
+def test_the_errors_of_a_command_lack_the_password_of_a_url(command):
+    endpoint = f"http://ann:{PASSWORD}@127.0.0.1:{free_port()}"
+    ours = run_ours(*command.split(), "--debug", "--command-timeout=50ms", f"--endpoints={endpoint}")
+    assert "ann:<redacted>@" in ours.error_text
+    assert PASSWORD not in ours.error_text
+
+
+def test_a_client_refuses_an_endpoint_without_quoting_its_password():
+    with pytest.raises(ValueError, match="ann:<redacted>@"):
+        Client(f"{URL}0000")
