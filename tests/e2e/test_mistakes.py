@@ -14,6 +14,7 @@ import pytest
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.make import Member, Request, make
 from miniraft.common.advice import split
+from miniraft.common.procedures import MISMATCH_RECIPE
 from miniraft.member.identity import stop_messages
 from miniraft.member.identity.ids import DirectoryIdentity
 from miniraft.member.identity.introduction import Difference, Introduction, Record, Verdict, compare
@@ -343,7 +344,8 @@ IN_A_CLUSTER = [
     Row(token_differs, ("has data yet",)),
     Row(
         typo_in_the_list_is_corrected_too_late,
-        ("has none yet", "directory of member n3", "member update", STATE),
+        ("Keep the data of n", "member n3 (", "has none yet", "member update", f"see {MISMATCH_RECIPE}"),
+        harmful="away",
     ),
     Row(list_has_a_fourth_member, ("member remove",), harmful="away"),
     Row(cluster_is_grown_by_flags_alone, ("member add", "miniraft rescue")),

@@ -162,12 +162,8 @@ def _how_to_unite(one: Introduction, other: Introduction) -> str:
     for formed, empty in ((one, other), (other, one)):
         if empty.is_empty and formed.directory.is_established:
             return (
-                f"Keep the data of {formed.name}; {empty} has none yet. If it is to join that cluster, run "
-                f"'etcdctl member list' on {formed.name}. If that shows another {empty.name} with client "
-                "URLs, leave that one alone, and give the new member its own name. If it has the new member "
-                "at a wrong URL, where no member runs, use 'member update'; if it lacks it, "
-                f"'member add --learner'. Then stop the new member, move the data directory of {empty} away, "
-                f"and start it with --initial-cluster-state=existing: see {MISMATCH_RECIPE}"
+                f"Keep the data of {formed.name}; {empty} has none yet. To join that cluster, it may need "
+                f"'member update' or 'member add', depending on the member list: see {MISMATCH_RECIPE}"
             )
     return (
         f"{remedies.WHICH_TO_KEEP}. The members of the other cluster must give up their data, and may need "
