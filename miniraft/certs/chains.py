@@ -31,6 +31,7 @@ SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUT
 UNREADABLE = (
     ValueError,
     TypeError,
+    KeyError,  # in version 43, for a name of an unknown type
     UnsupportedAlgorithm,
     x509.InvalidVersion,
     x509.DuplicateExtension,

@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from miniraft.certs import CertificateError
+from miniraft.certs.reading import check_fields, reading
 from miniraft.common import system
 
 if TYPE_CHECKING:
@@ -103,12 +104,11 @@ class CertificateDirectory:
 
     def certificate(self, name: str) -> x509.Certificate:
         """Reads a certificate. Raises CertificateError."""
-        try:
-            return x509.load_pem_x509_certificate(self._read(name))
-        except ValueError:
-            raise CertificateError(
-                f"{self.path / name} contains no certificate; restore it from a copy"
-            ) from None
+        content = self._read(name)
+        if b"CERTIFICATE-----" not in content:
+            raise CertificateError(f"{self.path / name} contains no certificate; restore it from a copy")
+        with reading(self.path / name):
+            return check_fields(x509.load_pem_x509_certificate(content))
 
     def key_of_any_kind(self, name: str) -> PrivateKeyTypes:
         """Reads a private key, which another program may have created. Raises CertificateError."""

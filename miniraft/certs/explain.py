@@ -16,6 +16,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from miniraft.certs import CertificateError
 from miniraft.certs.directory import MAX_FILE_BYTES
 from miniraft.certs.hosts import CertificateNames
+from miniraft.certs.reading import reading
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,13 +43,11 @@ def explain(path: Path) -> str:
         raise CertificateError(f"cannot read {path}: {error.strerror}") from None
     if b"PRIVATE KEY" in content:
         return _explain_key(path, content)
-    try:
+    if b"CERTIFICATE-----" not in content:
+        raise CertificateError(f"{path} contains no certificate in PEM format (expected BEGIN CERTIFICATE)")
+    with reading(path):
         certificates = x509.load_pem_x509_certificates(content)
-    except ValueError:
-        raise CertificateError(
-            f"{path} contains no certificate in PEM format (expected BEGIN CERTIFICATE)"
-        ) from None
-    blocks = ["\n".join(_lines(certificate)) for certificate in certificates]
+        blocks = ["\n".join(_lines(certificate)) for certificate in certificates]
     return f"{path}\n" + "\n\n".join(blocks) + "\n"
 
 

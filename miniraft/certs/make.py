@@ -20,6 +20,7 @@ from miniraft.certs.chains import UNREADABLE
 from miniraft.certs.hosts import CertificateNames, missing_hosts
 from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf, make_ca, make_leaf, new_key
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
+from miniraft.certs.reading import reading
 from miniraft.certs.remedies import ROTATE_RECIPE
 from miniraft.certs.revocations import list_that_revokes
 
@@ -220,8 +221,10 @@ def _problems(certificate: x509.Certificate, leaf: Leaf) -> Iterator[str]:
 
 
 def _check_key(directory: CertificateDirectory, file: str, certificate: x509.Certificate) -> None:
+    with reading(directory.path / f"{file}.crt"):
+        public_key = certificate.public_key()
     read_key = directory.key if file in _CAS else directory.key_of_any_kind
-    if directory.exists(f"{file}.key") and read_key(f"{file}.key").public_key() != certificate.public_key():
+    if directory.exists(f"{file}.key") and read_key(f"{file}.key").public_key() != public_key:
         raise CertificateError(
             f"{directory.path / file}.key is not the key of {file}.crt; put the right one back"
             + ("" if file in _CAS else ", or replace both with --new-key")

@@ -16,7 +16,7 @@ from miniraft.common.fetch import Request
 from miniraft.common.system import read_named_file
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from miniraft.client.transport.certificates import File
 
@@ -33,24 +33,21 @@ class Certificate(NamedTuple):
 
 
 def _describe(encoded: bytes) -> Certificate:
-    from cryptography import x509
+    from miniraft.certs.reading import from_der
 
-    try:
-        found = x509.load_der_x509_certificate(encoded)
-    except x509.InvalidVersion as error:
-        raise ValueError(str(error)) from None
+    found = from_der(encoded)
     names = CertificateNames(found)
     begins, ends = found.not_valid_before_utc.timestamp(), found.not_valid_after_utc.timestamp()
     return Certificate(begins, ends, found.subject.rfc4514_string(), names.issuer, str(names), names.covers)
 
 
-def certificates_of_file(file: File) -> list[Certificate]:
-    """Returns the certificates that can be read in a PEM file. Raises OSError."""
-    found = []
+def certificates_of_file(file: File) -> Iterator[Certificate | ValueError]:
+    """Yields each certificate in a PEM file, or why it cannot be read. Raises OSError."""
     for encoded in certificates_in(file.data if isinstance(file, Pem) else read_named_file(file)):
-        with suppress(ValueError):
-            found.append(_describe(encoded))
-    return found
+        try:
+            yield _describe(encoded)
+        except ValueError as error:
+            yield error
 
 
 def certificate_at(

@@ -17,7 +17,7 @@ import jwt
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
-from cryptography.x509 import load_pem_x509_certificate
+from cryptography.x509 import InvalidVersion, load_pem_x509_certificate
 from jwt.algorithms import HMACAlgorithm
 
 from miniraft.errors import InvalidAuthToken, VerifyOnlyKey
@@ -159,7 +159,7 @@ def _load(option: str, pem: bytes, load: Callable[[bytes], Any], method: str) ->
         return None
     try:
         key: Any = load(pem)
-    except (TypeError, ValueError, UnsupportedAlgorithm) as error:
+    except (TypeError, ValueError, UnsupportedAlgorithm, InvalidVersion) as error:
         raise ValueError(f"{option} does not contain a valid key in PEM: {error}") from None
     if not isinstance(key, _KEY_TYPES[method[:2]]):
         raise ValueError(f"{option} contains a key of the wrong type for {method}")  # noqa: TRY004

@@ -14,14 +14,13 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
-from warnings import catch_warnings
 
 from miniraft.certs.hosts import CertificateNames
 from miniraft.certs.remedies import CREATE_RECIPE, OUT_OF_DATE, RENEW_RECIPE, UNKNOWN_CA, WRONG_PURPOSE
 from miniraft.common.procedures import MOVE_RECIPE
 from miniraft.server.config.assembly import client_tls, peer_tls
 from miniraft.server.config.checks import ConfigError, read_file
-from miniraft.server.tls.context import TlsError, load_pair
+from miniraft.server.tls.context import TlsError, load_pair, read_certificates
 from miniraft.server.tls.handshake import HandshakeRefused, describe_tls_error, read_revocations
 from miniraft.server.tls.rehearsal import rehearse
 
@@ -181,15 +180,11 @@ def _warn_plain(side: _Side, plain: list[str], warnings: Warnings) -> None:
 
 
 def _load_certificates(flag: str, path: str) -> list[x509.Certificate]:
-    from cryptography import x509
-
+    read_file(flag, path)  # for its advice on a file that is missing or closed to this user
     try:
-        with catch_warnings(action="ignore"):  # of serial number 0, which older kubeadm gave its CAs
-            return x509.load_pem_x509_certificates(read_file(flag, path))
-    except ValueError:
-        raise ConfigError(
-            f"{path} holds no certificate in PEM format", f"set --{flag} to a file with BEGIN CERTIFICATE"
-        ) from None
+        return read_certificates(f"--{flag}", path, is_own=flag.endswith("cert-file"))
+    except TlsError as error:
+        raise ConfigError(error.message, error.fix) from None
 
 
 def _load_pair(prefix: str, cert_file: str, key_file: str) -> x509.Certificate:
@@ -266,7 +261,7 @@ def _warn_of_refusal(
             file=file,
             issuer=_load_certificates("peer-cert-file", file)[0].issuer.rfc4514_string(),
             ca_file=side.tls.trusted_ca_file,
-            ca=", ".join(ca.subject.rfc4514_string() for ca in ca_certificates),
+            ca=", ".join(map(_subject, ca_certificates)),
             fix="--peer-cert-file or --peer-trusted-ca-file names the wrong file, a CA rotation is "
             f"unfinished, or {file} lacks an intermediate certificate: compare the files with those of the "
             "other members. If the peer port trusts the clients' CA, a client can pose as a member",
@@ -277,6 +272,15 @@ def _warn_of_refusal(
             file=file,
             error=describe_tls_error(refusal.error),
         )
+
+
+def _subject(ca: x509.Certificate) -> str:
+    from miniraft.certs.chains import UNREADABLE
+
+    try:
+        return ca.subject.rfc4514_string()
+    except UNREADABLE:
+        return "a CA whose name cannot be read"
 
 
 def _warn_of_exposed_keys(config: ServerConfig, warnings: Warnings) -> None:

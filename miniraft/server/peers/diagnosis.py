@@ -188,9 +188,9 @@ def _fetch_certificate(
         der = connection.getpeercert(binary_form=True)
     if der is None:
         raise ValueError("no certificate was presented")
-    from cryptography import x509
+    from miniraft.certs.reading import from_der
 
-    return CertificateNames(x509.load_der_x509_certificate(der)), chain_error
+    return CertificateNames(from_der(der)), chain_error
 
 
 def _context(tls: TlsOptions, *, verify: bool) -> ssl.SSLContext:

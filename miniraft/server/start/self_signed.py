@@ -17,8 +17,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from miniraft.certs import CertificateError
+from miniraft.certs.chains import UNREADABLE
 from miniraft.certs.directory import CertificateDirectory
 from miniraft.certs.issue import MEMBER_USAGES, make_leaf, new_key
+from miniraft.certs.reading import check_fields
 from miniraft.datadir.disk import make_directory
 from miniraft.server.reporting import log
 
@@ -118,11 +120,12 @@ def _pair(directory: Path, urls: Iterable[str], validity_years: int) -> tuple[st
 def _check_pair(cert_file: Path, key_file: Path) -> None:
     remedy = f"remove {cert_file.parent}; the next start creates new ones"
     try:
-        certificate = x509.load_pem_x509_certificate(cert_file.read_bytes())
+        certificate = check_fields(x509.load_pem_x509_certificate(cert_file.read_bytes()))
+        public_key = certificate.public_key()
         key = load_pem_private_key(key_file.read_bytes(), None)
-    except (ValueError, TypeError) as error:
+    except UNREADABLE as error:
         raise SelfSignedError(f"{cert_file} and {key_file} cannot be read ({error}): {remedy}") from error
-    if key.public_key() != certificate.public_key():
+    if key.public_key() != public_key:
         raise SelfSignedError(f"{key_file} is not the key of {cert_file}: {remedy}")
     not_after = certificate.not_valid_after_utc
     if not_after - datetime.now(UTC) < _EXPIRY_WARNING:

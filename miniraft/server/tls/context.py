@@ -5,12 +5,16 @@ from __future__ import annotations
 import shlex
 import ssl
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.certs import CertificateError
 from miniraft.certs.contexts import EtcdContext, seekable
 from miniraft.certs.remedies import weakness
 from miniraft.common.system import read_named_file
 from miniraft.server.tls.handshake import CertificateRules, ServerContext, enforce_rules, issue_no_tickets
+
+if TYPE_CHECKING:
+    from cryptography import x509
 
 VERSIONS = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 
@@ -179,6 +183,30 @@ def load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: st
         raise TlsError(
             reason, f"set {prefix}cert-file and {prefix}key-file to files that belong together"
         ) from None
+
+
+def read_certificates(flag: str, file: str, *, is_own: bool) -> list[x509.Certificate]:
+    """Returns the certificates in a file. Raises TlsError, also for some that OpenSSL would load.
+
+    `is_own`: the first one is this member's, so its names and dates have to be readable too.
+    """
+    from cryptography import x509
+
+    from miniraft.certs.reading import check_fields, reading
+
+    content = _read(flag, file)
+    if b"CERTIFICATE-----" not in content:
+        raise TlsError(
+            f"{file} holds no certificate in PEM format", f"set {flag} to a file with BEGIN CERTIFICATE"
+        )
+    try:
+        with reading(file):
+            certificates = x509.load_pem_x509_certificates(content)
+            if is_own:
+                check_fields(certificates[0])
+    except CertificateError as error:
+        raise TlsError(str(error), f"restore the file from a copy, or correct {flag}") from None
+    return certificates
 
 
 def _read(flag: str, file: str) -> bytes:

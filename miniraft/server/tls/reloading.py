@@ -8,12 +8,13 @@ from asyncio.tasks import sleep
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.server.tls.context import TlsError, server_context
+from miniraft.server.tls.context import TlsError, read_certificates, server_context
 from miniraft.server.tls.handshake import describe_tls_error
 from miniraft.server.tls.rehearsal import rehearse
 
 if TYPE_CHECKING:
     from miniraft.server.tls.context import TlsOptions
+    from miniraft.server.tls.handshake import ServerContext
 
 _log = logging.getLogger("miniraft.listener")
 
@@ -43,7 +44,7 @@ class ReloadingContext:
             if signature in ((), self._loaded, rejected):
                 continue
             try:
-                self.context = await asyncio.to_thread(server_context, self._options)
+                self.context = await asyncio.to_thread(self._load_changed)
             except TlsError as error:
                 rejected = signature
                 _log.warning(
@@ -52,6 +53,18 @@ class ReloadingContext:
             else:
                 self._loaded = signature
                 _log.info("serving with the changed certificate files")
+
+    def _load_changed(self) -> ServerContext:
+        """Raises TlsError also for a certificate that OpenSSL would load, but the next start would not."""
+        tls = self._options
+        for flag, file in (
+            ("cert-file", tls.cert_file),
+            ("client-cert-file", tls.client_cert_file),
+            ("trusted-ca-file", tls.trusted_ca_file),
+        ):
+            if file:
+                read_certificates(f"--{tls.flag_prefix}{flag}", file, is_own=flag.endswith("cert-file"))
+        return server_context(tls)
 
     async def _warn_if_refused(self) -> None:
         """Repeats the start's trial handshake, because open connections hide a mistake until a restart."""

@@ -462,9 +462,11 @@ class _Gatherer:
                 from miniraft.client.inspection import certificates_of_file
 
                 try:
-                    facts.certificates += [
-                        Seen(role, str(file), certificate) for certificate in certificates_of_file(file)
-                    ]
+                    for read in certificates_of_file(file):
+                        if isinstance(read, ValueError):
+                            facts.unchecked.append(Unchecked(f"A certificate in {file}", _reason(read)))
+                        else:
+                            facts.certificates.append(Seen(role, str(file), read))
                 except OSError as error:
                     facts.unchecked.append(Unchecked(f"The certificates in {file}", _reason(error)))
 

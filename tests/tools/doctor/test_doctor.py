@@ -17,6 +17,7 @@ import pytest
 
 from miniraft.client import NoSpaceError, rpcs
 from miniraft.client import messages as pb
+from tests.certs.test_unreadable import damage
 from tests.support.doctor import (
     NO_SYNC,
     FaultyCluster,
@@ -481,6 +482,16 @@ def test_certificates_that_expire_or_do_not_match(secured):
     assert "is for DNS:elsewhere.test" in found["evidence"][0]
     patient.follow(found)
     assert_recovers(patient)
+
+
+def test_an_unreadable_certificate_is_named(secured, tmp_path):
+    patient, directory = secured
+    bundle = tmp_path / "bundle.crt"
+    bundle.write_text((directory / "peer-ca.crt").read_text())
+    bundle.write_text(
+        damage(bundle, "name of an unknown type").read_text() + (directory / "ca.crt").read_text()
+    )
+    assert f"A certificate in {bundle}" in str(patient.examine(f"--cacert={bundle}")["unchecked"])
 
 
 def test_a_member_with_another_ca(secured, tmp_path):
