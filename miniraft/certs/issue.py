@@ -81,12 +81,13 @@ def make_leaf(
         builder = _builder(name, name, key.public_key(), days, since=since)
     else:
         ca = issuer.certificate
-        identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-        builder = _builder(
-            name, ca.subject, key.public_key(), days, ca.not_valid_after_utc, since=since
-        ).add_extension(
-            x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False
-        )
+        builder = _builder(name, ca.subject, key.public_key(), days, ca.not_valid_after_utc, since=since)
+        # A CA that another program has created may have no key identifier.
+        if found := der.elements(der.extension_value(ca.tbs_certificate_bytes, der.KEY_IDENTIFIER_OID)):
+            _, identifier = found[0]
+            builder = builder.add_extension(
+                x509.AuthorityKeyIdentifier(identifier, None, None), critical=False
+            )
     builder = (
         builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_key_usage(signs_certificates=False), critical=True)

@@ -179,6 +179,23 @@ def test_a_chain_in_the_same_file_is_kept(directory):
     assert (fields(new), chain) == (fields(old), [read(directory, "ca")])
 
 
+@pytest.mark.parametrize("identifier", [None, b"chosen by hand"])
+def test_a_ca_needs_no_key_identifier(tmp_path, identifier):
+    key, name, now = new_key(), x509.Name.from_rfc4514_string("CN=own"), datetime.now(UTC)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now + timedelta(days=999))
+    if identifier:
+        builder = builder.add_extension(x509.SubjectKeyIdentifier(identifier), critical=False)
+    CertificateDirectory(tmp_path).write_key("ca.key", key)
+    CertificateDirectory(tmp_path).write_certificate("ca.crt", builder.sign(key, hashes.SHA256()))
+    assert certs(tmp_path, "--member=n1") == ""
+    issued = read(tmp_path, "n1-server")
+    issued.verify_directly_issued_by(read(tmp_path, "ca"))
+    named = [
+        e.value.key_identifier for e in issued.extensions if e.oid == ExtensionOID.AUTHORITY_KEY_IDENTIFIER
+    ]
+    assert named == ([identifier] if identifier else [])
+
+
 # Certificates from openssl -------------------------------------------------------------------
 _MANY_EXTENSIONS = """
 basicConstraints = critical,CA:FALSE
