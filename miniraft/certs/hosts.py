@@ -86,6 +86,12 @@ def is_address(host: str) -> bool:
     return _address(host) is not None
 
 
+def resembles_address(host: str) -> bool:
+    """Whether a host is probably a mistyped IP address, such as 10.0.0.300: no domain ends in a number."""
+    labels = host.removesuffix(".").split(".")
+    return len(labels) > 1 and labels[-1].isdigit() and not is_address(host)
+
+
 def _address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     try:
         address = ipaddress.ip_address(host.partition("%")[0] if ":" in host else host)  # without its zone

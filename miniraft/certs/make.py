@@ -17,7 +17,7 @@ from cryptography.exceptions import InvalidSignature
 
 from miniraft.certs import CertificateError
 from miniraft.certs.chains import UNREADABLE
-from miniraft.certs.hosts import CertificateNames, missing_hosts
+from miniraft.certs.hosts import CertificateNames, missing_hosts, resembles_address
 from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf, make_ca, make_leaf, new_key
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
 from miniraft.certs.reading import reading
@@ -86,6 +86,11 @@ def make(
     """
     _check(request)
     _leaves(directory, request)  # so that a wrong request creates no directory
+    for member in request.members:
+        for host in filter(resembles_address, member.hosts):
+            warn(
+                f"{host} is not a valid IP address, so it is taken for a DNS name; check --member {member.name}"
+            )
     with directory.locked():
         plans, skipped = _plan_all(directory, request, warn)
         ca_names = sorted({plan.leaf.ca for plan in plans})

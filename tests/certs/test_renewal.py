@@ -217,6 +217,15 @@ def test_an_unusable_dns_name_in_a_certificate_is_no_error(tmp_path, monkeypatch
     assert names_in(content(tmp_path)["n1-peer.crt"]) == ("n1", {"n1", "a.example", *LOCAL_HOSTS})
 
 
+@pytest.mark.parametrize("host", ["10.0.0.300", "10.0.1", "10.0.0.01", "10.0.0.1.", "1O.0.0.1"])
+def test_a_mistyped_address_gets_a_warning(tmp_path, host):
+    warnings = certs(tmp_path, f"--member=n1=10.0.0.1,::ffff:10.0.0.2,10.0.0.1.example,n1,{host}")
+    assert (
+        warnings
+        == f"warning: {host} is not a valid IP address, so it is taken for a DNS name; check --member n1\n"
+    )
+
+
 def test_compose_renews_every_certificate_as_it_is(tmp_path):
     shared = tmp_path / "certs"
     certs(shared, "--member=n1=a.example", "--client-cn=app", "--client=ada", "--days=10")
