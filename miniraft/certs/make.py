@@ -89,7 +89,8 @@ def make(
     for member in request.members:
         for host in filter(resembles_address, member.hosts):
             warn(
-                f"{host} is not a valid IP address, so it is taken for a DNS name; check --member {member.name}"
+                f"{host} is not a valid IP address, so it is taken for a DNS name; "
+                f"check --member {member.name}"
             )
     with directory.locked():
         plans, skipped = _plan_all(directory, request, warn)
