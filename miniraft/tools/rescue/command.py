@@ -14,6 +14,7 @@ import click
 
 from miniraft.common.loss import Loss, Observed, declare
 from miniraft.common.program import run_command
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.terminal import printable
 from miniraft.etcd_files import FilesError
 from miniraft.tools.replay.command_line import explain, release_of, scratch_option
@@ -254,4 +255,5 @@ def main(words: Sequence[str]) -> int:
     os.umask(0o077)
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the scratch directory is removed
     gc.set_threshold(100_000)  # rare collections: a replay creates no cycles
-    return run_command(command, "miniraft rescue", words, RescueError)
+    with cleaning_up_before_stopping():
+        return run_command(command, "miniraft rescue", words, RescueError)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.cli.invocation import run_process
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.system import exit_on_windows
 from miniraft.tools.migrate.etcdutl.commands import run
 
@@ -15,7 +16,8 @@ if TYPE_CHECKING:
 def main() -> NoReturn:
     """Runs the command line of this process and exits."""
     exit_on_windows("etcdutl-py")
-    run_process(run)
+    with cleaning_up_before_stopping():
+        run_process(run)
 
 
 if __name__ == "__main__":

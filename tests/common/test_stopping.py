@@ -1,0 +1,123 @@
+"""A command that a signal stops leaves no temporary file behind."""
+
+import gzip
+import os
+import signal
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from miniraft.common.stopping import cleaning_up_before_stopping
+from tests.support.etcdctl import run_ours, running
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.server_under_test import MINIRAFT, running_server
+from tests.support.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def _with_default_handlers():
+    """Under nohup or in the background, the commands would inherit that a signal is ignored."""
+    ignored = [n for n in (signal.SIGINT, signal.SIGHUP) if signal.getsignal(n) == signal.SIG_IGN]
+    for number in ignored:
+        signal.signal(number, lambda *_: None)
+    yield
+    for number in ignored:
+        signal.signal(number, signal.SIG_IGN)
+
+
+def python(program, *arguments, **options):
+    command = [sys.executable, "-c", program, *map(str, arguments)]
+    return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, **options)
+
+
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
+def test_a_stopped_save_removes_only_its_own_file(tmp_path, name):
+    backups = tmp_path / "backups"
+    backups.mkdir()
+    others = {"latest.db": b"earlier", "latest.db.0123456789abcdef.part": b"of an overlapping run"}
+    for file, content in others.items():
+        (backups / file).write_bytes(content)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        flags = (
+            f"--endpoints=127.0.0.1:{silent.getsockname()[1]}",
+            "--dial-timeout=1h",
+            "--command-timeout=1h",
+        )
+        with running(tmp_path, *flags, "snapshot", "save", str(backups / "latest.db")) as save:
+            until(lambda: len(list(backups.iterdir())) == 3, "the temporary file")
+            save.process.send_signal(signal.Signals[name])
+            assert save.process.wait(PATIENCE_SECONDS) == -signal.Signals[name]
+            assert save.out + save.err == b""
+    assert {file.name: file.read_bytes() for file in backups.iterdir()} == others
+
+
+@pytest.fixture(scope="module")
+def stopped_member(tmp_path_factory):
+    """A directory with a member's data, and its snapshot in an archive."""
+    directory = tmp_path_factory.mktemp("member")
+    with running_server(directory, program=MINIRAFT) as address:
+        assert run_ours("--endpoints", address, "put", "a", "1").code == 0
+        saved = run_ours("--endpoints", address, "snapshot", "save", str(directory / "saved.db"))
+        assert saved.code == 0
+    (directory / "saved.db.gz").write_bytes(gzip.compress((directory / "saved.db").read_bytes()))
+    return directory
+
+
+# Runs a module as a program, which gets SIGHUP as soon as it has written a file into the current directory.
+_STOPPED_WHILE_WRITING = """
+import os, runpy, signal, sys
+from miniraft.common import system
+system.sync = lambda _: any(map(os.path.isfile, os.listdir())) and signal.raise_signal(signal.SIGHUP)
+runpy.run_module(sys.argv.pop(1), None, "__main__")
+"""
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "miniraft certs --out=.",
+        "miniraft.tools.migrate.etcdutl snapshot export ARCHIVE exported.db",
+        "miniraft rescue DATA --output=rescued.db",
+    ],
+)
+def test_other_commands_leave_no_file_and_no_scratch_directory(stopped_member, tmp_path, line):
+    data = next(stopped_member.rglob("member")).parent
+    places = {"ARCHIVE": stopped_member / "saved.db.gz", "DATA": data}
+    words = [places.get(word, word) for word in line.split()]
+    done = python(_STOPPED_WHILE_WRITING, *words, cwd=tmp_path, env=os.environ | {"TMPDIR": str(tmp_path)})
+    assert done.returncode == -signal.SIGHUP, done.stderr
+    assert list(tmp_path.iterdir()) == []
+
+
+_TWO_SIGNALS = """
+import signal
+from miniraft.common.stopping import cleaning_up_before_stopping
+signal.signal(signal.SIGHUP, signal.SIG_IGN)
+with cleaning_up_before_stopping():
+    try:
+        signal.raise_signal(signal.SIGHUP)
+        print("ignored", flush=True)
+        signal.raise_signal(signal.SIGTERM)
+    finally:
+        signal.raise_signal(signal.SIGTERM)
+        print("cleaned up", flush=True)
+"""
+
+
+def test_nohup_is_respected_and_a_second_signal_does_not_interrupt_the_cleanup():
+    done = python(_TWO_SIGNALS)
+    assert (done.returncode, done.stdout) == (-signal.SIGTERM, "ignored\ncleaned up\n")
+
+
+def test_the_handlers_are_restored_and_any_thread_may_write():
+    def handler_afterwards():
+        with cleaning_up_before_stopping():
+            pass
+        return signal.getsignal(signal.SIGTERM)
+
+    before = signal.getsignal(signal.SIGTERM)
+    with ThreadPoolExecutor() as pool:
+        assert pool.submit(handler_afterwards).result() == handler_afterwards() == before
