@@ -1,6 +1,9 @@
-"""Writes a large file, such as a snapshot, so that its name never leads to a part of it.
+"""Writes a large file, such as a snapshot, atomically.
 
-Each run writes to a temporary name of its own, so that runs can overlap.
+The content goes into a temporary file in the same directory, which is renamed once it is complete and on
+disk. So a reader finds either the earlier file or the whole new one, even after a crash.
+
+Each run has a temporary file of its own, so two runs can write to the same name at the same time.
 """
 
 from __future__ import annotations

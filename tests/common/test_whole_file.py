@@ -1,4 +1,4 @@
-"""A file's name never leads to a part of it."""
+"""A large file is written atomically."""
 
 import os
 
