@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,6 +19,8 @@ if TYPE_CHECKING:
     from miniraft.cli.invocation import Invocation
 
 SNAPSHOT = Group("snapshot", "save a member's store to a file, inspect and restore it")
+_DESCRIPTOR_DIRECTORY = re.compile(r"/(dev|proc/.+)/fd")
+_MAX_LINKS = 40  # as in Linux; links may form a loop
 
 
 @SNAPSHOT.command("save <filename>")
@@ -45,14 +49,31 @@ def save(call: Invocation) -> None:
     if name == "-":
         save_to_output(call)
         return
-    target = Path(name)
-    if target.exists() and not target.is_file():  # a device would be replaced by the snapshot
+    if not _can_be_regular_file(name):
         raise snapshot_error(
-            f"{target} is not a regular file", "Give the name of a file, or - for standard output."
+            f"{name} is not a regular file", "Give the name of a file, or - for standard output."
         )
+    target = Path(name)
     name_in_errors = f"{target}.part"  # as in etcdctl
     download(call, call.cluster, whole_file(target, replace=True), name_in_errors)
     call.console.line(f"Snapshot saved at {target}")
+
+
+def _can_be_regular_file(name: str) -> bool:
+    """Whether the finished snapshot may be renamed to `name`, which would also replace a device or a link."""
+    path = Path(name)
+    if os.path.basename(name) in ("", "."):  # noqa: PTH119 (Path drops the slash of backups/)
+        return False
+    if path.exists() and not path.is_file():
+        return False
+    # /dev/stdout is a link to a descriptor, and looks like a regular file while it is redirected to one.
+    for _ in range(_MAX_LINKS):
+        if _DESCRIPTOR_DIRECTORY.fullmatch(os.path.realpath(path.parent)):
+            return False
+        if not path.is_symlink():
+            break
+        path = path.parent / path.readlink()
+    return True
 
 
 # Commands on the file ----------------------------------------------------------------------
