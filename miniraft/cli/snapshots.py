@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import time
 from typing import TYPE_CHECKING, BinaryIO
@@ -40,6 +41,7 @@ RESTORE_FLAGS = (
     unsigned("initial-memory-map-size", "accepted for compatibility, without effect"),
 )
 _HASH_BYTES = 32
+_NO_SPACE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 def download(
@@ -53,9 +55,17 @@ def download(
     except OSError as error:
         if file is None:
             raise snapshot_error(f"could not open {name} (open {name}: {_problem(error)})") from None
-        raise snapshot_error(
-            f"could not write {name}: {_problem(error)}", "Free space there, or save to another disk."
-        ) from None
+        if error.errno in _NO_SPACE:
+            advice = "Free space there, or save to another disk."
+        elif error.filename2:
+            advice = (
+                "The snapshot was not saved. A file cannot be replaced if it is mounted, protected or in "
+                "use: save under another name."
+            )
+        else:
+            advice = "Check that disk, or save to another one."
+        action = f"rename {name} to {error.filename2}" if error.filename2 else f"write {name}"
+        raise snapshot_error(f"could not {action}: {_problem(error)}", advice) from None
 
 
 def save_to_output(call: Invocation) -> None:

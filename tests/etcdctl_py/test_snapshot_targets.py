@@ -1,5 +1,7 @@
 """`snapshot save` saves a snapshot under the given name, or says that it did not and changes nothing."""
 
+import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -54,3 +56,29 @@ def test_an_ordinary_link_is_replaced_as_by_etcdctl(save):
     assert save("latest.db").code == 0
     assert not Path("latest.db").is_symlink()
     assert Path("monday.db").read_bytes() == b"earlier"
+
+
+@pytest.mark.parametrize(
+    ("call", "number", "failure", "advice"),
+    [
+        ("replace", errno.EBUSY, "could not rename backup.db.part to backup.db", "if it is mounted"),
+        ("replace", errno.ENOSPC, "could not rename backup.db.part to backup.db", "Free space"),
+        ("sync", errno.ENOSPC, "could not write backup.db.part", "Free space"),
+        ("sync", errno.EIO, "could not write backup.db.part", "Check that disk"),
+    ],
+)
+def test_the_advice_fits_the_error(save, tmp_path, monkeypatch, call, number, failure, advice):
+    def refuse(first, second=None):
+        names = (str(first), None, str(second)) if second else ()
+        raise OSError(number, os.strerror(number), *names)
+
+    Path("backup.db").write_bytes(b"earlier")
+    monkeypatch.setattr(
+        "pathlib.Path.replace" if call == "replace" else "miniraft.common.system.sync", refuse
+    )
+    done = save("backup.db")
+    assert done.code == 5
+    assert done.error_text.startswith(f"Error: {failure}: {os.strerror(number).lower()}\n")
+    assert advice in done.error_text
+    assert ("Free space" in done.error_text) == (number == errno.ENOSPC)
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {"backup.db": b"earlier"}
