@@ -40,8 +40,7 @@ async def stop_when_missing(directory: DataDirectory, stop: Callable[[str], None
             for given, absolute, descriptor in watched:
                 # Either form of the path is enough: a program that runs a member may change its working
                 # directory, or that may be renamed. The checks run in a thread, because a disk may hang.
-                is_missing = partial(to_thread, _is_missing, descriptor)
-                if await is_missing(given) and await is_missing(absolute):
+                if all([await to_thread(_is_missing, descriptor, path) for path in (given, absolute)]):
                     stop(_reason(absolute))
                     return
 
