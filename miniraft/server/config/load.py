@@ -10,6 +10,7 @@ and variables are ignored. Unknown keys cause a warning, because etcd ignores th
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -75,6 +76,15 @@ def load(arguments: Sequence[str], environment: Mapping[str, str]) -> Loaded:
     if given.help or given.version:
         return Loaded(ServerConfig(), warnings, given.help, given.version)
     settings = _combined(given, environment, warnings)
+    try:
+        return Loaded(_checked_config(settings, environment, warnings), warnings)
+    except ConfigError as error:
+        if settings.config_file:
+            error.fix = _fix_in_file(error, settings)
+        raise
+
+
+def _checked_config(settings: FlagValues, environment: Mapping[str, str], warnings: Warnings) -> ServerConfig:
     config = effective(_config(settings, warnings), settings.values, warnings)
     if environment.get("MINIRAFT_HEALTH_SOCKET"):  # only the image sets it
         container = Container()
@@ -95,12 +105,36 @@ def load(arguments: Sequence[str], environment: Mapping[str, str]) -> Loaded:
         from miniraft.server.config.certificates import check_certificates
 
         check_certificates(config, warnings)
-    return Loaded(config, warnings)
+    return config
+
+
+def _fix_in_file(error: ConfigError, settings: FlagValues) -> str:
+    """Returns the fix of an error, and how to apply it in the configuration file.
+
+    The checks speak of flags, which have no effect beside that file. And the member exits before it logs
+    its warnings, although a key that it has ignored is often the cause of the error.
+    """
+    sentences = [error.fix] if error.fix else []
+    sentences.append(f"Flags are ignored beside --config-file, so change settings in {settings.config_file}")
+    for name in dict.fromkeys(re.findall(r"--([a-z-]+)", f"{error.message} {error.fix}")):
+        if name in _FLAT_KEYS:
+            *groups, key = _FLAT_KEYS[name]
+            sentences.append(f"The key for --{name} is {key}, indented under {'.'.join(groups)}")
+    if settings.unknown_keys:
+        keys = ", ".join(settings.unknown_keys)
+        sentences.append(f"These keys have no effect, because they are unknown or misplaced: {keys}")
+    return ". ".join(sentences)
 
 
 def _combined(given: FlagValues, environment: Mapping[str, str], warnings: Warnings) -> FlagValues:
     file = given.config_file or environment.get("ETCD_CONFIG_FILE", "")
     if file:
+        if given.values:  # the user may have followed advice that names a flag
+            warnings.add(
+                "flags are ignored beside a configuration file",
+                flags=[f"--{name}" for name in given.values],
+                fix=f"put these settings into {file}",
+            )
         return read_config_file(file, warnings)
     settings = read_environment(environment, given, warnings)
     settings.values.update(given.values)
@@ -133,6 +167,7 @@ class FlagValues:
     gates: dict[str, bool] = field(default_factory=dict)  # feature gates set by their former flags
     retired: dict[str, Any] = field(default_factory=dict)  # flags in RETIRED
     config_file: str = ""
+    unknown_keys: list[str] = field(default_factory=list)  # of that file, each with its line number
     help: bool = False
     version: bool = False
 
@@ -269,6 +304,7 @@ def read_config_file(path: str, warnings: Warnings) -> FlagValues:
         name = _PATHS.get(setting.keys)
         if name is None:
             _warn_of_unknown_key(setting, path, warnings)
+            settings.unknown_keys.append(f"{'.'.join(setting.keys)} (line {setting.line})")
         elif name in RETIRED:
             settings.set(name, setting.as_written)
         elif not _is_unset(name, setting.value):

@@ -218,3 +218,30 @@ def test_the_remedy_names_common_mistakes(write, text, fix):
     with pytest.raises(ConfigError) as caught:
         load([write(text)], {})
     assert fix in caught.value.fix
+
+
+HTTPS = "listen-client-urls: https://127.0.0.1:2379\n"
+
+
+def test_an_error_that_asks_for_flags_says_where_they_belong_in_the_file(write):
+    word = write(f"{HTTPS}cert-file: a.crt\nkey-fiel: a.key\n")
+    with pytest.raises(ConfigError) as caught:
+        load([word], {})
+    fix = caught.value.fix
+    assert f"so change settings in {word.partition('=')[2]}" in fix
+    assert "--cert-file is cert-file, indented under client-transport-security" in fix
+    assert fix.endswith("unknown or misplaced: cert-file (line 2), key-fiel (line 3)")
+
+
+def test_an_error_without_a_file_mentions_none():
+    with pytest.raises(ConfigError) as caught:
+        load(["--heartbeat-interval=0"], {})
+    assert "--config-file" not in caught.value.fix
+
+
+def test_flags_beside_a_file_cause_a_warning(write):
+    word = write("name: n1\n")
+    assert not load([word], {}).warnings
+    (warning,) = load([word, "--force-new-cluster"], {}).warnings
+    assert warning.fields["flags"] == ["--force-new-cluster"]
+    assert word.partition("=")[2] in warning.fields["fix"]
