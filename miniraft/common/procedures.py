@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
 QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
 RESCUE_RECIPE = "docs/operating/recovery.md#restore-rescued-data"
+RESTORE_RECIPE = "docs/operating/recovery.md#restore-a-backup"
 ADD_RECIPE = "docs/operating/members.md#add-or-remove-a-member"
 MOVE_RECIPE = "docs/operating/members.md#change-an-ip-address-or-peer-url"
 MISMATCH_RECIPE = "docs/operating/members.md#fix-a-cluster-id-mismatch"

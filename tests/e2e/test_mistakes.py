@@ -344,8 +344,7 @@ IN_A_CLUSTER = [
     Row(token_differs, ("has data yet",)),
     Row(
         typo_in_the_list_is_corrected_too_late,
-        ("Keep the data of n", "member n3 (", "has none yet", "member update", f"see {MISMATCH_RECIPE}"),
-        harmful="away",
+        ("has none yet", "directory of member n3", "member update", f"see {MISMATCH_RECIPE}"),
     ),
     Row(list_has_a_fourth_member, ("member remove",), harmful="away"),
     Row(cluster_is_grown_by_flags_alone, ("member add", "miniraft rescue")),

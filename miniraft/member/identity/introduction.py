@@ -30,6 +30,10 @@ if TYPE_CHECKING:
 _REPLACE_ONE_SIDE = (
     f"{remedies.WHICH_TO_KEEP}. Stop all members of the other cluster, and replace each: see {REPLACE_RECIPE}"
 )
+_OR_RESTORE_ALL = (
+    ". If you meant to restore the whole cluster, which gives up all writes since the snapshot, "
+    + remedies.restore_for("every member")
+)
 
 
 class Record(NamedTuple):
@@ -118,7 +122,7 @@ def compare(one: Introduction, other: Introduction) -> Verdict | None:
                 Fix(". "),
                 "Those flags count only on an empty directory. ",
                 _how_to_unite(one, other),
-                f". If they were restored, {remedies.RESTORE_ALIKE}" if is_restored else "",
+                _OR_RESTORE_ALL if is_restored else "",
             ),
         )
     if one.directory.lineage != other.directory.lineage:
@@ -162,8 +166,9 @@ def _how_to_unite(one: Introduction, other: Introduction) -> str:
     for formed, empty in ((one, other), (other, one)):
         if empty.is_empty and formed.directory.is_established:
             return (
-                f"Keep the data of {formed.name}; {empty} has none yet. To join that cluster, it may need "
-                f"'member update' or 'member add', depending on the member list: see {MISMATCH_RECIPE}"
+                f"Keep the data of {formed.name}; {empty} has none yet. To let it join that cluster, you "
+                f"may need 'member update' or 'member add' before you move the data directory of {empty} "
+                f"away. For the steps, see {MISMATCH_RECIPE}"
             )
     return (
         f"{remedies.WHICH_TO_KEEP}. The members of the other cluster must give up their data, and may need "
@@ -184,8 +189,10 @@ def _explain_other_lineage(one: Introduction, other: Introduction) -> str:
     return Advice(
         f"{differ}: only one of them was restored or forced, or they were restored from different snapshots",
         Fix(". "),
-        f"To finish a restore, {remedies.RESTORE_ALIKE}. To undo it, put back the previous data directory "
-        "of each restored member",
+        "To finish a restore, which gives up all writes since the snapshot, ",
+        remedies.restore_for("each member that has not run since the restore"),
+        ". To undo it, which gives up any writes since the restore, put back the previous data directory of "
+        "each restored member",
     )
 
 

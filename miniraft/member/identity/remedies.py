@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Setting, Shell
 from miniraft.common.deployment import by_hand
-from miniraft.common.procedures import FORCE_NEWEST, LINK_TO_FORCE_NEWEST, replacing
+from miniraft.common.procedures import FORCE_NEWEST, LINK_TO_FORCE_NEWEST, RESTORE_RECIPE, replacing
 from miniraft.member.identity.ids import format_id
 
 if TYPE_CHECKING:
@@ -22,10 +22,18 @@ WHICH_TO_KEEP = (
     "'miniraft rescue DATA-DIR' counts those of a stopped one"
 )
 IF_ELSEWHERE = Advice(Setting("--data-dir", " If the data is elsewhere, point {} at it."))
-RESTORE_ALIKE = (
-    "restore the same snapshot file with the same flags for every member that has not run since the restore "
-    "('etcdutl-py snapshot restore')"
-)
+
+
+def restore_for(who: str) -> str:
+    """Returns how to restore members so that they form one cluster.
+
+    Without these flags, each restored member would be a cluster of its own, and accept writes.
+    """
+    return (
+        f"restore the same snapshot file for {who}. Give 'etcdutl-py snapshot restore' that member's own "
+        "--name and peer URL, all members in --initial-cluster, and the same cluster token as the others: "
+        f"see {RESTORE_RECIPE}"
+    )
 
 
 def quote_urls(urls: Sequence[str]) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, OperatorTask, Steps
-from miniraft.common.procedures import LINK_TO_FORCE_THIS, MISMATCH_RECIPE
+from miniraft.common.procedures import LINK_TO_FORCE_THIS, MISMATCH_RECIPE, RESTORE_RECIPE
 from miniraft.member.identity import remedies
 from miniraft.member.identity.ids import format_id
 from miniraft.member.identity.introduction import Record
@@ -57,9 +57,9 @@ def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
         "starting on it could lose acknowledged writes",
         Fix("."),
         remedies.IF_ELSEWHERE,
-        " To start or restore the whole cluster anew, stop all its members and do so for each. "
-        "Otherwise, if its "
-        "data is lost, ",
+        " To start the whole cluster anew, which gives up its data, first stop all its members and move "
+        f"their data directories away; to restore it from a snapshot, see {RESTORE_RECIPE}. "
+        "Otherwise, if its data is lost, ",
         replace,
     )
 
@@ -72,8 +72,8 @@ def left_out(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
     else:
         by_hand = (
             "start it with an empty data directory, --initial-cluster-state=existing and all members in "
-            "--initial-cluster. Or, if that cluster was restored from a snapshot: restore it for this member "
-            "too ('etcdutl-py snapshot restore')"
+            "--initial-cluster. Or, if that cluster was restored from a snapshot, "
+            + remedies.restore_for("this member")
         )
         join = Advice(Steps(OperatorTask.REPLACE_MEMBER, by_hand))
     running = (
@@ -111,7 +111,7 @@ def outnumbered(own: Introduction, peer: Introduction, urls: Sequence[str]) -> s
     """Returns the message for a member whose data has diverged from that of a majority with a leader."""
     record = peer.record_for(own) or Record(own.member_id)
     if not record.has_run and peer.directory.lineage:
-        join = f"move this data directory away and {remedies.RESTORE_ALIKE}"
+        join = "move this data directory away and " + remedies.restore_for("this member")
     else:
         join = remedies.replace_member(record.member_id, own.name, urls, has_leader=True)
     return Advice(

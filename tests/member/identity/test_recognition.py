@@ -1,11 +1,14 @@
 """Who may talk to whom, and who stops, from introductions. `test_rules.py` has each row."""
 
+import re
 from random import Random
 
 import pytest
 
+from miniraft.common.procedures import RESTORE_RECIPE
+from miniraft.member.identity import stop_messages
 from miniraft.member.identity.ids import DirectoryIdentity, new_identity
-from miniraft.member.identity.introduction import Difference, Introduction, compare, records_of
+from miniraft.member.identity.introduction import Difference, Introduction, Record, compare, records_of
 from miniraft.member.identity.new_address import find_move
 from miniraft.member.identity.recognition import (
     ABSENT_PEER_WAIT_MS,
@@ -358,3 +361,30 @@ def test_members_that_have_swapped_their_urls_never_share_one_in_the_member_list
         "etcdctl member update 1 --peer-urls=http://n2:2380",
         "etcdctl member update 2 --peer-urls=http://n1:2380",
     ]
+
+
+def messages_after_a_restore():
+    old = One(1, has_leader=False).rule.introduce(2)
+    restored = One(2, (listed(1, 0), *RUNNING[1:]), lineage=7, id=OTHER_ID).rule.introduce(1)
+    restored = restored._replace(records=(Record(1),))
+    return {
+        "restored as a cluster of its own": compare(old, restored._replace(cluster_id=5)).text,
+        "only one is restored": compare(old, restored).text,
+        "left out": stop_messages.left_out(old, restored, ["URL"]),
+        "outnumbered": stop_messages.outnumbered(old, restored, ["URL"]),
+    }
+
+
+@pytest.mark.parametrize("situation", messages_after_a_restore())
+def test_advice_to_restore_names_the_flags_that_make_one_cluster_and_what_is_lost(situation):
+    text = messages_after_a_restore()[situation]
+    before, _, steps = text.partition("restore the same snapshot file")
+    assert "own --name and peer URL, all members in --initial-cluster" in steps
+    assert RESTORE_RECIPE in steps
+    assert re.search("gives up all writes|writes that only", before)
+
+
+def test_advice_to_start_a_cluster_anew_says_what_is_lost():
+    text = stop_messages.replaced(One(1).rule.introduce(2), One(2).rule.introduce(1), ["URL"])
+    assert "anew, which gives up its data" in text
+    assert RESTORE_RECIPE in text

@@ -175,7 +175,7 @@ def test_a_member_left_out_of_a_restore_is_refused_and_its_directory_stays_empty
     async def scenario():
         m1 = StartingMember(tmp_path)
         async with fake_peer(m1.urls["m2"], m1.description(cluster_id=0xABC)):
-            with pytest.raises(BootstrapError, match="restored from a snapshot: restore it for this member"):
+            with pytest.raises(BootstrapError, match="a snapshot, restore the same snapshot file for this m"):
                 await m1.start()
         m1.close()
         assert [path.name for path in m1.directory.root.iterdir()] == ["lock"]

@@ -321,7 +321,8 @@ def _report(source: str, request: RestoreRequest, restored: Restored, *, is_in_d
     if len(first.members) > 1:
         others = ", ".join(member.name for member in first.members if member.id != first.member_id)
         lines.append(
-            f"Restore the same snapshot for {others} too, with the same --initial-cluster and token."
+            f"Restore the same snapshot for {others} too, with the same --initial-cluster and token, but "
+            "with each member's own --name and --initial-advertise-peer-urls."
         )
     if is_in_drill or (request.data_dir.parent / "member").is_dir():
         return lines

@@ -40,6 +40,7 @@ def test_restore_says_how_to_start_the_member(tmp_path):
     code, out, err = run("snapshot", "restore", snapshot, *flags, "--data-dir", tmp_path / "my data")
     assert (code, out) == (0, "")
     assert "Restore the same snapshot for b too" in err
+    assert "each member's own --name and --initial-advertise-peer-urls" in err
     assert "alarm disarm" in err
     assert "etcd cannot start on it" in err
     last = err.splitlines()[-1]
