@@ -336,7 +336,10 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
         if name not in desired.members:
             return _not_desired(name)
         if reason := _why_not_bootstrap(name, desired, sightings):
-            fix = "to go on with their data, start the others; to start from the backup, empty their volumes"
+            fix = (
+                "to go on with their data, start the others; to start from the backup, which gives up all "
+                "writes since it was made, empty their volumes"
+            )
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
     if (place := _wait_if_refused(held, sightings)) is not None:
         return place

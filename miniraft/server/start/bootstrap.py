@@ -269,7 +269,10 @@ async def _force(
         await asyncio.to_thread(directory.set_identity, started.identity)
     remedy = "remove the flag before adding members: the next start with it would remove them again"
     if is_by_file:
-        remedy = "the other members join again once their data directories are empty"
+        remedy = (
+            "the other members join again once their data directories are empty. Those may have writes that "
+            "this member lacks, so move them away, and keep them until you have checked your keys"
+        )
     if not plan.is_needed:
         log.event(
             "warn",

@@ -137,8 +137,9 @@ def _addition(outcome: Outcome, asked: Sequence[MemberInfo], member: MemberInfo)
     name = shlex.quote(member.name) if member.name else to_be_set("NAME", "the name of the member")
     urls = shlex.quote(",".join(member.peer_urls)) if member.peer_urls else to_be_set("PEER_URL", "its URL")
     return Step(
-        f"To bring {member.name or 'it'} back, {worded(join(Commands(Deployment.BY_HAND)))}; doctor prints "
-        "the command for that. This adds it:",
+        f"To bring {member.name or 'it'} back, move its data directory away, and keep it until you have "
+        "checked your keys, because it may have writes that the cluster lacks. Then "
+        f"{worded(join(Commands(Deployment.BY_HAND)))}; doctor prints the command for that. This adds it:",
         (f"{etcdctl(outcome, asked, 'member', 'add', '--learner')} --peer-urls={urls} -- {name}",),
         "add",
         member.name,

@@ -117,3 +117,5 @@ def test_the_force_file_changes_the_configuration_of_the_run(start_member, on_lo
     (tmp_path / "m1" / FORCE_FILE).touch()
     start_member(self_heal=True)
     assert "forced-new-cluster" in [fields.get("cause") for *_, fields in logged]
+    (fix,) = (fields["fix"] for *_, fields in logged if fields.get("cause") == "forced-new-cluster")
+    assert "may have writes that this member lacks" in fix

@@ -292,6 +292,18 @@ def test_first_members_that_etcd_has_stored_again_are_not_taken_at_their_word(tm
     assert "--initial-cluster=n1=http://n1,n2=http://n2,n4=http://n4 instead" in advised[0].sentence
 
 
+def test_a_removed_member_keeps_its_directory_until_the_keys_are_checked(tmp_path):
+    state = state_of("db", [put(2, b"key")])
+    listed = [{"id": n, "name": f"n{n}", "peerURLs": [f"http://n{n}"]} for n in (2, 3)]
+    state.buckets[Bucket.MEMBERS] = {b"%x" % member["id"]: json.dumps(member).encode() for member in listed}
+    state.buckets[Bucket.MEMBERS_REMOVED] = {b"1": b"removed"}
+    member = member_with(state)
+    member.log = MemberLog("log", is_etcds=True, member_id=1, last_index=3, commit=3)
+    outcome = rescue(Evidence([member], [], Log(lambda _: iter(()))), tmp_path)
+    (addition,) = (step for step in steps(outcome, None, {}) if step.action == "add")
+    assert "may have writes that the cluster lacks" in addition.sentence.partition("must be empty")[0]
+
+
 def test_the_restore_lists_the_members_by_name(tmp_path):
     state = state_of("db", [put(2, b"key")])
     state.buckets[Bucket.MEMBERS] = {
