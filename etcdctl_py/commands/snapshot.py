@@ -51,7 +51,8 @@ def save(call: Invocation) -> None:
         return
     if not _can_be_regular_file(name):
         raise snapshot_error(
-            f"{name} is not a regular file", "Give the name of a file, or - for standard output."
+            f"{name or repr(name)} is not a regular file",
+            "Give the name of a file, or - for standard output.",
         )
     target = Path(name)
     name_in_errors = f"{target}.part"  # as in etcdctl

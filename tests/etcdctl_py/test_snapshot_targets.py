@@ -32,6 +32,10 @@ def test_the_name_of_a_directory_is_refused_even_if_there_is_none(save, tmp_path
     assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {"earlier.db": b"earlier"}
 
 
+def test_an_empty_name_is_visible_in_the_error(save):
+    assert save("").error_text.startswith("Error: '' is not a regular file\n")
+
+
 @needs_linux("the links in /proc")
 @pytest.mark.parametrize("directory", ["/dev/fd", "/proc/self/fd"])
 @pytest.mark.parametrize("is_open", [True, False])
