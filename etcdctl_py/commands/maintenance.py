@@ -103,7 +103,7 @@ def health(call: Invocation) -> None:
     if any(health.error for health in healths):
         notes = [f"{health.endpoint}: " + note for health in healths for note in health.notes]
         if any(health.lacks_quorum for health in healths) and (lost := cluster.lost_quorum()):
-            notes = [f"{lost.sentence}.", lost.next_step]
+            notes = list(lost)
         raise CommandError("unhealthy cluster", notes=tuple(notes))
 
 

@@ -197,7 +197,7 @@ class Cluster:
                 self._console.error_line(f"{error.message}; retrying.")
                 # A request that gives up has this advice in its error.
                 if is_endless and server_error(error).lacks_quorum and (lost := self.lost_quorum()):
-                    self._console.error_line(f"  {lost.sentence}.\n  {lost.next_step}")
+                    self._console.error_line("\n".join(f"  {line}" for line in lost))
 
         return self.client._with(before_retry=before_retry)
 
@@ -226,11 +226,11 @@ class Cluster:
             if (found.lacks_quorum or may_wait) and (lost := self.lost_quorum(count_seconds)):
                 # Scripts may take etcd's own message as proof that a write was not applied.
                 found.message = "no leader" if isinstance(error, OutcomeUnknownError) else NoLeader.message
-                found.notes = (f"{lost.sentence}.", lost.next_step)
+                found.notes = tuple(lost)
             return found
         failure = server_error(error)
         if failure.lacks_quorum and (lost := self.lost_quorum()):
-            failure.notes = (f"{lost.sentence}.", lost.next_step)
+            failure.notes = tuple(lost)
         return failure
 
 

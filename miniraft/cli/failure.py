@@ -96,9 +96,9 @@ _ADVICE: dict[str, tuple[str, ...]] = {
         "With --auto-defragment, miniraft's members do steps 2 and 3 by themselves.",
     ),
     errors.NoLeader.message: (
-        "The member is up but has no leader: most members are down or cannot reach each other.",
-        "Start the missing members, or read their logs if they are running.",
-        "See which are up with: etcdctl-py endpoint status (all endpoints)",
+        "This member has no leader. Too few members may be up, or a network partition may have cut it off.",
+        "If other members serve, check this member's network. Otherwise, start the members that are down.",
+        "To see which members answer, run 'etcdctl-py endpoint status' with all their endpoints.",
     ),
     errors.TimedOut.message: _TIMED_OUT,
     errors.TimedOutLeaderFailure.message: _TIMED_OUT,

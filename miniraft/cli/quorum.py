@@ -1,4 +1,4 @@
-"""Counts the members after a request has failed, to explain a lost quorum in one sentence."""
+"""Counts the members after a request has failed, to explain why there is no leader."""
 
 from __future__ import annotations
 
@@ -36,17 +36,17 @@ class MemberReport(NamedTuple):
 
 
 class LostQuorum(NamedTuple):
-    """Why a cluster has no leader, and what to do."""
+    """Why the endpoints have no leader, as three lines to print."""
 
-    sentence: str
+    seen: str
+    causes: str  # from outside, a member that is down looks like one behind a broken network
     next_step: str
 
 
-def count_words(count: int, voters: int, state: str = "up") -> str:
-    """Returns "2 of 5 members are up; 3 are needed"."""
-    return (
-        f"{count} of {voters} members {'is' if count == 1 else 'are'} {state}; {voters // 2 + 1} are needed"
-    )
+def count_words(count: int, voters: int) -> str:
+    """Returns "2 of 5 members are reachable from here; 3 are needed"."""
+    verb = "is" if count == 1 else "are"
+    return f"{count} of {voters} members {verb} reachable from here; {voters // 2 + 1} are needed"
 
 
 def ask(
@@ -76,9 +76,10 @@ def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
         return None
     voters = max(reports, key=lambda report: report.status.raftIndex).voters
     present_ids = {report.status.header.member_id for report in reports}
-    state = "up"
-    if len(by_endpoint) < len(voters):  # of the others, only their peers can tell
-        state = "connected"
+    asked = ", ".join(sorted(voters.get(member_id, f"{member_id:x}") for member_id in present_ids))
+    is_one = len(present_ids) == 1
+    are_all_asked = len(by_endpoint) >= len(voters)
+    if not are_all_asked:  # of the others, only their peers can tell
         for report in reports:
             if report.connected_ids is None:
                 return None
@@ -87,13 +88,26 @@ def explain(by_endpoint: Sequence[MemberReport | None]) -> LostQuorum | None:
     count = len(voters) - len(missing)
     if count > len(voters) // 2:
         return _partition(reports, voters) or LostQuorum(
-            f"{count} of {len(voters)} members are up, but have not elected a leader",
+            f"{asked} {'has' if is_one else 'have'} no leader, although {count} of {len(voters)} members "
+            "seem to be up.",
+            "An election may be under way, members may be paused, or the network may be partitioned.",
             "Try again. If it lasts, 'miniraft doctor' checks the members.",
+        )
+    names = ", ".join(missing)
+    if not are_all_asked:
+        return LostQuorum(
+            f"{asked} {'reaches' if is_one else 'reach'} {count} of {len(voters)} members, counting "
+            f"{'itself' if is_one else 'themselves'}; {len(voters) // 2 + 1} are needed.",
+            f"{names} may be down or paused, or a network partition may have cut {asked} off.",
+            "To see which members answer, run 'etcdctl-py endpoint status' with all their endpoints.",
         )
     # A member that waits, as on an empty data directory, answers no client.
     logs = "If it is running, read its log." if len(missing) == 1 else "If they are running, read their logs."
-    next_step = f"Start or reconnect {', '.join(missing)}. {logs}"
-    return LostQuorum(count_words(count, len(voters), state), next_step)
+    return LostQuorum(
+        f"{count_words(count, len(voters))}.",
+        f"{names} may be down, paused, or behind a network partition.",
+        f"Start or reconnect {names}. {logs}",
+    )
 
 
 def _partition(reports: Sequence[MemberReport], voters: dict[int, str]) -> LostQuorum | None:
@@ -106,6 +120,7 @@ def _partition(reports: Sequence[MemberReport], voters: dict[int, str]) -> LostQ
     if reach > len(voters) // 2:
         return None
     return LostQuorum(
-        f"no endpoint reaches more than {reach} of {len(voters)} members; {len(voters) // 2 + 1} are needed",
-        "The network may be partitioned. 'miniraft doctor' checks the members.",
+        f"no endpoint reaches more than {reach} of {len(voters)} members; {len(voters) // 2 + 1} are needed.",
+        "The network may be partitioned.",
+        "'miniraft doctor' checks the members.",
     )

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 _TASKS = words_in(Deployment.EMBEDDED).tasks
+_MAY_BE_CUT_OFF = "If the others are running, a network partition may have cut this instance off."
 _LOST_MAJORITY = f"If a majority is permanently lost, {_TASKS[OperatorTask.RECOVER_MAJORITY]}"
 
 
@@ -98,7 +99,7 @@ def trouble(own: Own, answers: Sequence[Answer]) -> str:
     if present < majority(len(own.voters)):
         return (
             f"there is no majority, only {present} of the {len(own.voters)} members that have joined"
-            f"{_missing(own, voters)}. Start what is missing. {_LOST_MAJORITY}"
+            f"{_missing(own, voters)}. Start what is missing. {_MAY_BE_CUT_OFF} {_LOST_MAJORITY}"
         )
     return f"{own.name} waits for a leader, or catches up{_missing(own, voters)}"
 
@@ -113,7 +114,7 @@ def _without_data(own: Own, answers: Sequence[Answer]) -> str:
     if leading is None:
         return (
             f"{own.name} has no data, and the others have no leader{_missing(own, answers)}. "
-            f"Start what is missing. {_LOST_MAJORITY}"
+            f"Start what is missing. {_MAY_BE_CUT_OFF} {_LOST_MAJORITY}"
         )
     if own.name in leading.members:
         return f"{own.name} is joining its cluster"

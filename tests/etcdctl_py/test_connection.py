@@ -583,15 +583,20 @@ def test_a_member_without_a_leader_says_so(program, tmp_path):
             if "no leader" in stderr:
                 break
             assert time.monotonic() < deadline, stderr
-        step = "  Start or reconnect m2. If it is running, read its log."
         assert stderr.splitlines() == [
             "Error: etcdserver: no leader",
-            "  1 of 2 members is connected; 2 are needed.",
-            step,
+            "  m1 reaches 1 of 2 members, counting itself; 2 are needed.",
+            "  m2 may be down or paused, or a network partition may have cut m1 off.",
+            "  To see which members answer, run 'etcdctl-py endpoint status' with all their endpoints.",
         ]
         both = f"{address},{ready[1].result()}"
         stderr, _ = failure("--endpoints", both, "endpoint", "health", "--command-timeout", "200ms")
-        assert stderr.endswith(f"cluster\n  1 of 2 members is up; 2 are needed.\n{step}\n")
+        assert stderr.splitlines()[-4:] == [
+            "Error: unhealthy cluster",
+            "  1 of 2 members is reachable from here; 2 are needed.",
+            "  m2 may be down, paused, or behind a network partition.",
+            "  Start or reconnect m2. If it is running, read its log.",
+        ]
         stale = run_ours("--endpoints", address, "get", "k", "--consistency", "s")
         assert stale.out == b"k\nv\n"
         known = run_ours("--endpoints", address, "member", "list", "--consistency", "s")

@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import re
 import shlex
 import socket
 import time
@@ -138,7 +139,7 @@ def test_a_command_says_why_it_waits_and_succeeds_when_quorum_returns(tmp_path):
         )
         assert cluster.client.transaction(then=[get("a", serializable=True)]).results[0].text == "b"
         assert read.exit_code.result(PATIENCE_SECONDS) == 1
-        until(lambda: b"Start or reconnect n2" in write.error_output(), write.error_output)
+        until(lambda: b"n2 may be down" in write.error_output(), write.error_output)
         cluster.restart("n2")
         assert write.exit_code.result(PATIENCE_SECONDS) == 0
         assert write.error_output().count(CAUSE) == 1
@@ -173,7 +174,24 @@ def test_a_command_that_gives_up_advises_once(monkeypatch):
     with without_quorum() as cluster:
         flags = ("--endpoints", cluster.endpoint("n1"), "--command-timeout=1s")
         done = run_ours(*flags, "compaction", "1", "--physical")
-    assert done.error_text.count("Start or reconnect n2") == 1
+    assert done.error_text.count("n2 may be down") == 1
+
+
+@pytest.mark.slow
+def test_a_member_that_is_cut_off_does_not_call_the_healthy_majority_down(monkeypatch):
+    monkeypatch.setattr(Cluster.lost_quorum, "__defaults__", (PATIENCE_SECONDS,))
+    with EtcdCluster(3, "--election-timeout=500") as cluster:
+        cluster.wait_for_leader()
+        cluster.partition(["n3"], ["n1", "n2"])
+        alone, *others = (cluster.endpoint(name) for name in ("n3", "n1", "n2"))
+        until(lambda: not cluster.client.at(alone).maintenance.status().leader, "the loss of the leader")
+        cluster.client.at(others[0]).put("a", "b")
+        of_one = run_ours("--endpoints", alone, "get", "a", "--command-timeout=1s").error_text
+        of_all = run_ours("--endpoints", ",".join((alone, *others)), "endpoint", "health").error_text
+    assert "n3 reaches 1 of 3 members" in of_one
+    for said in (of_one, of_all):
+        assert "a network partition" in said
+        assert not re.search("most members are down|Start ", said)
 
 
 @pytest.mark.slow

@@ -436,19 +436,25 @@ def _ask_health(connection: socket.socket, endpoint: _Endpoint) -> bytes:
     return answer
 
 
+# One member cannot tell whether the others are down, or whether it is cut off from them.
+_WITHOUT_MAJORITY = (
+    "If other members serve, a network partition may have cut this one off."
+    " Otherwise, start the members that are down."
+)
+
+
 def _health_cause(answer: bytes) -> Cause:
     if b"NO LEADER" in answer:
         return Cause(
-            "the member is up but has no leader: most members are down or cannot reach each other",
-            "Start the missing members, or read their logs if they are running. See who is up with:"
-            " etcdctl-py endpoint status (all endpoints)",
+            "the member is up but has no leader",
+            _WITHOUT_MAJORITY,
             lacks_quorum=True,
             advises_start=True,
         )
     if b"RANGE ERROR" in answer:
         return Cause(
             "the member is up but cannot reach a majority of the cluster",
-            "Start the missing members, or repair the network between them.",
+            _WITHOUT_MAJORITY,
             lacks_quorum=True,
             advises_start=True,
         )

@@ -195,7 +195,7 @@ def test_a_lost_quorum_is_the_headline_and_each_dead_member_is_one_problem():
     refused = Cause("connection refused", "Start it.", advises_start=True)
     facts.failures += [Failure(f"http://127.0.0.1:2379{number}", refused, Metrics()) for number in (3, 4, 5)]
     report = judge(facts)
-    assert report.summary.endswith("2 of 5 members are up; 3 are needed.")
+    assert report.summary.endswith("2 of 5 members are reachable from here; 3 are needed.")
     assert [finding.name for finding in report.findings] == [*["unreachable"] * 3, "no-leader"]
     assert report.findings[0].sentence == "Member n3 does not answer."
 
@@ -302,7 +302,9 @@ def with_restarted_survivor(**more):
 @pytest.mark.parametrize("container", [None, Deployment.COMPOSE, Deployment.STATEFULSET])
 def test_a_survivor_that_waits_is_neither_started_nor_given_up(container, lost):
     report = with_restarted_survivor(container=container, lost=lost, peer_answers={2: "a server answers"})
-    assert report.summary.endswith("2 of 5 members are up; 3 are needed. n2 runs, but waits.")
+    assert report.summary.endswith(
+        "2 of 5 members are reachable from here; 3 are needed. n2 runs, but waits."
+    )
     advice = " ".join(finding.advice for finding in report.findings)
     assert not re.search("--lost|force|(start|bring back|recreate|stop) n2", advice, re.IGNORECASE)
     assert report.findings[-1].advice.endswith("quorum-loss.")

@@ -136,7 +136,7 @@ def _down_voters(facts: Facts) -> list[str]:
 
 
 def lost_quorum(facts: Facts) -> str:
-    """Returns "2 of 5 members are up; 3 are needed" if that is why there is no leader, or else ""."""
+    """Returns how many members are reachable and needed, if that is why there is no leader, or else ""."""
     voters = len(facts.voters)
     up = voters - len(_down_voters(facts))
     return count_words(up, voters) if voters and not facts.leader_id and up <= voters // 2 else ""
@@ -224,7 +224,8 @@ def no_leader(facts: Facts) -> Results:
     missing, waiting = _down_voters(facts), _names(facts, facts.voters, MemberState.WAITING)
     if facts.voters:
         count = len(facts.voters)
-        evidence.append(f"{count - len(missing)} of {count} voters are up; a leader needs {count // 2 + 1}")
+        reached = f"{count - len(missing)} of {count} voters are reachable from here"
+        evidence.append(f"{reached}; a leader needs {count // 2 + 1}")
     advice = (
         "Check the network and the certificates between the members' peer URLs; their logs say what fails."
     ) + healing_partition(facts)
