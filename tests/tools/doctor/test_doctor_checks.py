@@ -290,6 +290,17 @@ def test_forcing_has_numbered_steps_that_name_the_lost_members():
     ]
 
 
+def test_a_removed_members_data_is_kept_until_the_keys_are_checked():
+    facts = cluster(member(1), count=1)
+    facts.failures.append(Failure("http://n2:2379", Cause("refused", "", advises_start=True), Metrics()))
+    (advice,) = (finding.advice for finding in judge(facts).findings if finding.name == "bad-endpoint")
+    in_order = (
+        "may have writes that the cluster lacks.*take that flag out.*move its data directory.* away"
+        ".*member add.*serve your keys.*then delete the old data"
+    )
+    assert re.search(in_order, advice)
+
+
 def with_restarted_survivor(**more):
     """Of five members, n1 answers, and n2 only accepts connections at its client URL."""
     facts = cluster(member(1, now=HEALING, leader=0), count=5, **more)

@@ -320,13 +320,6 @@ def unreachable_members(facts: Facts) -> Results:
             yield Finding("unreachable", True, sentence, evidence, advice, commands)
 
 
-def _adding_again(facts: Facts) -> str:
-    """Returns the advice for a member that may have been removed."""
-    if facts.is_self_healing:
-        return "If a member ran there, start it again: it joins by itself, or its log says what it waits for."
-    return "If a member ran there and its log says that it was removed, " + remedies.adding(facts, "it")
-
-
 @check
 def unreachable_endpoints(facts: Facts) -> Results:
     """Reports each given endpoint that fails and is not the address of a missing member."""
@@ -345,7 +338,7 @@ def unreachable_endpoints(facts: Facts) -> Results:
                 advice = remedies.starting_container(facts, host, is_silent=failure.is_silent)
             elif _may_be_removed(facts, failure):
                 evidence += ("all members of the list answer elsewhere, so one at this address is not in it",)
-                advice = "Correct the endpoint, or leave it out. " + _adding_again(facts)
+                advice = "Correct the endpoint, or leave it out. " + remedies.adding_again(facts)
             elif facts.members:
                 advice += " If no member is there any more, leave it out."
             if failure.is_silent and not facts.answering:
