@@ -125,9 +125,10 @@ class Cluster:
 
     def __init__(self, program, directory):
         self.program = program
-        self.command = [*PROGRAMS[program]()]
-        # 3.4 always syncs, and without the flag a member that rejoins deposes the leader.
-        self.command.append("--pre-vote" if program == "etcd-3.4" else "--unsafe-no-fsync")
+        self.command = [*PROGRAMS[program](), "--unsafe-no-fsync"]
+        if program == "etcd-3.4":
+            # Pre-votes are off by default in 3.4, so a member that rejoins would depose the leader.
+            self.command.append("--pre-vote")
         self.directory = directory
         self.ports = {name: free_port() for name in "abc"}
         self._own_ports = {name: free_port() for name in "abc"} if grpc_proxy.IS_EVERYWHERE else self.ports
