@@ -295,8 +295,8 @@ def test_a_removed_members_data_is_kept_until_the_keys_are_checked():
     facts.failures.append(Failure("http://n2:2379", Cause("refused", "", advises_start=True), Metrics()))
     (advice,) = (finding.advice for finding in judge(facts).findings if finding.name == "bad-endpoint")
     in_order = (
-        "may have writes that the cluster lacks.*take that flag out.*move its data directory.* away"
-        ".*member add.*serve your keys.*then delete the old data"
+        "may have writes that the cluster lacks. Keep that directory until you have checked"
+        ".*no member still has that flag.*member add.*must be empty"
     )
     assert re.search(in_order, advice)
 

@@ -72,18 +72,23 @@ def starting_container(facts: Facts, name: str, *, is_silent: bool = False) -> s
     return start + ". If it still does not serve, its log says why" + reading_log(facts, name)
 
 
+def _adding(facts: Facts, who: str) -> str:
+    """Returns etcd's steps to add a member, which continue a sentence."""
+    return numbered(procedures.join(by_hand(etcdctl=facts.line), who)) + "."
+
+
 def adding_again(facts: Facts) -> str:
     """Returns the advice for a member that may have been removed."""
     if facts.is_self_healing:
         return "If a member ran there, start it again: it joins by itself, or its log says what it waits for."
-    commands = by_hand(etcdctl=facts.line)._replace(place="")  # they have --endpoints
     return Advice(
         "If a member ran there and its log says that it was removed, its data directory may have writes that "
-        "the cluster lacks. That can happen when another member starts with --force-new-cluster, so take "
-        "that flag out of every member's settings. If keys are missing, keep the directory, and read it with "
-        "'miniraft rescue DATA-DIR'. If the cluster has the data that you need, ",
-        numbered(procedures.replace_member(commands, "the removed member")),
-        ".",
+        "the cluster lacks. Keep that directory until you have checked that the cluster has your keys; "
+        "'miniraft rescue DATA-DIR' can read it. A start with --force-new-cluster removes all other members, "
+        "so make sure that no member still has that flag.",
+        Break(),
+        "To add the member again with a new data directory, ",
+        _adding(facts, "it"),
     )
 
 
@@ -94,7 +99,7 @@ def adding_for_odd_count(facts: Facts) -> str:
     absent = sorted(set(COMPOSE_MEMBERS) - {member.name for member in facts.members})
     if facts.deployment is Deployment.COMPOSE and absent:
         return Advice("Start the missing member, which joins by itself: ", Shell(compose_up(absent[:1])), ".")
-    return "To survive one more, " + numbered(procedures.join(by_hand(etcdctl=facts.line), "a member")) + "."
+    return "To survive one more, " + _adding(facts, "a member")
 
 
 def replacement(facts: Facts, member: pb.Member) -> tuple[str, tuple[Command, ...]]:
