@@ -1,4 +1,4 @@
-"""Takes a certificate apart into its encoded fields (RFC 5280, 4.1).
+"""Reads the extensions of a certificate without interpreting them (RFC 5280, 4.1).
 
 `cryptography` reads all extensions or none, and refuses some that Go reads, such as an explicit CA:FALSE. So
 we read them here. The encoding is DER, in which each value consists of a tag, a length and the content.
@@ -13,9 +13,7 @@ DNS_TAG = 0x82
 IP_TAG = 0x87
 ALTERNATIVE_NAMES_OID = "2.5.29.17"
 KEY_IDENTIFIER_OID = "2.5.29.14"
-_VERSION_TAG = 0xA0
 _EXTENSIONS_TAG = 0xA3
-_SUBJECT_POSITION = 4  # after the serial number, the algorithm, the issuer and the dates
 
 
 class Extension(NamedTuple):
@@ -39,11 +37,6 @@ def extensions(signed_part: bytes) -> list[Extension]:
 def extension_value(signed_part: bytes, oid: str) -> bytes:
     """Returns the encoded value of one extension, which is empty if the certificate lacks it."""
     return next((extension.value for extension in extensions(signed_part) if extension.oid == oid), b"")
-
-
-def subject(signed_part: bytes) -> bytes:
-    """Returns the encoded subject in the signed part of a certificate."""
-    return [content for tag, content in members(signed_part) if tag != _VERSION_TAG][_SUBJECT_POSITION]
 
 
 def members(sequence: bytes) -> list[tuple[int, bytes]]:

@@ -113,7 +113,7 @@ def copy_leaf(
 
     `key`, `common_name` and `hosts` replace those of `old` if they are given. Everything else is copied
     without being interpreted, because somebody may have signed `old` by hand, for a purpose that we do not
-    know. Raises ValueError if the copy would not be faithful.
+    know. Raises ValueError if it cannot be copied, for example because it repeats an extension.
     """
     extensions = der.extensions(old.tbs_certificate_bytes)
     if hosts:
@@ -124,8 +124,6 @@ def copy_leaf(
             extension._replace(value=identifier) if extension.oid == der.KEY_IDENTIFIER_OID else extension
             for extension in extensions
         ]
-    if der.elements(old.subject.public_bytes())[0][1] != der.subject(old.tbs_certificate_bytes):
-        raise ValueError("its subject has an unusual encoding")
     subject = _with_common_name(old.subject, common_name) if common_name else old.subject
     public_key = key.public_key() if key else old.public_key()
     builder = _builder(subject, old.issuer, public_key, days, issuer.certificate.not_valid_after_utc)
