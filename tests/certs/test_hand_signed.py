@@ -105,6 +105,14 @@ def test_a_member_keeps_its_common_name(directory, file, words):
     assert read(directory, file).subject.rfc4514_string() == "CN=etcd-peer"
 
 
+def test_a_member_keeps_its_common_name_under_a_new_ca(directory):
+    sign(directory, "n1-peer", "CN=etcd-peer")
+    for file in directory.glob("peer-ca.*"):
+        file.unlink()
+    assert "the new one names only CN=etcd-peer" in certs(directory, "--new-key=n1")
+    assert read(directory, "n1-peer").subject.rfc4514_string() == "CN=etcd-peer"
+
+
 def test_given_hosts_replace_only_the_hosts(directory):
     old = sign(directory, "n1-server", "CN=n1,O=db", NAMES, PRIVATE, days=300)
     assert "n1-server.crt is no longer valid for app.example" in certs(
