@@ -70,6 +70,7 @@ def overview() -> str:
     lines += [
         f"  {'[FLAGS]':<12}start a member; without flags, on localhost:2379 in default.etcd",
         f"  {'help flags':<12}list a member's flags, which are etcd's",
+        "The manual is in miniraft's git repository, and begins at docs/index.md.",
     ]
     return "\n".join(lines) + "\n"
 

@@ -52,6 +52,7 @@ def test_help_is_one_screen_with_every_command():
     assert max(map(len, lines)) < 80
     assert {line.split()[0] for line in lines} >= {*COMMANDS, *TOOLS}
     assert any("help flags" in line for line in lines)
+    assert "docs/index.md" in lines[-1]
     assert run("-h").stdout.splitlines() == run("help").stdout.splitlines() == lines
 
 
