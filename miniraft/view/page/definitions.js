@@ -163,6 +163,11 @@ export const DEFINITIONS = [
     text: "A counter for the whole cluster that rises by one with each write that changes keys. Earlier revisions can be read until they are compacted.",
   },
   {
+    name: "Self-healing",
+    forms: "",
+    text: "A mode in which the leader adds, removes and replaces members by itself, to match the members that you have declared. A member that has lost its data then only has to start with an empty data directory. The Compose files and the Helm chart turn it on.",
+  },
+  {
     name: "Serializable read",
     forms: "serializable",
     text: "A read that one member answers from its own copy. It works without a majority, but may be out of date.",
@@ -171,6 +176,11 @@ export const DEFINITIONS = [
     name: "Snapshot",
     forms: "snapshots?",
     text: "A copy of all the data at one moment. It serves as a backup, and brings a member up to date that is too far behind for the log.",
+  },
+  {
+    name: "Split brain",
+    forms: "",
+    text: "Two groups of members both accept writes, so their data drifts apart. A network partition cannot cause this, because only one side has a majority. An operator can, by forcing a new cluster or restoring a backup while the other members keep running.",
   },
   {
     name: "Term",
@@ -191,6 +201,11 @@ export const DEFINITIONS = [
     name: "Voter",
     forms: "voters?",
     text: "A member that votes and counts for the majority. Every member is one, unless it is a learner.",
+  },
+  {
+    name: "WAL (write-ahead log)",
+    forms: "",
+    text: "The files in which a member stores its log and its votes. A member syncs an entry to its WAL before it confirms that entry, so that it still has the entry after a crash or a power cut.",
   },
   {
     name: "Watch",
