@@ -8,6 +8,10 @@ fence, "if a is at 7, put a again, unchanged", until that is answered. Now `a` i
 no longer succeed, and the mirror puts `b` with a new guard.
 
 Comparing the written key itself would not do: "b is missing" holds again once `b` is deleted.
+
+A write has no guard if it is the mirror's first, if it is at the size limit, if the user may not read, or if
+the mirror remembers no key. The mirror forgets a key that is deleted, or that another client or an unanswered
+write has changed. If a write without a guard gets no response, the mirror exits.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ nav:
       - Docker: operating/docker.md
       - Helm chart: operating/helm.md
       - Migrating from Bitnami's chart: operating/from-bitnami.md
-      - Clustering and reconfiguration: operating/members.md
+      - Run a cluster and change its members: operating/members.md
       - Migrating from etcd: operating/from-etcd.md
       - Security: operating/security.md
       - TLS certificates: operating/certificates.md
@@ -67,6 +67,12 @@ nav:
       - Differences from etcd: reference/differences.md
       - Fault tolerance and guarantees: reference/reliability.md
       - Cluster membership: reference/membership.md
+      - Certificate rules: reference/certificates.md
+      - What doctor checks: reference/doctor.md
+      - Details of history and revert: reference/history-and-revert.md
+      - How rescue and open read files: reference/rescue-and-open.md
+      - HAProxy: reference/haproxy.md
+      - The client with older etcd: reference/client-compatibility.md
       - Performance benchmarks: reference/measurements.md
       - Client API: reference/client.md
       - Commands: reference/commands/index.md
@@ -80,4 +86,6 @@ nav:
       - Architecture: internals/architecture.md
       - Beyond the Raft paper: internals/beyond-the-paper.md
       - How it is tested: internals/how-it-is-tested.md
+      - Notes for auditors: internals/for-auditors.md
+      - Hosting the playground: internals/hosting-the-playground.md
       - Contributing: contributing.md

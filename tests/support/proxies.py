@@ -49,12 +49,12 @@ def nginx_balancer(port, members, certificates=None, *, for_json=False):
 
 def haproxy_balancer(port, members, certificates=None):
     """Like `nginx_balancer`, but returns the manual's configuration for HAProxy, for both gRPC and JSON."""
-    page = (Path(__file__).parents[2] / "docs/operating/members.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/haproxy.md").read_text()
     (config,) = [block.text for block in blocks(page) if block.title == "haproxy.cfg"]
     if certificates:
         config = config.replace("/etc/haproxy", str(certificates))
     else:
-        (plaintext_options,) = re.findall(r"end `default-server` with\s+`(.*?)`", page)
+        (plaintext_options,) = re.findall(r"end\s+`default-server`\s+with\s+`(.*?)`", page)
         config = re.sub(r" ssl .*", "", config)
         config = re.sub(r"default-server .*", rf"\g<0> {plaintext_options}", config)
     config = re.sub(r"bind \S+", f"bind 127.0.0.1:{port}", config)

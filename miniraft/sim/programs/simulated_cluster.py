@@ -145,6 +145,10 @@ class SimulatedEtcd:
 
     No faults are injected. `client` is an ordinary `Client`. As a context manager, it is closed on exit. A
     call raises TimeoutError when nothing is left that could end its wait, or else after a virtual day.
+
+    For a call without a `timeout`, that is after two virtual minutes, plus the longest TTL of up to a day
+    that has been granted. A call with a `timeout` waits for that long. While the process has another thread,
+    which may still cause the event, any call may wait for the whole day.
     """
 
     def __init__(self, nodes: int = 1, *, seed: int = 1) -> None:
