@@ -44,6 +44,13 @@ class Block(NamedTuple):
     notes: str  # the HTML comments after it
 
     @property
+    def typed(self):
+        """The block's text without the output of a transcript."""
+        if self.kind == "console":
+            return "\n".join(command.text for command in self.commands)
+        return self.text
+
+    @property
     def commands(self):
         """The block's commands, with what its notes expect."""
         if self.kind == "console":

@@ -22,6 +22,8 @@ from tests.support.real_etcd import real_binary
 from tests.support.requirements import require, require_program
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
+# No block of these pages is run with its page, so their blocks need no title.
+FOR_OTHER_MACHINES = ("recovery", "helm", "from-bitnami", "upgrade", "upgrade-old-releases")
 BY_HAND = "Three members with TLS"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
@@ -160,6 +162,9 @@ OTHERS_PROGRAMS = (
     "mkdir",
     "mv",
     "openssl",
+    "python3",
+    "ssh",
+    "systemctl",
     "touch",
     "uvicorn",
     "uwsgi",
@@ -175,7 +180,8 @@ def help_text(module, *words):
 
 def check_flags(command):
     """Checks that the program's help lists every flag of the command."""
-    command = re.sub(r"^for .*?; do (.*); done$", r"\1", command.strip())
+    command = re.sub(r"\\?\n *", " ", command.strip())
+    command = re.sub(r"^for .*?; do (.*); done$", r"\1", command)
     if command.startswith("kubectl") and " && " in command:
         for part in command.split(" && "):
             check_flags(part)
@@ -185,7 +191,7 @@ def check_flags(command):
     program, *words = shlex.split(without_variable, comments=True)
     if program == "kubectl" and "--" in words:
         program, *words = words[words.index("--") + 1 :]
-    if program in OTHERS_PROGRAMS:
+    if program in OTHERS_PROGRAMS or program.endswith("/pip"):
         return
     named = [word for word in words if not word.startswith("-")]
     flags = {word.partition("=")[0] for word in words if word.startswith("--")}
@@ -243,7 +249,7 @@ def test_examples_for_other_machines():
     """Examples for other machines are not run, but their programs, commands and flags must exist."""
     for page in PAGES:
         for block in blocks((ROOT / page).read_text()):
-            if block.kind in ("sh", "console") and block.title:
+            if block.kind in ("sh", "console") and (block.title or Path(page).stem in FOR_OTHER_MACHINES):
                 for command in block.commands:
                     if not command.text.startswith("export "):
                         check_flags(command.text)

@@ -51,6 +51,7 @@ def test_the_pages_and_sections_that_the_programs_name_exist():
         ("operating/from-bitnami.md", "", "With a snapshot"),
         ("operating/certificates.md", "", "Rotate the authority"),
         ("operating/helm.md", "from-chart-050-or-earlier", ""),
+        ("operating/upgrade.md", "compose-volumes", ""),
         ("certificates.md", "", "Rotate the authority"),
         ("guide.md", "", "Backup and restore"),
     }

@@ -79,8 +79,8 @@ def test_the_pages():
         f"{page.name}:{block.line}: {why}"
         for page in PAGES
         for block in blocks(page.read_text())
-        if block.kind in ("sh", "shell", "bash")
-        for why in hazards(block.text)
+        if block.kind in ("sh", "shell", "bash", "console")
+        for why in hazards(block.typed)
     ]
     assert found == []
 

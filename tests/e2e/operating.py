@@ -10,13 +10,14 @@ from typing import ClassVar
 
 from miniraft.common.loss import without_destructive_advice
 from miniraft.pb.rpc_pb2 import PutRequest, PutResponse
-from tests.documentation.pages import recipe
+from tests.documentation.pages import procedure
 from tests.support.etcdctl import run_ours
 from tests.support.member_processes import initial_cluster
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.processes import MINIRAFT
 from tests.support.waiting import retry_until, until
 
+_REPLACEMENT, _QUORUM_LOSS = "Replace a member", "Recover from quorum loss"
 _TOO_EARLY = re.compile("etcdserver: (unhealthy cluster|can only promote a learner member which is in sync)")
 
 
@@ -97,7 +98,14 @@ class Operator:
 
     def add(self, member, contact):
         """Adds a member as after a loss of quorum, starts it on an empty directory, and promotes it."""
-        self.join(member, self.follow_page("member list", member, contact), contact)
+        self.follow_page(_QUORUM_LOSS, "member list", member, contact)
+        self.join(member, self.follow_page(_QUORUM_LOSS, "member add", member, contact), contact)
+
+    def replace(self, member, contact, member_id):
+        """Removes a stopped member, adds it again on an empty directory, and promotes it."""
+        for words in ("get any-key", "member list", "member remove"):
+            self.follow_page(_REPLACEMENT, words, member, contact, member_id)
+        self.join(member, self.follow_page(_REPLACEMENT, "member add", member, contact), contact)
 
     def rescue(self, member):
         """Returns what `miniraft rescue` reports of a stopped member."""
@@ -113,18 +121,18 @@ class Operator:
             if entry is None:
                 self.add(stray, kept)
             elif entry.clientURLs:
-                self.join(stray, self.follow_page("member remove", stray, kept, f"{entry.ID:x}"), kept)
+                self.replace(stray, kept, f"{entry.ID:x}")
             else:
                 self.etcdctl(kept, "member", "update", f"{entry.ID:x}", f"--peer-urls={stray.peer_url}")
                 stray.start(initial_cluster(*self.members), "existing")
             self.write(stray)
 
-    def follow_page(self, words, member, contact, member_id=""):
-        """Runs the block of recovery.md with these words for a member; returns its last output."""
-        text = re.sub(r"\b(NEW_)?ID\b", member_id, recipe("recovery.md", words))
-        text = text.replace("n2", member.name).replace("https://10.0.0.2:2380", member.peer_url)
-        outputs = [self.etcdctl(contact, *shlex.split(line)[1:]) for line in text.splitlines()]
-        return outputs[-1]
+    def follow_page(self, heading, words, member, contact, member_id=""):
+        """Runs the command with these words in a procedure of recovery.md, and returns its output."""
+        (command,) = {command for command in procedure("recovery.md", heading) if words in command}
+        command = re.sub(r"\b[0-9a-f]{15,16}\b", member_id, command)
+        command = command.replace("n2", member.name).replace("https://10.0.0.2:2380", member.peer_url)
+        return self.etcdctl(contact, *shlex.split(command)[1:])
 
     def join(self, member, printed, contact):
         """Starts a member as `member add` has printed, and promotes it."""
@@ -135,7 +143,7 @@ class Operator:
 
     def promote(self, member, contact):
         member_id = retry_until(member.status, f"{member.name} serves").header.member_id
-        self.follow_page("member promote", member, contact, f"{member_id:x}")
+        self.follow_page(_REPLACEMENT, "member promote", member, contact, f"{member_id:x}")
         until(lambda: not member.status().isLearner, f"{member.name} to apply its promotion")
 
     def follow(self, reader, advice):

@@ -152,14 +152,15 @@ def test_the_manual_replaces_a_member(running):
     first, _, lost = running.members
     member_id = lost.status().header.member_id
     running.stop(lost)
-    running.join(lost, running.follow_page("member remove", lost, first, f"{member_id:x}"), first)
+    running.replace(lost, first, f"{member_id:x}")
     running.check_health()
 
 
 def test_the_manual_recovers_from_quorum_loss(running):
     survivor, *lost = running.members
     running.stop()
-    flags = recipe("recovery.md", "miniraft --name").removeprefix("miniraft --name n1 --data-dir n1").split()
+    command = recipe("recovery.md", "miniraft --name")
+    flags = command.removeprefix("miniraft --name n1 --data-dir /var/lib/etcd").split()
     survivor.start(initial_cluster(*running.members), "new", *flags)
     running.write(survivor)
     running.stop(survivor)

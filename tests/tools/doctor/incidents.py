@@ -24,6 +24,7 @@ import pytest
 from miniraft.certs.chains import CLIENT, SERVER
 from miniraft.client import NoSpaceError, prefix, rpcs
 from miniraft.client import messages as pb
+from tests.documentation.pages import recipe
 from tests.support.doctor import (
     FaultyCluster,
     assert_clean,
@@ -568,12 +569,11 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     revision = patient.client.put("kept", "1").revision
     assert patient.run("backup", "backups").code == 0
     (backup,) = Path("backups").iterdir()
-    page = (Path(__file__).parents[3] / "docs/operating/recovery.md").read_text()
-    (line,) = re.findall(r"^etcdutl snapshot restore(?:.*\\\n)*.*", page, re.MULTILINE)
+    line = recipe("recovery.md", "etcdutl snapshot restore")
     if kind == "etcd":
         line = line.replace("etcdutl", str(real_binary("etcdutl")), 1)
-        line += " --bump-revision 1000000000 --mark-compacted"
     else:
+        line = line.replace("--bump-revision 1000000000 --mark-compacted", "")
         line = line.replace("etcdutl", str(real_binary("etcdctl", old=True)), 1)
     for member in patient.members:
         member.kill()
