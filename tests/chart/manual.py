@@ -1,33 +1,26 @@
 """Types the manual's commands for kubectl and Helm."""
 
-import re
 import shlex
 
 import yaml
 
 from tests.chart.namespace import CHART
+from tests.documentation.pages import blocks, procedure
 
-HELM, RECOVERY, FROM_BITNAMI, UPGRADE = (
-    (CHART.parent / "docs" / "operating" / f"{name}.md").read_text()
-    for name in ("helm", "recovery", "from-bitnami", "upgrade-old-releases")
-)
+HELM, FROM_BITNAMI, UPGRADE = "helm.md", "from-bitnami.md", "upgrade-old-releases.md"
 
 
-def block(page, words):
-    """Returns the only block that has these words in its text or title."""
-    (found,) = [
-        block for block in re.findall(r"^```\w+( .*?)^```", page, re.DOTALL | re.MULTILINE) if words in block
-    ]
-    return found.partition("\n")[2].replace("\\\n", "")
-
-
-def values_in(page, words):
-    return yaml.safe_load(block(page, words))
+def values_in(page):
+    """Returns the values in the only YAML block of a page."""
+    text = (CHART.parent / "docs" / "operating" / page).read_text()
+    (values,) = [block.text for block in blocks(text) if block.kind == "yaml"]
+    return yaml.safe_load(values)
 
 
 def follow(release, command):
     """Runs a command from a log, a refusal or the manual, and returns its output."""
-    return "".join(_follow_one(release, part) for part in command.split(" && "))
+    line = " ".join(part.removesuffix("\\").strip() for part in command.splitlines())
+    return "".join(_follow_one(release, part) for part in line.split(" && "))
 
 
 def _follow_one(release, command):
@@ -43,9 +36,12 @@ def _follow_one(release, command):
     return output
 
 
-def follow_manual(release, words, page=HELM, **placeholders):
-    """Runs the block of the manual that has these words, and returns the output."""
-    text = block(page, words)
-    for name, value in placeholders.items():
-        text = text.replace(name, shlex.quote(str(value)))
-    return "".join(follow(release, command) for command in text.splitlines())
+def follow_manual(release, heading, page=HELM, **placeholders):
+    """Runs all commands under a heading of the manual, and returns their output."""
+    output = ""
+    for command in procedure(page, heading):
+        filled_in = command
+        for name, value in placeholders.items():
+            filled_in = filled_in.replace(name, shlex.quote(str(value)))
+        output += follow(release, filled_in)
+    return output

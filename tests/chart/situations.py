@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 
 from tests.chart.conftest import new_namespace
-from tests.chart.manual import HELM, RECOVERY, UPGRADE, block, follow, follow_manual
+from tests.chart.manual import HELM, UPGRADE, follow, follow_manual
 from tests.chart.namespace import CHART
 from tests.chart.node import Node
 from tests.chart.release import Release
 from tests.chart.s3 import S3
-from tests.documentation.pages import recipe
+from tests.documentation.pages import procedure, recipe
 from tests.promises.releases import export
 from tests.promises.test_rolling_upgrade import LAST_RELEASE
 from tests.support.requirements import require
@@ -269,13 +269,14 @@ def test_an_upgrade_from_the_earlier_release(store, node, tmp_path):
     assert re.search("store-2.*describe pod store-0`", store.refusal("upgrade", image=image))
 
     healthy = store.containers("store-1", "store-2")
-    follow_manual(store, '"OnDelete"', UPGRADE)
+    turn_rollout_off, *remaining_steps = procedure(UPGRADE, "Upgrade while a pod is down")
+    follow(store, turn_rollout_off)
     # The values of the earlier chart lack the new ones, and its image stays.
     store.namespace.helm("upgrade", "store", CHART, "--reuse-values")
     store.wait_for_write()
     assert store.containers(*healthy) == healthy
     repair()
-    follow_manual(store, '"RollingUpdate"', UPGRADE)
+    follow(store, " && ".join(remaining_steps))
     assert store.settle(3) == ids
     store.helm("upgrade", image=image)
     assert store.settle(3) == ids
@@ -376,7 +377,7 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.wait_for_line("store-0", "helm.md#quorum-loss")
     with pytest.raises(AssertionError, match="any-key"):  # without quorum, it deletes nothing
         follow(store, recipe("recovery.md", "kubectl delete pvc/").replace("store-1", "store-2"))
-    *forcing, wait = block(HELM, "data/force-new-cluster").replace("store-0", "store-2").splitlines()
+    *forcing, wait = (step.replace("store-0", "store-2") for step in procedure(HELM, "Quorum loss")[:3])
     follow(store, " && ".join(forcing))
     store.namespace.until(lambda: "store-2" in store.pods(), "the new pod")
     follow(store, wait)
@@ -461,7 +462,7 @@ def test_a_pod_on_a_node_that_is_gone(store):
     assert store.pods()["store-1"]["spec"]["nodeName"] == namespace.name
     assert "timed out" in namespace.run("kubectl", "delete", "pod", "store-1", "--timeout=10s").stderr
 
-    follow_manual(store, "store-1 is lost", **{"node-2": namespace.name})
+    follow_manual(store, "Replace a lost node", **{"node-2": namespace.name})
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 
@@ -533,7 +534,7 @@ def test_a_restore_from_s3_after_the_namespace_was_deleted(store, node, tmp_path
         start(store, "--wait", replicas=1)
         backed_up = store.acknowledged()
         store.helm("upgrade", backup={"s3": place, "schedule": "* * * * *"})
-        follow(store, re.search("`(helm get values store .*?)`", HELM)[1])
+        follow(store, recipe(HELM, "helm get values"))
         next_backup()
         store.stop_writer()
         namespace.kubectl("delete", "namespace", namespace.name)
@@ -543,7 +544,7 @@ def test_a_restore_from_s3_after_the_namespace_was_deleted(store, node, tmp_path
 
         namespace.kubectl("create", "namespace", namespace.name)
         prepare()
-        command = block(RECOVERY, "restore.s3.url").strip()
+        command = recipe("recovery.md", "restore.s3.url").strip()
         with pytest.raises(AssertionError, match="Secret aws"):
             follow(store, command)
         s3.give_secrets(namespace)
@@ -570,7 +571,7 @@ def test_a_restore_onto_a_volume_that_was_left_behind(store):
     start(store, replicas=1)
     backed_up = store.acknowledged()
     namespace.create_claim("backups", namespace.name)
-    follow_manual(store, "backup.claim=backups")
+    follow_manual(store, "Backups")
     store.stop_writer()
     namespace.helm("uninstall", "store", "--wait", "--cascade=foreground")
     store.values["restore"] = {"claim": "backups"}

@@ -6,13 +6,15 @@ they print for how long the writes stopped.
 
 import json
 import re
+import shlex
 from pathlib import Path
 
 import pytest
 
-from tests.chart.manual import FROM_BITNAMI, block, follow, follow_manual, values_in
+from tests.chart.manual import FROM_BITNAMI, follow, follow_manual, values_in
 from tests.chart.release import Release
 from tests.chart.situations import MISSING_IMAGE, namespace, node  # noqa: F401 (fixtures)
+from tests.documentation.pages import procedure
 from tests.support.real_etcd import real_binary
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]
@@ -45,7 +47,7 @@ def etcd(namespace, node):  # noqa: F811 (fixtures)
     ):
         namespace.kubectl(*ETCDCTL, *command.split())
     release = Release(namespace, "shop-etcd", persistence={"size": "1Gi"} | persistence)
-    release.values |= values_in(FROM_BITNAMI, "fullnameOverride")
+    release.values |= values_in(FROM_BITNAMI)
     release.helm_name = "shop"
     release.save_values()
     release.start_writer(login="app:of-app")
@@ -82,14 +84,14 @@ def test_the_move_and_the_way_back(etcd):
     refusal = etcd.refusal("upgrade", replicas=1, tls={}, auth={"rootPasswordSecret": "shop-etcd"})
     for step in ("annotate secret shop-etcd", "the key password", "replicas=3", "plaintextClients=true"):
         assert step in refusal
-    follow_manual(etcd, "while etcd runs", FROM_BITNAMI, PASSWORD=PASSWORD)
+    follow_manual(etcd, "Prepare", FROM_BITNAMI, PASSWORD=PASSWORD)
     assert (kubernetes.home / "etcd.db").stat().st_size
     with pytest.raises(AssertionError, match="nothing else is in the way"):
-        follow(etcd, block(FROM_BITNAMI, "to check"))
+        follow_manual(etcd, "Check your values", FROM_BITNAMI)
     assert kubernetes.get("service", "shop-etcd") == service
     etcd.wait_for_write()
 
-    follow_manual(etcd, '"the move"', FROM_BITNAMI)
+    follow_manual(etcd, "Switch to miniraft", FROM_BITNAMI)
     check_moved(etcd, before, "shop-etcd-headless")
     assert kubernetes.get("service", "shop-etcd")["spec"]["clusterIP"] == service["spec"]["clusterIP"]
 
@@ -97,9 +99,12 @@ def test_the_move_and_the_way_back(etcd):
     etcd.start_writer(etcd.acknowledged(), login="app:of-app")
     etcd.wait_for_write()
     kubernetes.create_claim("backups", kubernetes.name)
-    output = follow_manual(etcd, "a last backup", FROM_BITNAMI)
+    steps = procedure(FROM_BITNAMI, "If a member has run")
+    after_backup = steps.index("kubectl logs job/last") + 1
+    output = follow(etcd, " && ".join(steps[:after_backup]))
     file = re.search(r"Saved and verified /backups/(\S+)", output)[1]
-    follow_manual(etcd, "back to etcd", FROM_BITNAMI, BITNAMI_CHART=OTHER_CHART, FILE=file)
+    for step in steps[after_backup:]:
+        follow(etcd, step.replace("BITNAMI_CHART", shlex.quote(str(OTHER_CHART))).replace("FILE", file))
     check_etcd_has_all(etcd)
     print(f"the way back: {etcd.longest_pause_seconds():.0f} s without writes")
 
@@ -107,12 +112,12 @@ def test_the_move_and_the_way_back(etcd):
 def test_a_wrong_image_is_rolled_back_and_a_new_install_takes_the_volumes(etcd):
     """The second time, the pods have other host names and another user."""
     kubernetes, before = etcd.namespace, members(etcd)
-    follow_manual(etcd, "while etcd runs", FROM_BITNAMI, PASSWORD=PASSWORD)
+    follow_manual(etcd, "Prepare", FROM_BITNAMI, PASSWORD=PASSWORD)
     kubernetes.kubectl("delete", "statefulset", "shop-etcd", "--cascade=foreground")
     assert "set fullnameOverride=shop-etcd" in etcd.refusal("upgrade", fullnameOverride="")
     etcd.refusal("upgrade", "--timeout=5s", image=MISSING_IMAGE)
     etcd.wait_for_state("shop-etcd-0", "ErrImageNeverPull")
-    follow_manual(etcd, "only if no member has run", FROM_BITNAMI)
+    follow_manual(etcd, "If no member has run", FROM_BITNAMI)
     kubernetes.kubectl("rollout", "status", "statefulset/shop-etcd")
     check_etcd_has_all(etcd)
 

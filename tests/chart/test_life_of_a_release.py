@@ -117,7 +117,7 @@ def upgrade_the_values(release):
 def log_in_as_an_application(release):
     manual = (CHART.parent / "docs" / "operating" / "helm.md").read_text()
     for command in re.findall(
-        r"^kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
+        r"^ *kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
     ):
         done = release.exec("etcd-0", *shlex.split(command), "--dial-timeout=60s", "--command-timeout=60s")
         assert done.returncode == 0, done.stderr

@@ -19,7 +19,7 @@ def test_the_package_has_the_version_and_it_is_higher_than_those_in_the_upgrade_
     assert tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"] == RELEASE
     page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
     assert f"This one is {RELEASE}." in page
-    earlier = re.findall(r"^\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
+    earlier = re.findall(r"^ *\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
     assert max(tuple(map(int, version)) for version in earlier) < tuple(map(int, RELEASE.split(".")))
 
 
