@@ -125,7 +125,7 @@ def test_quorum_arithmetic():
     five = ClusterView("/d", tuple(member(n) for n in range(1, 6)))
     assert quorum_words(five) == "alive 5/5, quorum 3, can lose 2"
     lost = ClusterView("/d", (member(1), member(2, "killed"), member(3, "stopped")))
-    assert quorum_words(lost) == "alive 1/3, quorum 2, quorum lost: no puts or gets"
+    assert quorum_words(lost) == "alive 1/3, quorum 2, quorum lost: no puts or linearizable gets"
     assert "quorum lost" in quorum_words(lost._replace(had_quorum=False))
     silent = ClusterView("/d", tuple(member(n)._replace(answer=None) for n in (1, 2, 3)))
     assert "quorum lost" in quorum_words(silent)

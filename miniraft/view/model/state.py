@@ -202,7 +202,7 @@ def quorum_words(view: ClusterView) -> str:
     elif not view.had_quorum and all(member.state == "running" for member in view.members):
         lose = "starting"
     else:
-        lose = "quorum lost: no puts or gets"
+        lose = "quorum lost: no puts or linearizable gets"
     return f"alive {view.alive}/{view.voters}, quorum {view.quorum}, {lose}"
 
 

@@ -22,7 +22,7 @@ const LOOKED_AT = 200; // of the latest writes
 
 /**
  * Returns the last keys that were put through the page, or by any client if `isWanted`. So the page reads no value
- * that its user has not asked for.
+ * that its user has not asked for. A put that has failed does not displace a key that the members have.
  * @type {(history: History, now: Moment, count: number, isWanted: (key: string) => boolean) => string[]}
  */
 export function latestKeys({ requests, others }, { members }, count, isWanted) {
@@ -30,10 +30,10 @@ export function latestKeys({ requests, others }, { members }, count, isWanted) {
   const written = others.get("written")?.slice(-LOOKED_AT) ?? [];
   // The logs also have puts from before the viewer started. Compose restarts it to resize the cluster.
   const logged = members.flatMap(({ log }) => log?.entries ?? []).map((entry) => ({ time: 0, entry }));
-  const ofAny = [...written, ...logged].map(({ time, entry }) => ({ ...entry, time }));
+  const ofAny = [...written, ...logged].map(({ time, entry }) => ({ ...entry, time, ok: true }));
   const puts = [...requests.slice(-LOOKED_AT), ...ofAny.filter(({ key }) => isWanted(key) && !key.includes("\\"))]
     .filter(({ operation, key }) => operation === "put" && key.length <= LONGEST_KEY)
-    .sort((one, other) => other.time - one.time);
+    .sort((one, other) => Number(other.ok) - Number(one.ok) || other.time - one.time);
   return [...new Set(puts.map(({ key }) => key))].slice(0, count).sort();
 }
 

@@ -28,7 +28,7 @@ export const isOutOfReach = ({ members }) => members.every(({ state }) => state 
 function marginWords({ canLose, refusing, alarms, leader }) {
   if (refusing.length) return `no access to ${refusing.length}`;
   if (canLose >= 0) return alarms.length ? `${list(alarms)} alarm: no puts` : `can lose ${canLose}`;
-  return leader?.heard ? "the others cannot be reached from here" : "quorum lost: no puts or gets";
+  return leader?.heard ? "the others cannot be reached from here" : "quorum lost: no puts or linearizable gets";
 }
 
 export function quorumWords(moment) {

@@ -180,7 +180,10 @@ async def test_members_that_a_client_adds_and_removes_count_and_can_be_started(t
             supervisor, "n1", lambda client: client.cluster.add([layout.peer_url(layout.places()[1])])
         )
         await eventually(lambda: names(supervisor) == ["n1", "n2"], "n2 is listed")
-        assert quorum_words(supervisor.source.view()) == "alive 1/2, quorum 2, quorum lost: no puts or gets"
+        assert (
+            quorum_words(supervisor.source.view())
+            == "alive 1/2, quorum 2, quorum lost: no puts or linearizable gets"
+        )
         with pytest.raises(ClusterError, match="miniraft cluster add n2"):
             await supervisor.execute("restart", "n2")
         await supervisor.execute("add", "n2")
@@ -228,7 +231,7 @@ async def test_a_partition_holds_across_restarts_and_heals_a_member_that_was_pau
         assert await carry_out(supervisor.source, "partition", "n1,2") == split
         await eventually(lambda: supervisor.source.view().leader is None, "the leader steps down")
         assert status_text(supervisor.source.view()).endswith(
-            f"quorum 3, quorum lost: no puts or gets\n{split}"
+            f"quorum 3, quorum lost: no puts or linearizable gets\n{split}"
         )
         with pytest.raises(ClusterError, match="heal it first"):
             await supervisor.execute("add", "")

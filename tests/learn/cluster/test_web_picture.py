@@ -151,6 +151,26 @@ def test_a_write_is_followed_from_a_follower_into_every_log(page):
     page.locator("#lanes .written").first.wait_for(state="attached")
 
 
+def test_a_write_without_a_majority_is_shown_as_still_waiting(page):
+    prepare_scenario(page, "A leader is cut off")
+    for index in range(2):
+        run_step(page, index)
+    wait_for_text(page, "#way", re.compile("put lost.*needs 2still waiting"))
+
+
+def test_a_put_that_fails_does_not_take_the_place_of_a_key_on_the_cards(cluster, page):
+    for key in ("first", "second"):
+        put(page, key)
+    follower = "n2" if leader(page) == "n1" else "n1"
+    miniraft(cluster.directory, "kill", follower)
+    page.locator("#key").fill("failed")
+    page.locator("#target").select_option(follower)
+    page.locator("#put").click()
+    wait_for_text(page, "#events li.request", "put failed")
+    rows = page.locator(f"[data-copy={leader(page)}] text").all_text_contents()
+    assert [re.split("[ :]", row)[0] for row in rows] == ["first", "second"]
+
+
 def test_the_logs_show_the_users_writes_and_the_legend_names_each_terms_colour(page):
     for value in ("old", "new"):
         put(page, "mine", value)
@@ -240,7 +260,7 @@ def test_a_step_that_fails_says_so_and_can_be_repeated(page):
     page.route("**/member", lambda route: route.fulfill(**refusal))
     press_step(page, 0)
     assert page.locator(".steps > li.failed p.seen").inner_text() == "✗ it cannot be paused"
-    assert page.locator(".steps > li").nth(1).locator("button").is_disabled()
+    assert page.locator(".steps > li").nth(1).locator("button.do").is_disabled()
     page.unroute("**/member")
     assert "leads in term" in run_step(page, 0)
 
@@ -287,7 +307,7 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         assert "A paused leader" not in titles(page)
         assert page.locator("[data-member=n1] button").all_inner_texts() == ["kill -9", "start"]
         run_step(page, 0)
-        page.locator(".steps > li.next button").click()
+        page.locator(".steps > li.next button.do").click()
         name = wait_for_text(page, ".steps > li.running p.seen", "waiting for you to type: kill it ").split()[
             -1
         ]
