@@ -11,7 +11,7 @@ _PREPARED = """() => {
 }"""
 # In one go, because the web UI disables its buttons whenever it lacks news.
 _PRESSED = """(index) => {
-    const button = document.querySelectorAll(".steps > li")[index].querySelector("button:enabled");
+    const button = document.querySelectorAll(".steps > li")[index].querySelector("button.do:enabled");
     return button?.checkVisibility() && (button.click(), true);
 }"""
 
@@ -61,3 +61,21 @@ def run_scenario(page, title, after_step=lambda: None):
         observed.append(run_step(page, index))
         after_step()
     return observed
+
+
+def type_step(page, index, type_line):
+    """Types the commands that a step shows, without pressing "do it", and returns what the web UI observes.
+
+    `type_line` runs one line. If the web UI says that it cannot see a command, this presses "I typed it".
+    """
+    step = page.locator(".steps > li").nth(index)
+    step.and_(page.locator(".next")).wait_for()
+    lines = step.locator(".line code").all_text_contents()
+    leaves_no_trace = step.locator(".typed-it").is_visible()
+    for line in lines:
+        type_line(line)
+    if leaves_no_trace:
+        step.get_by_role("button", name="I typed it").click()
+    elif not lines:
+        press_step(page, index)
+    return step.and_(page.locator(".seen")).locator("p.seen").inner_text()

@@ -10,12 +10,14 @@ import { explained, setExplained } from "./glossary.js";
 import { openPanel } from "./panels.js";
 import { majorities } from "./majorities.js";
 import { now } from "./connection.js";
-import { scenarios } from "./scenarios.js";
+import { of, scenarios } from "./scenarios.js";
+import { baselineOf, hasEffect, outcomeOf } from "./typed.js";
 
 const INTRODUCTION = "introduction"; // its value in the list of scenarios
 
 export class Guide {
   since = 0; // when the scenario was chosen; the picture leaves out what happened before
+  typedKeys = new Set(); // those that the user has put in a terminal, as a step asked
   #typed = null; // the command that the user has to type, and what to call when it has had its effect
 
   constructor(place, chooser, cluster, { carryOut, ask, changed, hasModules, isWriting }) {
@@ -74,7 +76,9 @@ export class Guide {
   #choose(scenario, since, hasGoneBack = false) {
     Object.assign(this, { scenario, since });
     this.known = null; // the scenario's state; created when its first step is run
-    this.steps = (scenario?.steps ?? []).map((step, index) => new StepView(step, index + 1, () => this.#run(index)));
+    this.shownRoles = null; // until then, the roles with which the first step was last shown
+    this.steps = (scenario?.steps ?? []).map((step, index) =>
+      new StepView(step, index + 1, () => this.#run(index), () => this.#takeAsTyped(index)));
     if (!hasGoneBack) this.ask.endScenario();
     if (since) this.#clear(since);
     this.place.hidden = !scenario;
@@ -111,6 +115,7 @@ export class Guide {
     if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
     if (!this.introduction.place.hidden) this.introduction.update(present, history, usable, this.#typed?.action);
     if (!this.scenario) return;
+    this.#noticeTyped();
     this.again.hidden = !this.known;
     setText(this.count, `${this.steps.filter((step) => step.state === "seen").length} of ${this.steps.length} steps done`);
     const lacking = this.known ? null : this.#lacking();
@@ -123,9 +128,14 @@ export class Guide {
     setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
     this.prepare.hidden = !this.preparing && !lacking?.actions.length;
     this.prepare.disabled = !usable || Boolean(this.preparing);
-    if (this.list.hidden) return;
+    if (this.list.hidden) {
+      // The first step may fail the leader. After any other failure, it can no longer have its expected result.
+      if (this.shownRoles?.others.some((name) => !of(present, name)?.answers)) this.shownRoles = null;
+      return;
+    }
     // Until the scenario has changed a member, another one may still become the leader.
-    if (this.known && !this.known.acted && present.leader) {
+    if (!this.known) this.shownRoles = this.#assignRoles();
+    else if (!this.known.acted && present.leader && !this.#isOldLeaderInDoubt()) {
       Object.assign(this.known, this.#assignRoles(), { begun: this.known.begun });
     }
     const known = this.#allKnown();
@@ -136,11 +146,56 @@ export class Guide {
     if (first !== next()) bringIntoView((next() ?? first).root);
   }
 
+  // The new leader may be reported before the failure of the old one, which the user may just have caused.
+  #isOldLeaderInDoubt() {
+    const old = of(this.present, this.known.leader);
+    return old?.role === "leader" && old.name !== this.present.leader.name && (old.status === "running" || old.heard);
+  }
+
+  // The commands of the next step also count if the user types them without pressing "do it".
+  #noticeTyped() {
+    const step = this.steps.find(({ state }) => state !== "seen");
+    if (step?.state !== "to do" || !step.baseline || this.preparing || !(this.known ?? this.shownRoles)) return;
+    const { actions, baseline } = step;
+    const current = this.#allKnown();
+    const left = actions.filter((action) => !hasEffect(action, step.step, current, baseline));
+    if (left.length === actions.length && !step.left) return;
+    if (!step.left) this.#begin(step, actions);
+    step.left = left;
+    for (const action of actions.filter((each) => !left.includes(each))) {
+      if (action.command === "pause") this.cluster.paused.add(action.member);
+      if (action.write) this.known.hasOwnLoop = true;
+      if (action.key) this.typedKeys.add(action.key);
+    }
+    const last = actions.at(-1);
+    const isTooLate = step.step.tooLate && left[0] === last && of(this.present, last.member)?.role !== "leader";
+    if (left.length && !isTooLate) return;
+    if (last.operation) this.known.answer = outcomeOf(last, current, baseline);
+    step.finish(actions, this.known.answer, null);
+  }
+
+  // For a step whose commands leave no trace that the page could see.
+  #takeAsTyped(index) {
+    const step = this.steps[index];
+    this.#begin(step, step.actions);
+    Object.assign(step, { state: "seen", found: "typed in a terminal" });
+    this.#redraw();
+    bringIntoView((this.steps[index + 1] ?? step).root);
+  }
+
+  #begin(step, actions) {
+    this.known ??= this.shownRoles;
+    openPanel(step.step.shows);
+    this.known.answer = undefined;
+    this.known.doneAt = now();
+    this.known.acted ||= actions.some((what) => what.command || what.post);
+  }
+
   #allKnown() {
     const { present, history } = this;
     const written = history.requests.filter(({ writer, ok, time }) => writer && ok && time > this.known?.doneAt).length;
     return {
-      ...(this.known ?? this.#assignRoles()), now: present, writer: this.ask.writer, written, events: history.events, history,
+      ...(this.known ?? this.shownRoles), now: present, writer: this.ask.writer, written, events: history.events, history,
       cluster: this.cluster,
     };
   }
@@ -158,11 +213,8 @@ export class Guide {
     this.known ??= this.#assignRoles();
     const { known } = this;
     const step = this.steps[index];
-    openPanel(step.step.shows);
-    known.answer = undefined;
-    known.doneAt = now();
     let actions = step.left ?? step.step.run(this.#allKnown());
-    known.acted ||= actions.some((what) => what.command || what.post);
+    this.#begin(step, actions);
     if (step.step.tooLate && !step.left) actions = [{ ...actions.at(-1), before: actions.slice(0, -1) }];
     step.state = "running";
     this.#redraw();
@@ -215,7 +267,7 @@ export class Guide {
 const bringIntoView = (element) => element.scrollIntoView({ block: "nearest" });
 
 class StepView {
-  constructor(step, number, run) {
+  constructor(step, number, run, takeAsTyped) {
     this.step = step;
     this.state = "to do"; // then running, then done or failed, then seen
     this.expected = html("span");
@@ -223,11 +275,14 @@ class StepView {
     this.lines = html("div", { class: "line" });
     this.button = html("button", { type: "button", class: "do", onclick: run }, "do it");
     this.seen = html("p", { class: "seen", role: "status" });
+    this.typedIt = html("p", { class: "note typed-it" }, "The page cannot see this in your terminal. ",
+      html("button", { type: "button", class: "quiet", onclick: takeAsTyped }, "I typed it"));
     this.root = html("li", {},
       html("div", { class: "bar" }, html("b", { class: "number" }, String(number)), this.say, this.button),
       html("div", { class: "more" },
         this.lines,
         html("p", {}, html("b", {}, "Expected: "), this.expected),
+        this.typedIt,
         this.seen,
         step.why ? html("p", { class: "why" }, html("b", {}, "Why: "), ...explained(step.why)) : null));
   }
@@ -250,17 +305,28 @@ class StepView {
 
   update(known, cluster, next, usable, typed) {
     const { step, state } = this;
-    if (state === "to do") {
+    if (state === "to do" && !this.left) {
       setText(this.say, step.say(known));
       setExplained(this.expected, typeof step.expect === "function" ? step.expect(known) : step.expect);
-      this.#drawLines(step.run(known), known, cluster);
+      this.actions = step.run(known);
+      this.#drawLines(this.actions, known, cluster);
+      if (next) this.baseline ??= baselineOf(known);
     }
-    const waiting = typed ? `… waiting for you to type: ${actionLine(typed, known.now, cluster)}` : "";
-    setText(this.seen, { running: waiting, done: "… not observed yet", failed: `✗ ${this.failure}`, seen: `✓ ${this.found}` }[state]);
+    this.typedIt.hidden = !(next && state === "to do" && this.#leavesNoTrace(known));
+    const awaited = state === "to do" ? this.left?.[0] : typed;
+    const waiting = awaited ? `… waiting for you to type: ${awaited.line ?? actionLine(awaited, known.now, cluster)}` : "";
+    setText(this.seen, { "to do": waiting, running: waiting, done: "… not observed yet", failed: `✗ ${this.failure}`, seen: `✓ ${this.found}` }[state]);
     const again = (state === "failed" && !this.isFinal) || (state === "done" && Boolean(step.again));
     this.button.disabled = !usable || !(again || (next && state === "to do"));
     setText(this.button, again ? "again" : { "to do": "do it", failed: "failed" }[state] ?? "…");
     setClass(this.root, `${state.replace(" ", "-")}${next ? " next" : ""}`);
+  }
+
+  // Whether it shows a command whose effect the page cannot recognise. The playground has no terminal but its own.
+  #leavesNoTrace(known) {
+    const { actions, step, baseline } = this;
+    return known.cluster.source !== "playground" && Boolean(this.lines.textContent)
+      && actions.every((action) => hasEffect(action, step, known, baseline) === null);
   }
 
   #drawLines(actions, known, cluster) {

@@ -3,7 +3,7 @@
 //
 // `c` is the scenario's state: `leader` and `term` at its start, `others` (the other members), `all`, `answer` (of
 // its last put or get), `begun` (its start time), `written` (number of the writer's acknowledged writes since the
-// last step), and `now` (the current state of the cluster).
+// last step), `hasOwnLoop` (the user writes from a terminal instead), and `now` (the current state of the cluster).
 
 import { list, writerWords } from "./words.js";
 
@@ -23,7 +23,8 @@ const anotherLeader = (moment, c) => moment.leader && moment.leader.term > c.ter
 export const everybodyFollows = (moment) =>
   moment.leader && moment.alive === moment.total
   && moment.members.every((member) => member.leader === moment.leader.name) && `all follow ${moment.leader.name}`;
-export const acknowledged = (_moment, c) => c.answer?.ok && `acknowledged: ${c.answer.detail}`;
+export const acknowledged = (_moment, c) => c.answer?.ok
+  && (c.answer.index ? `entry ${c.answer.index} is committed` : `acknowledged: ${c.answer.detail}`);
 const caughtUp = (moment) =>
   moment.members.every(({ log }) => log && log.applied === moment.leader?.log?.last) && everybodyFollows(moment);
 export const refused = (_moment, c) => c.answer && !c.answer.ok && `${c.answer.is_unknown ? "no OK" : "failed"}: ${c.answer.text}`;
@@ -45,8 +46,9 @@ export const scenarios = [
         say: () => "Write once a second, to measure the outage.",
         run: (c) => (c.writer.on ? [write(false), write(true)] : [write(true)]), // resets the counts
         shows: "timeline",
-        expect: "A green dot in the timeline every second.",
-        seen: (_moment, c) => c.written > 1 && `${c.written} writes acknowledged`,
+        expect: "A new mark in the timeline every second.",
+        seen: (_moment, c) => (c.hasOwnLoop ? "your loop is writing; go on in another terminal"
+          : c.written > 1 && `${c.written} writes acknowledged`),
       },
       {
         say: (c) => `Kill the leader, ${c.leader}.`,
@@ -64,11 +66,12 @@ export const scenarios = [
         seen: everybodyFollows,
       },
       {
-        say: () => "Stop writing and compare the counts.",
-        run: () => [write(false)],
+        say: (c) => (c.hasOwnLoop ? "Stop your loop, and count its errors." : "Stop writing and compare the counts."),
+        run: (c) => [c.hasOwnLoop ? { ...write(false), line: "Ctrl-C" } : write(false)],
         shows: "events",
         expect: 'The events show who voted for whom; "Filter" can hide the writes. Click one to see that moment again.',
-        seen: (_moment, { writer }) => !writer.on && writerWords(writer),
+        seen: (_moment, { writer, hasOwnLoop }) => (hasOwnLoop ? "your loop runs until you press Ctrl-C in its terminal"
+          : !writer.on && writerWords(writer)),
       },
     ],
   },
@@ -94,7 +97,7 @@ export const scenarios = [
       {
         say: (c) => `Write through ${c.leader}.`,
         run: (c) => [put("colour", "red", c.leader)],
-        expect: "No answer within five seconds.",
+        expect: "It fails, with a timeout or with “no leader”.",
         why: "No entry is committed unless a majority has it on disk, and there is no majority.",
         seen: refused,
       },
@@ -252,7 +255,7 @@ export const scenarios = [
       {
         say: (c) => `Read from ${c.leader} with a linearizable read.`,
         run: (c) => [get("colour", c.leader)],
-        expect: "No answer within five seconds.",
+        expect: "It fails, with a timeout or with “no leader”.",
         why: "For a linearizable read, a majority must confirm the leader. No answer is better than a stale one.",
         seen: refused,
       },

@@ -106,6 +106,7 @@
  * @property {string} [message]
  * @property {string} [text]
  * @property {string} [detail]
+ * @property {number} [index] of the entry, for a put that was typed in a terminal
  * @property {string} [member]
  */
 
@@ -123,6 +124,7 @@
  * @property {string} [post]
  * @property {Record<string, any>} [body]
  * @property {string} [line]
+ * @property {(known: Known) => boolean} [hasEffect] for a POST: whether its line has been typed in a terminal
  */
 
 /**
@@ -135,6 +137,8 @@
  * @property {string[]} victims as many of the others as it takes to lose the quorum
  * @property {number} begun
  * @property {Moment} now
+ * @property {Cluster} cluster
+ * @property {{on: boolean}} writer
  * @property {Answer} [answer] to the step's last put, get or POST
  * @property {ClusterEvent[]} events
  * @property {import("./history.js").History} history

@@ -17,6 +17,14 @@ const order = (command, member) => ({
   body: { command, member },
   line: `miniraft cluster ${command} ${member}`,
 });
+/** @type {(command: "kill" | "restart", node: string) => Action} */
+const orderNode = (command, node) => ({
+  ...order(command, node),
+  hasEffect: (known) =>
+    plane(known).nodes.some(
+      ({ name, components }) => name === node && isEnded(components[MANAGER]) === (command === "kill"),
+    ),
+});
 /** @type {(line: string, node?: {name: string, url: string}) => Action} */
 const kubectl = (line, node) => ({
   post: "/kubernetes/kubectl",
@@ -96,7 +104,7 @@ const nodeDies = {
     },
     {
       say: (known) => `Kill ${activeNode(known)}, the node of the active controller-manager.`,
-      run: (known) => [order("kill", activeNode(known))],
+      run: (known) => [orderNode("kill", activeNode(known))],
       expect: "The load balancer stops using the node. Its lease is no longer renewed, and runs down.",
       seen: (_moment, known) =>
         plane(known).nodes.some((node) => node.name === victim(known) && !node.inRotation) &&
@@ -128,7 +136,7 @@ const nodeDies = {
     },
     {
       say: (known) => `Start ${victim(known)} again.`,
-      run: (known) => [order("restart", victim(known))],
+      run: (known) => [orderNode("restart", victim(known))],
       expect: "Its API server is used again. Its controller-manager stands by: the lease stays where it is.",
       seen: whole,
     },
@@ -138,7 +146,12 @@ const nodeDies = {
 /** @type {(topology: string, expect: string) => Step} */
 const choose = (topology, expect) => ({
   say: () => `Use the ${topology} topology.`,
-  run: () => [order("topology", topology)],
+  run(known) {
+    /** @param {Known} later */
+    const hasEffect = (later) => plane(later).topology === topology;
+    // If the plane has this topology already, the command changes nothing that the page could notice.
+    return [{ ...order("topology", topology), hasEffect: hasEffect(known) ? undefined : hasEffect }];
+  },
   expect,
   seen: (moment, known) => plane(known).topology === topology && whole(moment, known),
 });
@@ -146,7 +159,7 @@ const choose = (topology, expect) => ({
 /** @type {Step} */
 const startBoth = {
   say: () => "Start both nodes again.",
-  run: () => TWO_NODES.map((name) => order("restart", name)),
+  run: () => TWO_NODES.map((name) => orderNode("restart", name)),
   expect: "All three API servers become ready.",
   seen: whole,
 };
@@ -162,7 +175,7 @@ const twoNodes = {
     choose("stacked", "Each node has an etcd member, and its API server uses only that one."),
     {
       say: () => "Kill node1 and node2.",
-      run: () => TWO_NODES.map((name) => order("kill", name)),
+      run: () => TWO_NODES.map((name) => orderNode("kill", name)),
       expect: "The API server of node3 still runs, but is no longer ready.",
       why: "Two of the three members were on these nodes, so etcd has lost its majority.",
       seen: (moment, known) =>
@@ -184,7 +197,7 @@ const twoNodes = {
     ),
     {
       say: () => "Kill node1 and node2 once more.",
-      run: () => TWO_NODES.map((name) => order("kill", name)),
+      run: () => TWO_NODES.map((name) => orderNode("kill", name)),
       expect: "etcd is not affected. After 20\u00a0seconds at most, node3 holds both leases.",
       why: "Only etcd needs a majority. Of each other component, one is enough.",
       seen: (moment, known) =>
@@ -258,7 +271,9 @@ const lostMajority = {
   ],
 };
 
-let resourceVersion = ""; // from one step of `toItsKey` to the next
+let asked = { begun: 0, resourceVersion: "" }; // from one step of `toItsKey` to the next
+/** @type {(known: Known) => string} "" if the user has asked for it in a terminal */
+const resourceVersion = ({ begun }) => (asked.begun === begun ? asked.resourceVersion : "");
 
 /** @type {Scenario} */
 const toItsKey = {
@@ -294,17 +309,18 @@ const toItsKey = {
       expect: "A number, which changes whenever the object does.",
       again: true,
       seen(_moment, known) {
-        resourceVersion = /^\d+$/.test(output(known)) ? output(known) : "";
-        return resourceVersion;
+        asked = { begun: known.begun, resourceVersion: /^\d+$/.test(output(known)) ? output(known) : "" };
+        return asked.resourceVersion;
       },
     },
     {
       say: () => "Read the key from etcd, as it was at the revision with that number.",
-      run: () => [readKey(resourceVersion)],
+      run: (known) => [{ ...readKey(resourceVersion(known)), line: readKey(resourceVersion(known) || "NUMBER").line }],
       expect: "The key was written at exactly that revision. Its value is Protocol Buffers, which begin with k8s.",
       why: "A resourceVersion is etcd's revision. An update is a transaction that succeeds only if it has not changed.",
       again: true,
-      seen: (_moment, known) => output(known).endsWith(`at revision ${resourceVersion})`) && output(known),
+      seen: (_moment, known) =>
+        new RegExp(`at revision ${resourceVersion(known) || "\\d+"}\\)$`).test(output(known)) && output(known),
     },
     {
       say: () => "List its pods.",

@@ -1,0 +1,153 @@
+"""A scenario follows the commands that it shows when they are typed, and "do it" is never pressed."""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.browser import running_browser, wait_for_text
+from tests.support.free_ports import free_ports
+from tests.support.local_cluster import ENVIRONMENT, miniraft, running, status
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.scenarios import prepare_scenario, type_step
+
+pytestmark = [pytest.mark.programs, pytest.mark.timeout(600)]
+
+# Makes Compose's command lines act on the local cluster.
+_SHELL = """
+docker() {
+    case "$2 $3" in
+        "exec -e") env "$4" "${@:6}";;
+        "exec view") "${@:4}";;
+        unpause*) miniraft cluster resume "$3";;
+        *) miniraft cluster "$2" "$3";;
+    esac
+}
+eval "$(miniraft cluster env)"
+"""
+TYPED, COMMITTED = "typed in a terminal", r"entry \d+ is committed"
+LEADS, FOLLOWS = r"n\d leads in term", r"follows? n\d"
+SCENARIOS = {
+    "Kill the leader": ["your loop is writing", LEADS, FOLLOWS, TYPED],
+    "A paused leader": [LEADS, TYPED, FOLLOWS],
+    "Lose the quorum": [COMMITTED, "no leader", TYPED, TYPED, LEADS, COMMITTED, FOLLOWS],
+    "A stale serializable read": [COMMITTED, LEADS, COMMITTED, "alone", TYPED, TYPED, FOLLOWS, TYPED],
+    "Restart everything": [COMMITTED, "none alive", FOLLOWS, TYPED],
+}
+
+
+class Terminal:
+    def __init__(self, directory):
+        self._options = {
+            "cwd": directory,
+            "env": ENVIRONMENT | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
+        }
+        self._loop = None
+
+    def type(self, line):
+        """A loop runs until "Ctrl-C". Any other line may fail, as some steps expect."""
+        command = ["bash", "-c", _SHELL + line]
+        if line.startswith("while "):
+            self._loop = subprocess.Popen(command, start_new_session=True, **self._options)
+        elif line == "Ctrl-C":
+            self.close()
+        else:
+            subprocess.run(command, timeout=PATIENCE_SECONDS, **self._options)
+
+    def close(self):
+        if self._loop:
+            os.killpg(self._loop.pid, signal.SIGKILL)
+            self._loop.wait()
+            self._loop = None
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """A cluster with two web UIs: its own, and one that takes it for a cluster of Compose."""
+    directory = tmp_path_factory.mktemp("typed")
+    with running(directory, "--nodes=3", "--no-tls", f"--base-port={free_ports(11)[0] + 1}") as cluster:
+        cluster.urls = {"local": cluster.wait_for("^web url=").partition("=")[2]}
+        cluster.wait_for("^ready ")
+        endpoints = ",".join(member["client_url"] for member in status(directory)["members"])
+        words = ("--compose", f"--endpoints={endpoints}", "--listen=0")
+        with running(directory, *words, command="view") as viewer:
+            cluster.urls["compose"] = viewer.wait_for("^web url=").partition("=")[2]
+            yield cluster
+        assert cluster.stop() == 0
+
+
+@pytest.fixture
+def terminal(cluster):
+    with contextlib.closing(Terminal(cluster.directory)) as terminal:
+        yield terminal
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with running_browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def page(cluster, browser):
+    """The cluster's own web UI, once all members are up and connected."""
+    with contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(1000 * PATIENCE_SECONDS)
+        page.goto(cluster.urls["local"])
+        prepare_scenario(page, "Kill the leader")
+        yield page
+
+
+@pytest.mark.parametrize("title", SCENARIOS)
+@pytest.mark.parametrize("source", ["compose", "local"])
+def test_a_scenario_is_completed_by_typing(source, title, cluster, page, terminal):
+    page.goto(cluster.urls[source])
+    prepare_scenario(page, title)
+    for index, expected in enumerate(SCENARIOS[title]):
+        assert re.search(expected, type_step(page, index, terminal.type))
+    assert page.locator(".steps > li:not(.seen)").count() == 0
+
+
+def test_a_step_that_is_half_typed_asks_for_the_rest_and_can_be_finished_by_its_button(page, terminal):
+    prepare_scenario(page, "Lose the quorum")
+    type_step(page, 0, terminal.type)
+    page.locator("[data-copy]", has_text="colour = blue").first.wait_for()
+    first, second = page.locator(".steps > li.next .line code").all_text_contents()
+    terminal.type(second)
+    wait_for_text(page, ".steps > li.next p.seen", f"waiting for you to type: {first}")
+    page.locator(".steps > li.next button.do").click()
+    wait_for_text(page, ".steps > li.seen", "✓ no leader")
+
+
+def test_a_put_that_is_not_typed_before_the_leader_steps_down_is_too_late(page, terminal):
+    prepare_scenario(page, "A leader is cut off")
+    type_step(page, 0, terminal.type)
+    terminal.type(page.locator(".steps > li.next .line code").first.text_content())
+    wait_for_text(page, ".steps > li.failed p.seen", "had stepped down before the write reached it")
+
+
+def test_the_leader_stays_the_one_to_kill_if_its_successor_is_reported_first(cluster, page, terminal):
+    prepare_scenario(page, "Kill the leader")
+    type_step(page, 0, terminal.type)
+    terminal.close()
+    asked = page.locator(".steps > li.next .line code").text_content()
+    old = asked.split()[3]
+    # From now on, the page gets no news of that member.
+    page.evaluate(
+        """(old) => {
+            const parse = JSON.parse;
+            JSON.parse = (text) => {
+                const message = parse(text);
+                return { ...message, records: message.records?.filter(({ member }) => member !== old) };
+            };
+        }""",
+        old,
+    )
+    miniraft(cluster.directory, "kill", old)
+    wait_for_text(page, "#leads", re.compile(f"^(?!{old}).* leads in term"))
+    assert page.locator(".steps > li.next .line code").text_content() == asked
