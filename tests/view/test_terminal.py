@@ -172,6 +172,7 @@ def test_a_restore_of_some_members_is_shown_above_everything_else():
         "Cluster ab: n1 (url1), n2 (url2)",
         "Cluster ab, with a different history: n3 (url3)",
     ]
+    assert words.endswith("see docs/operating/members.md#fix-a-cluster-id-mismatch.")
 
 
 def typed(keys):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from miniraft.common.procedures import MISMATCH_RECIPE
 from miniraft.common.terminal import printable
 from miniraft.view.model.roster import by_name
 
@@ -38,5 +39,5 @@ def mismatch_words(responders: Mapping[str, Responder]) -> str:
         note = ", with a different history" if cluster_id in described else ""
         described.add(cluster_id)
         lines.append(f"Cluster {cluster_id:x}{note}: {', '.join(members)}")
-    lines.append("Check the endpoints, or restore all members from the same snapshot.")
+    lines.append(f"Check the endpoints. If they are right, see {MISMATCH_RECIPE}.")
     return "\n".join(lines)
