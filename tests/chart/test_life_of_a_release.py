@@ -121,7 +121,7 @@ def log_in_as_an_application(release):
     ):
         done = release.exec("etcd-0", *shlex.split(command), "--dial-timeout=60s", "--command-timeout=60s")
         assert done.returncode == 0, done.stderr
-    done = release.log_in("https://etcd:2379", "shop", "PASSWORD")
+    done = release.log_in("https://etcd:2379", "shop", "SHOP_PASSWORD")
     assert done.stdout == "200 403 400\n", done.stderr
 
 
