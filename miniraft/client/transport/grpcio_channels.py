@@ -12,7 +12,7 @@ import os
 from asyncio.tasks import sleep
 from collections import deque
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import grpc.aio
 
@@ -37,7 +37,7 @@ from miniraft.common.system import read_named_file
 from miniraft.errors import Code
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 
     from miniraft.client.transport.certificates import File, Files
     from miniraft.client.transport.diagnosis import Diagnosis
@@ -158,7 +158,7 @@ class Grpcio(PoolingTransport):
         check_process()
         if self._closed:
             raise closed_failure()
-        task = asyncio.create_task(work(*arguments))
+        task = asyncio.create_task(_without_traceback(work, *arguments))
         self._running.add(task)
         task.add_done_callback(self._forget)
         return task
@@ -235,25 +235,24 @@ class _Stream:
         self._task = transport.start(self._run, transport, endpoint, path, metadata)
         self._task.add_done_callback(lambda _: self._changed.set())
 
-    async def _run(
-        self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata
-    ) -> RpcFailure | None:
-        """Returns the call's failure. Raised, its traceback would keep a replaced channel open."""
+    async def _run(self, transport: Grpcio, endpoint: str, path: str, metadata: Metadata) -> None:
         channel = await transport.connected(endpoint)
         call: grpc.aio.StreamStreamCall[bytes, bytes] = channel.stream_stream(path)(metadata=metadata)
         sending = transport.start(self._send_all, call)
+        messages = cast("AsyncGenerator[bytes]", aiter(call))
         try:
-            async for message in call:
+            async for message in messages:
                 self._received.append(message)
                 self._changed.set()
                 self._reader_waits.clear()
                 await self._reader_waits.wait()  # which holds the server back
         except grpc.RpcError as error:
-            return _to_failure(error)
+            raise _to_failure(error) from None
         finally:
             sending.cancel()
             call.cancel()
-        return None
+            # An unfinished generator and its call refer to each other, which would keep the connection open.
+            await messages.aclose()
 
     async def _send_all(self, call: grpc.aio.StreamStreamCall[bytes, bytes]) -> None:
         """Writes the queued messages to the call.
@@ -281,13 +280,26 @@ class _Stream:
             return self._received.popleft()
         if self._task.cancelled():
             raise RpcFailure(Code.CANCELLED, "the stream was closed")
-        if failure := self._task.result():
-            raise failure
-        return None
+        return self._task.result()
 
     def cancel(self) -> None:
         with suppress(RuntimeError):  # the event loop is closed
             self._task.cancel()
+
+
+async def _without_traceback(work: Callable[..., Coroutine[Any, Any, Result]], *arguments: object) -> Result:
+    """Runs `work`. If it fails or is cancelled, the exception does not refer to the frames of `work`.
+
+    grpcio closes a connection only when the objects of all its calls have been freed. An exception is easily
+    part of a reference cycle: a task holds it, its traceback holds the frame that awaited the task, and that
+    frame holds the task. If the traceback also held a call or a channel, the connection would stay open until
+    the next garbage collection, which may never come in an idle program.
+    """
+    try:
+        return await work(*arguments)
+    except (RpcFailure, asyncio.CancelledError) as error:
+        error.__context__ = None
+        raise error.with_traceback(None) from None
 
 
 async def _renew(

@@ -174,7 +174,7 @@ def test_a_watch_that_is_only_polled_resumes_after_failed_attempts(connect, plai
         assert until(poll).text == "1"
 
 
-def test_closing_ends_calls_streams_and_connections(connect, plain, request):
+def test_closing_ends_calls_streams_and_connections(connect, plain):
     with Relay(plain) as relay, Client(plain) as other, ThreadPoolExecutor() as pool:
         with connect(relay.address) as client:
             watch = client.watch("quiet").__enter__()
@@ -186,8 +186,7 @@ def test_closing_ends_calls_streams_and_connections(connect, plain, request):
         with pytest.raises(ClosedError):
             client.get("a")
         relay.passing.set()
-        if "grpcio" not in request.node.name:  # it keeps a connection until its calls are garbage
-            until(lambda: not relay.connections)
+        until(lambda: not relay.connections)
 
 
 def test_a_name_lookup_outlasts_neither_the_timeout_nor_the_client(connect_own, plain, monkeypatch):
