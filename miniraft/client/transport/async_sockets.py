@@ -402,6 +402,7 @@ class _Unary:
         self._began = clock()
         self._deadline = self._began + timeout
         self._connecting: asyncio.Task[ConnectionFailure | None] | None = None
+        self._has_connected = False  # whether it had to wait for a new connection
         self._call: _Call | None = None
         self._answer: bytes | None = None
 
@@ -431,6 +432,7 @@ class _Unary:
             self._connecting = self._connecting or self._transport.connect(self._endpoint)
             await _wait_for(self._connecting)
             self._connecting = None
+            self._has_connected = True
         left = self._deadline - clock()
         if left <= 0:
             raise TimeoutError
@@ -446,6 +448,10 @@ class _Unary:
             call.cancel()
             if is_unanswered:
                 self._transport.close_idle(self._began)
+                # The call's own connection may have gone silent later, halfway through a message. But a new
+                # one is kept if no response has begun: connecting may have used up the call's time.
+                if not call.connection.streams and (call.headers or not self._has_connected):
+                    call.connection.end("a call on it was not answered")
 
 
 async def _wait_for(attempt: asyncio.Task[ConnectionFailure | None]) -> None:

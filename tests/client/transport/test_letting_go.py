@@ -19,7 +19,9 @@ from tests.support.server_under_test import FAST_ELECTION, PROGRAMS, running_ser
 from tests.support.waiting import eventually, run_with_timeout, until
 
 GET = pb.RangeRequest(key=b"a").SerializeToString()
+GET_LARGE = pb.RangeRequest(key=b"large").SerializeToString()
 START_WATCH = pb.WatchRequest(create_request={"key": b"a"}).SerializeToString()
+WINDOW_UPDATE = bytes((0, 0, 4, 8, 0, 0, 0, 0, 0, 0, 0, 0, 1))
 RENEW = pb.LeaseKeepAliveRequest(ID=1).SerializeToString()
 
 
@@ -180,3 +182,71 @@ def test_a_blocking_client_on_grpcio_leaves_no_connection(relay):
         with pytest.raises(EtcdError):
             client.get("a", revision=10**9)
     until(lambda: not relay.connections)
+
+
+# An AsyncClient's own transport -------------------------------------------------------------
+def links_of(client):
+    return set(client._connection.transport._pool().links.get(client.endpoints[0], ()))
+
+
+@pytest.mark.parametrize("is_first_call", [False, True])
+def test_a_connection_on_which_a_response_has_stalled_is_not_used_again(relay, is_first_call):
+    async def test():
+        async with AsyncClient(relay.address, timeout=PATIENCE_SECONDS) as client:
+            if not is_first_call:
+                await client.get("a")
+            gate.chunks_left = 6  # of 64 KiB at most
+            transport, endpoint = client._connection.transport, client.endpoints[0]
+            call = transport.begin(endpoint, RANGE.path, GET_LARGE, (), PATIENCE_SECONDS)
+            await give_up(call.answer(PATIENCE_SECONDS), lambda: call.received_bytes and gate.is_holding)
+            (stalled,) = links_of(client)
+            call.close()
+            assert not stalled.http.can_open_stream
+            gate.set()
+            await client.put("a", "1")
+
+    gate = relay.passing = Gate()
+    run_with_timeout(test())
+
+
+def test_a_connection_that_goes_silent_before_the_response_begins_is_not_used_again(relay):
+    async def test():
+        async with AsyncClient(relay.address, timeout=PATIENCE_SECONDS) as client:
+            await client.get("a")
+            (link,) = links_of(client)
+            gate.chunks_left = 0
+            reading = asyncio.ensure_future(client.get("a"))
+            await eventually(lambda: gate.is_holding)
+            link.data_received(WINDOW_UPDATE)  # as after the first half of a large request
+            assert link.http.can_open_stream
+            await give_up(reading, lambda: True)
+            assert not link.http.can_open_stream
+
+    gate = relay.passing = Gate()
+    run_with_timeout(test())
+
+
+def test_a_stalled_call_does_not_end_a_watch_on_its_connection(relay):
+    async def test():
+        async with AsyncClient(relay.address, timeout=PATIENCE_SECONDS) as client, client.watch("a"):
+            (link,) = links_of(client)
+            gate.chunks_left = 2
+            await give_up(client.get("large"), lambda: gate.is_holding)
+            assert link.http.can_open_stream
+            gate.set()
+
+    gate = relay.passing = Gate()
+    run_with_timeout(test())
+
+
+def test_a_call_that_has_spent_its_time_on_connecting_leaves_the_connection_to_the_next(relay):
+    async def test():
+        async with AsyncClient(relay.address, timeout=PATIENCE_SECONDS) as client:
+            transport, endpoint = client._connection.transport, client.endpoints[0]
+            call = transport.begin(endpoint, RANGE.path, GET, (), PATIENCE_SECONDS)
+            await call._start()  # connects and sends, but does not wait for the response
+            call.close()
+            (link,) = links_of(client)
+            assert link.http.can_open_stream
+
+    run_with_timeout(test())
