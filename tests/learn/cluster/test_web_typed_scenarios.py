@@ -113,6 +113,16 @@ def test_a_scenario_is_completed_by_typing(source, title, cluster, page, termina
     assert page.locator(".steps > li:not(.seen)").count() == 0
 
 
+@pytest.mark.parametrize("title", ["Split four members 2 + 2", "Grow from one to three"])
+def test_a_scenario_of_another_size_is_completed_by_typing(title, page, terminal):
+    """The second one leaves the three members that the other tests need."""
+    prepare_scenario(page, title)
+    for index in range(page.locator(".steps > li").count()):
+        changes = "miniraft cluster" in page.locator(".steps > li.next .line").inner_text()
+        seen = type_step(page, index, terminal.type)
+        assert not (changes and TYPED in seen)
+
+
 def test_a_step_that_is_half_typed_asks_for_the_rest_and_can_be_finished_by_its_button(page, terminal):
     prepare_scenario(page, "Lose the quorum")
     type_step(page, 0, terminal.type)
