@@ -15,6 +15,7 @@ from miniraft.certs.make import Member, Request, make
 from miniraft.client.transport import sockets
 from miniraft.compose import health, size
 from miniraft.compose.certificates import issue
+from miniraft.learn.lab.programs import TESTED_VERSION
 from miniraft.testing import Etcd
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -89,10 +90,20 @@ def test_docker_waits_longer_for_the_size_check_than_that_waits_for_five_members
     assert 60 * minutes > 5 * size.TIMEOUT_SECONDS
 
 
-def test_the_shell_for_drills_has_no_way_to_the_cluster():
+@pytest.mark.parametrize("name", ["drills", "kubernetes-drills"])
+def test_a_shell_for_drills_has_no_way_to_the_cluster(name):
     services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
-    assert services["drills"]["network_mode"] == "none"
-    assert not {"volumes", "depends_on"} & services["drills"].keys()
+    assert services[name]["network_mode"] == "none"
+    assert not {"volumes", "depends_on"} & services[name].keys()
+
+
+def test_kubernetes_is_in_an_image_of_its_own_which_up_does_not_build():
+    services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
+    shell = services.pop("kubernetes-drills")
+    assert shell["build"]["args"] == {"KUBERNETES_VERSION": TESTED_VERSION}
+    assert shell["profiles"] == ["kubernetes-drills"]
+    assert shell["image"] not in {service["image"] for service in services.values()}
+    assert {service.get("build", ".") for service in services.values()} == {"."}
 
 
 def test_a_slow_member_gets_a_minute_to_accept_the_connection(monkeypatch):

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from miniraft.local.state import ClusterError
 
 PROGRAMS_VARIABLE = "MINIRAFT_KUBERNETES"  # the directory of the programs, if they are not on the PATH
-TESTED_VERSION = "1.34.3"
+TESTED_VERSION = "1.34.3"  # docker-compose.yml has the same one
 _NEEDED = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl")
 _SYSTEM_DIRECTORIES = ("/usr/local/sbin", "/usr/sbin")  # have HAProxy, and are only on root's PATH
 
@@ -60,7 +60,8 @@ def _find(name: str, directories: list[str]) -> Path | None:
 def _how_to_get(missing: list[str], where: str) -> str:
     if "MINIRAFT_HEALTH_SOCKET" in os.environ:  # only the image sets it
         return (
-            "this image has no Kubernetes; run this on the host, after:\n  make install; . .venv/bin/activate"
+            "this image has no Kubernetes. Leave this shell with `exit`, and open one that has it:\n"
+            "  docker compose run --rm kubernetes-drills"
         )
     release = TESTED_VERSION.rpartition(".")[0]
     machine = os.uname().machine
