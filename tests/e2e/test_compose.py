@@ -73,6 +73,8 @@ class Writer(threading.Thread):
 _STATUS = "docker compose exec view etcdctl-py endpoint status 2>/dev/null"
 _FIND_LEADER = f"$ LEADER=$({_STATUS} | grep true | grep -o 'n[1-3]')\n"
 _AWAIT_NO_LEADER = f"$ until {_STATUS} | grep -q 'no leader'; do sleep 0.2; done\n"
+# Docker calls an unpaused container unhealthy until its next check, and `up --wait` then fails.
+_AWAIT_HEALTH = "$ while docker compose ps | grep -q unhealthy; do sleep 0.2; done\n"
 # What a reader of the README replaces or overlooks, as patterns and their replacements
 _AS_READ = (
     (r"^(\$ docker compose (?:kill(?= n1$)|pause)) n\d$", rf'{_FIND_LEADER}\1 "$LEADER"'),
@@ -81,6 +83,7 @@ _AS_READ = (
     (r"^(\$ (?:for .*)?docker compose (?!exec).*)", r"\1\n…"),  # Compose's progress
     (r":23791/", ":$PORT_N1/"),
     (r"^(?=.*\nError: )", _AWAIT_NO_LEADER),  # a surviving leader needs some seconds to step down
+    (r"^(?=.*docker-compose.five.yml)", _AWAIT_HEALTH),
     (r"[0-9a-f]{16}", "…"),  # member ids
     (r"kB, (true|false)", "kB, …e"),  # on a busy machine, any member may lead
     (r"…+", "…"),
@@ -89,7 +92,8 @@ _AS_READ = (
 
 def _quick_start(readme):
     """Returns the README's blocks for Docker, changed so that they hold whichever members are elected."""
-    start, *steps = (block for block in blocks(readme) if block.title not in ("", "the tests"))
+    titles = ("with Docker", "the second terminal")
+    start, *steps = (block for block in blocks(readme) if block.title in titles)
     for pattern, replacement in _AS_READ:
         rule = re.compile(pattern, re.MULTILINE)
         assert any(rule.search(step.text) for step in steps), pattern
@@ -115,8 +119,9 @@ def _wait_for_events(view, quoted, earlier):
 
 def _follow_the_readme(clone, environment):
     readme = (clone / "README.md").read_text()
-    command = re.search(r"In a second terminal, .*?`(.*?)`", readme, re.DOTALL)[1]
-    start, *steps, growth = _quick_start(readme)
+    by_title = {block.title: block for block in blocks(readme)}
+    command = by_title["in a second terminal"].text.strip()
+    start, *steps = _quick_start(readme)
     require_program(chosen_shell("zsh"))
     typist = Typist(clone, environment, "zsh")
 
@@ -134,13 +139,14 @@ def _follow_the_readme(clone, environment):
             else:
                 earlier = _events_in(view)
                 typist.run_block(step)
-        earlier = _events_in(view)
-        typist.run_block(growth)
-        for name in ("n4", "n5"):
-            _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
-        view.wait_until(["alive 3/5"])
+            if "docker-compose.five.yml" in step.text:
+                for name in ("n4", "n5"):
+                    _wait_for_events(view, f"{name}   has caught up and was promoted", earlier)
+                view.wait_until(["alive 3/5"])
+        view.wait_until(["alive 3/3"])
     finally:
         typist.leave()
+    subprocess.run(by_title["to stop"].text.split(), cwd=clone, env=environment, check=True, timeout=500)
 
 
 # Solves `restore` with vi. The tab after the path is one that Kubernetes accepts.
@@ -153,7 +159,7 @@ miniraft drill check
 
 
 def _solve_a_drill(clone, environment):
-    command = re.search(r"`(docker compose .* drills)`", (clone / "README.md").read_text())[1]
+    command = re.search(r"(?m)^(docker compose .* drills)$", (clone / "README.md").read_text())[1]
     assert f"\n{command}\n" in (clone / "docs/learning/drills.md").read_text()
     done = subprocess.run(
         command.split(), input=_DRILL, cwd=clone, env=environment, capture_output=True, text=True, timeout=500
