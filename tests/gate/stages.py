@@ -100,7 +100,7 @@ def all_stages() -> list[Stage]:
             "kubernetes",
             "a control plane on miniraft",
             (*long_tests, _KUBERNETES),
-            (needs.kubernetes, needs.etcd, *needs.programs("openssl")),
+            (needs.kubernetes, needs.etcd, needs.docker, *needs.programs("openssl")),
         ),
         # Installing wine and a Python for it takes minutes.
         Stage(
