@@ -11,6 +11,9 @@ virtual time.
 
 from typing import TYPE_CHECKING
 
+from miniraft.testing import plain_imports  # noqa: F401 (it must come before our other modules)
+
+# isort: split
 from miniraft.common.system import IS_WINDOWS, NOT_ON_WINDOWS
 from miniraft.testing.resources import ServerError
 

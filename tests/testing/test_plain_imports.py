@@ -1,0 +1,42 @@
+"""pytest rewrites the assertions of a user's tests, but does not compile miniraft again."""
+
+import os
+import subprocess
+import sys
+
+from tests.support.patience import PATIENCE_SECONDS
+
+# pytest does this by itself for an installed wheel, but not for every editable installation.
+PLUGIN = """
+import pytest
+pytest.register_assert_rewrite("miniraft")
+"""
+TEST = """
+import sys
+import pytest
+
+def test_it(etcd):
+    with pytest.raises(AssertionError, match="assert 3 == 4"):
+        assert len("abc") == 4
+    by_pytest = {
+        name for name, module in sys.modules.items()
+        if name.startswith("miniraft") and type(module.__loader__) is type(__loader__)
+    }
+    # These are imported before we can do anything about it.
+    assert by_pytest == {"miniraft", "miniraft.moved", "miniraft.testing", "miniraft.testing.plain_imports"}
+"""
+
+
+def test_pytest_compiles_the_users_tests_but_not_the_server(tmp_path):
+    (tmp_path / "as_installed.py").write_text(PLUGIN)
+    (tmp_path / "test_it.py").write_text(TEST)
+    plugins = ["-p", "as_installed", "-p", "miniraft.testing.plugin"]
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "-q", *plugins, "test_it.py"],
+        cwd=tmp_path,
+        env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_SECONDS,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
