@@ -289,7 +289,8 @@ class Observation(Feed[Mode, KeyValue]):
         if not candidates.revision and not candidates.is_closed:
             await within(self._connection, timeout, candidates.load)
         while not candidates.is_closed:
-            leader = min(candidates.pairs.values(), key=lambda pair: pair.create_revision, default=None)
+            pairs = candidates.pairs.merged().values()
+            leader = min(pairs, key=lambda pair: pair.create_revision, default=None)
             if leader is not None and leader != self._seen:
                 self._seen = leader
                 return leader

@@ -17,9 +17,10 @@ from miniraft.client.watches.watch import Watch
 from miniraft.errors import Code, EtcdError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
+    from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, ValuesView
 
     from miniraft.client.connection import Connection
+    from miniraft.client.watches.watch import Event
 
 _RETRY_DELAY_SECONDS = 0.1
 
@@ -53,23 +54,77 @@ def _revision(number: int, era: _Era) -> Revision:
     return revision
 
 
+class _Pairs:
+    """The pairs of a range at one revision. They never change, so any thread may read them without a lock.
+
+    Copying all pairs for each revision would be slow. So revisions share a large dictionary, and each has a
+    small one of its own with the recent changes, in which None stands for a deleted key. For example, the
+    shared {a: 1, b: 2} and the recent {a: None, c: 3} together mean {b: 2, c: 3}.
+
+    The two are merged into a new shared dictionary when somebody asks for all pairs, or when the number of
+    recent changes exceeds the square root of the number of keys. With 200,000 keys, a change thus copies at
+    most 450 entries, and one change in 450 copies them all.
+    """
+
+    def __init__(self, shared: dict[bytes, KeyValue]) -> None:
+        self.count = len(shared)
+        # One attribute, so that another thread never sees the one dictionary replaced without the other.
+        self._layers: tuple[dict[bytes, KeyValue], dict[bytes, KeyValue | None]] = shared, {}
+
+    def get(self, key: bytes) -> KeyValue | None:
+        """Returns the pair of a key, or None if it is missing."""
+        shared, recent = self._layers
+        return recent[key] if key in recent else shared.get(key)
+
+    def merged(self) -> dict[bytes, KeyValue]:
+        """Returns all pairs by key, in a dictionary that nobody may change."""
+        shared, recent = self._layers
+        if recent:
+            shared = shared.copy()
+            for key, pair in recent.items():
+                # A key that was deleted and created again moves to the end, like any new key.
+                if key in shared and (pair is None or pair.create_revision != shared[key].create_revision):
+                    del shared[key]
+                if pair is not None:
+                    shared[key] = pair
+            self._layers = shared, {}
+        return shared
+
+    def after(self, events: Iterable[Event]) -> _Pairs:
+        """Returns the pairs as they are after these events."""
+        shared, recent = self._layers
+        recent = recent.copy()
+        later = _Pairs(shared)
+        later.count, later._layers = self.count, (shared, recent)
+        for event in events:
+            if later.get(event.key) is None:
+                later.count += 1
+                recent.pop(event.key, None)  # so that it moves to the end
+            if event.deleted:
+                later.count -= 1
+            recent[event.key] = None if event.deleted else event.pair
+        if len(recent) ** 2 > len(shared):
+            later.merged()
+        return later
+
+
 class _WholeContinuity(Continuity):
     """Detects a restore for a mirror, which has every pair and so can compare them all."""
 
     def __init__(self, keys: Keys, pairs: dict[bytes, KeyValue]) -> None:
         super().__init__(keys, has_puts=True)
-        self.pairs = pairs
+        self.pairs = _Pairs(pairs)
 
     async def _has_same_changes(self, connection: Connection) -> bool:
         found = await connection.perform(get_range(self._keys, revision=self.revision))
-        return self.pairs == {pair.key: pair for pair in found}
+        return self.pairs.merged() == {pair.key: pair for pair in found}
 
 
 class Copy:
     """All pairs of a range at one revision, kept up to date by a watch.
 
-    Each change replaces the dictionary `pairs` instead of modifying it, so that a reference to it remains a
-    consistent view of one revision.
+    Each change replaces `pairs` instead of modifying it, so that a reference to it remains a consistent view
+    of one revision.
     """
 
     def __init__(
@@ -89,8 +144,8 @@ class Copy:
         self._keys = keys
 
     @property
-    def pairs(self) -> dict[bytes, KeyValue]:
-        """The pairs by key."""
+    def pairs(self) -> _Pairs:
+        """The pairs at `revision`."""
         return self._continuity.pairs
 
     @property
@@ -110,7 +165,7 @@ class Copy:
         earlier = self.revision
         # Otherwise `wait_for(earlier + 1)` ends anyway, or has nothing to report.
         is_back = continuity.revision < earlier or (
-            continuity.revision == earlier and continuity.pairs != self.pairs
+            continuity.revision == earlier and continuity.pairs.merged() != self.pairs.merged()
         )
         self._continuity = continuity
         self.revision = _revision(continuity.revision, _Era() if is_back else earlier.era)
@@ -137,12 +192,7 @@ class Copy:
             await self._connection.sleep(_RETRY_DELAY_SECONDS)
             return
         if events:
-            pairs = self.pairs.copy()
-            for event in events:
-                if event.deleted:
-                    pairs.pop(event.key, None)
-                else:
-                    pairs[event.key] = event.pair
+            pairs = self.pairs.after(events)
             self._continuity.pairs, self.revision = pairs, _revision(events[-1].revision, self.revision.era)
             self._changed()
 
@@ -189,28 +239,31 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
         return "the mirror was closed" if copy.is_closed else str(self._failure or copy.trouble)
 
     def __getitem__(self, key: Text) -> KeyValue:
-        return self._pairs()[to_bytes(key)]
+        pair = self._pairs().get(to_bytes(key))
+        if pair is None:
+            raise KeyError(to_bytes(key))
+        return pair
 
     def __contains__(self, key: object) -> bool:
-        return isinstance(key, str | bytes) and to_bytes(key) in self._pairs()
+        return isinstance(key, str | bytes) and self._pairs().get(to_bytes(key)) is not None
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._pairs())
+        return iter(self._pairs().merged())
 
     def __len__(self) -> int:
-        return len(self._pairs())
+        return self._pairs().count
 
     def keys(self) -> KeysView[bytes]:
         """All keys at one revision; the view does not change later."""
-        return self._pairs().keys()
+        return self._pairs().merged().keys()
 
     def values(self) -> ValuesView[KeyValue]:
         """All pairs at one revision."""
-        return self._pairs().values()
+        return self._pairs().merged().values()
 
     def items(self) -> ItemsView[bytes, KeyValue]:
         """All keys with their pairs at one revision."""
-        return self._pairs().items()
+        return self._pairs().merged().items()
 
     @sync_or_async
     async def wait_for(self, revision: int, timeout: float | None = None) -> None:
@@ -284,7 +337,7 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
             runtime.run(self._open())
         return self._copy
 
-    def _pairs(self) -> dict[bytes, KeyValue]:
+    def _pairs(self) -> _Pairs:
         """Returns the pairs. Raises the error that ended the updates, so that stale data is not used."""
         copy = self._own_copy()
         if not copy.revision:

@@ -1,13 +1,17 @@
 """A mirror of a real member in virtual time: reloading, ending, and what its waits do then."""
 
 import asyncio
+import random
+import tracemalloc
 
 import pytest
 
 from miniraft import errors
 from miniraft.client import (
     PermissionDeniedError,
+    delete,
     prefix,
+    put,
 )
 from miniraft.client.rpcs import (
     RANGE,
@@ -101,6 +105,50 @@ async def test_a_mirror_catches_up_with_all_missed_changes_without_a_reload(clie
         assert mirror.revision == revision
         assert {name: pair.text for name, pair in mirror.items()} == {b"m/b": "2"}
         assert list(earlier) == [b"m/a"]
+
+
+@tapped
+async def test_a_change_does_not_copy_all_keys(client, tap, operator):
+    async def add_keys(response):
+        for n in range(20_000):
+            response.kvs.add(key=b"m/%d" % n)
+
+    async def peak_bytes_of_a_change(value):
+        tracemalloc.start()
+        try:
+            await mirror.wait_for((await operator.put("m/0", value)).revision, 2)
+            assert (mirror["m/0"].text, len(mirror), "m/1" in mirror) == (value, 20_000, True)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    tap.on_response[RANGE] = add_keys
+    async with client.mirror(prefix("m/")) as mirror:
+        await peak_bytes_of_a_change("the first also starts the watch")
+        view = mirror.items()
+        assert await peak_bytes_of_a_change("new") < 200_000  # a copy of the dictionary takes 600,000
+        assert dict(view)[b"m/0"].text != "new"
+
+
+@tapped
+async def test_lookups_and_views_agree_with_a_dictionary_and_views_never_change(client, operator):
+    chance, keys = random.Random(1), [b"m/%02d" % n for n in range(60)]
+    await operator.transaction(then=[put(key, "") for key in keys[:50]])
+    expected, views = dict.fromkeys(keys[:50], b""), []
+    async with client.mirror(prefix("m/")) as mirror:
+        for number in range(200):
+            value = b"%d" % number
+            written, deleted = chance.sample(keys[45:] if number % 50 < 40 else keys, 2)
+            done = await operator.transaction(then=[put(written, value), delete(deleted)])
+            expected[written] = value
+            expected.pop(deleted, None)
+            await mirror.wait_for(done.revision, 2)
+            assert {key: mirror[key].value for key in keys if key in mirror} == expected
+            assert (len(mirror), mirror.get(deleted)) == (len(expected), None)
+            if chance.random() < 0.2:
+                views.append((iter(mirror), mirror.values(), list(expected.items())))
+    for iterator, pairs, then in views:  # in the order of the dictionary
+        assert [(key, pair.value) for key, pair in zip(iterator, pairs, strict=True)] == then
 
 
 @tapped
