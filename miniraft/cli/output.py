@@ -105,8 +105,9 @@ class Output:
 
     def raw_line(self, part: bytes) -> None:
         """Writes a key or a value on its own line: unchanged, or with --hex as hexadecimal escapes."""
-        shown = b"".join(b"\\x%02x" % byte for byte in part) if self.hexadecimal else part
-        self.console.write(shown + b"\n")
+        if self.hexadecimal and part:
+            part = b"\\x" + part.hex(" ").encode().replace(b" ", b"\\x")
+        self.console.write(part + b"\n")
 
     # "Name" : value ---------------------------------------------------------------------------
     def field(self, name: str, value: Any) -> None:

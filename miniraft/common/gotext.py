@@ -21,6 +21,22 @@ _SHORT = {
     '"': '\\"',
 }
 _PLAIN = rb"[ !#-\[\]-~]*"
+# How the escapes of `repr` become Go's, in this order. Meanwhile each escaped backslash is hidden as a NUL,
+# which `repr` never writes. Otherwise the text `\x07`, which it writes as `\\x07`, would turn into `\\a`.
+_RESPELLINGS = (
+    (r"\\", "\0"),
+    (r"\'", "'"),
+    ('"', r"\""),
+    (r"\x07", r"\a"),
+    (r"\x08", r"\b"),
+    (r"\x0b", r"\v"),
+    (r"\x0c", r"\f"),
+    (r"\x8", r"\u008"),  # from U+0080 on, Go keeps `\x` for invalid bytes
+    (r"\x9", r"\u009"),
+    (r"\xa", r"\u00a"),
+    (r"\udc", r"\x"),  # an invalid byte, as `surrogateescape` has decoded it
+    ("\0", r"\\"),
+)
 _ESCAPE = (
     r"\\(?:(?P<short>[abfnrtv\\\"])|x(?P<hex>[0-9a-fA-F]{2})|(?P<octal>[0-3][0-7]{2})"
     r"|u(?P<u4>[0-9a-fA-F]{4})|U(?P<u8>[0-9a-fA-F]{8})|(?P<bad>.?))"
@@ -32,27 +48,17 @@ def quote(value: bytes) -> str:
     """Quotes bytes as `%q` does: printable text unchanged, invalid UTF-8 as `\\xff`."""
     if re.fullmatch(_PLAIN, value):
         return f'"{value.decode("ascii")}"'
-    text = value.decode("utf-8", "surrogateescape")
-    return '"' + "".join(map(_quote_character, text)) + '"'
+    # `repr` escapes the same characters as Go, many times faster than a loop in Python. The `"` at the end
+    # makes it choose single quotes for every text.
+    text = repr(value.decode("utf-8", "surrogateescape") + '"')[1:-2]
+    for in_python, in_go in _RESPELLINGS:
+        text = text.replace(in_python, in_go)
+    return f'"{text}"'
 
 
 def quote_text(text: str) -> str:
     """Quotes text as `%q` does."""
     return quote(text.encode("utf-8", "surrogateescape"))
-
-
-def _quote_character(character: str) -> str:
-    short = _SHORT.get(character)
-    if short:
-        return short
-    code = ord(character)
-    if 0xDC80 <= code <= 0xDCFF:  # one byte of invalid UTF-8
-        return f"\\x{code - 0xDC00:02x}"
-    if code < 0x20 or code == 0x7F:
-        return f"\\x{code:02x}"
-    if character.isprintable():
-        return character
-    return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
 
 
 def unquote(literal: str) -> str:
