@@ -21,6 +21,7 @@ from miniraft.client.errors import (
 from miniraft.client.keyspace import Keys, KeyValue, delete, get, get_range, key, prefix, put, transaction
 from miniraft.client.listing import Scan
 from miniraft.client.rpcs import LEASE_TIME_TO_LIVE
+from miniraft.client.runtime.short_timeouts import BackgroundRequest
 from miniraft.client.runtime.sync_or_async import Mode, Part, sync_or_async
 from miniraft.client.undo.earlier_revisions import (
     LISTING_PAGE_KEYS,
@@ -41,6 +42,8 @@ if TYPE_CHECKING:
 _MAX_OPERATIONS: Final = 128
 _MAX_BYTES: Final = 1 << 20
 _WITNESSES: Final = 8  # keys outside the range, by which a source is compared with the cluster
+_LEASE_REQUESTS_AT_ONCE: Final = 8  # a `Client` needs a thread and a connection for each
+_LEASES_PER_HELPER: Final = 16  # fewer are not worth a new connection
 
 
 class Step(NamedTuple):
@@ -241,11 +244,15 @@ class Planner:
         # In one history, the same revision means the same value.
         unsure = [name for name, pair in then.items() if self._has_source or pair != now.get(name)]
         existing = [name for name in unsure if name in now]
-        self._total = len(unsure) + len(existing)
+        # Until the earlier pairs have been read, each of them may have a lease of its own to check.
+        self._total = 2 * len(unsure) + len(existing)
         past = await self._digests(self._source, unsure, self._to_revision)
-        present = await self._digests(self._connection, existing, self._revision)
         leases = {pair.lease for pair, _ in past.values()} - {0}
-        ended = {lease for lease in leases if await _has_ended(self._connection, lease)}
+        self._total -= len(unsure) - len(leases)
+        present = await self._digests(self._connection, existing, self._revision)
+        ended = await _ended_leases(
+            self._connection, leases, lambda checked, _: self._progress(self._done + checked, self._total)
+        )
         steps, expired = [], []
         for old, size_bytes in sorted(past.values(), key=lambda found: _order(found[0])):
             new, _ = present.get(old.key, (None, 0))
@@ -303,6 +310,47 @@ def _order(pair: KeyValue) -> tuple[bool, int]:
 
 def _digest(value: bytes) -> bytes:
     return blake2b(value, digest_size=16).digest()
+
+
+async def _ended_leases(
+    connection: Connection, leases: set[int], progress: OnProgress = no_progress
+) -> set[int]:
+    """Returns those of the leases that have ended. Raises EtcdError.
+
+    Each lease takes a request. To send several at a time, helpers in the background take leases from the same
+    list as the caller. A helper that fails only drops out, and the caller asks for its lease in the end. So
+    errors and progress reports all come from the caller's own thread or task.
+    """
+    unasked = sorted(leases)
+    has_ended: dict[int, bool] = {}
+
+    async def ask(report: OnProgress) -> None:
+        while (lease := _take(unasked)) is not None:
+            report(len(has_ended), len(leases))
+            has_ended[lease] = await _has_ended(connection, lease)
+
+    count = min(len(leases) // _LEASES_PER_HELPER, _LEASE_REQUESTS_AT_ONCE - 1)
+    try:
+        helpers = [BackgroundRequest(connection, ask(no_progress), "lease check") for _ in range(count)]
+        await ask(progress)
+    finally:
+        unasked.clear()  # after an error or an interruption, this stops the helpers
+    waiting = connection.limited(connection.timeout)
+    for helper in helpers:
+        await helper.done.wait(waiting.left)
+    for lease in sorted(leases):
+        if lease not in has_ended:
+            has_ended[lease] = await _has_ended(connection, lease)
+    progress(len(leases), len(leases))
+    return {lease for lease in leases if has_ended[lease]}
+
+
+def _take(leases: list[int]) -> int | None:
+    """Removes a lease from the list and returns it, in one step, because other threads take leases too."""
+    try:
+        return leases.pop()
+    except IndexError:
+        return None
 
 
 async def _has_ended(connection: Connection, lease: int) -> bool:
@@ -424,8 +472,7 @@ class _Writer:
         return remaining
 
     async def _without_ended_leases(self, steps: list[Step]) -> list[Step]:
-        leases = {step.lease for step in steps} - {0}
-        ended = {lease for lease in leases if await _has_ended(self._connection, lease)}
+        ended = await _ended_leases(self._connection, {step.lease for step in steps} - {0})
         if self._drop_leases:
             return [step._replace(lease=0) if step.lease in ended else step for step in steps]
         self.expired += [step.key for step in steps if step.lease in ended]

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import random
+import threading
 import tracemalloc
 
 import pytest
@@ -296,6 +297,19 @@ def test_leases(client, p):
     assert client.revert(prefix(p), past, drop_leases=True)
     assert list(state(client, p).values()) == [(b"1", alive), (b"1", 0), (b"1", 0)]
     assert client.plan_revert(prefix(p), past, drop_leases=True).steps == ()
+
+
+def test_many_leases_are_checked_by_several_threads_but_progress_stays_in_the_callers(client, p):
+    leases = {f"{p}{n:02}".encode(): int(client.leases.grant(1000)) for n in range(50)}
+    past = client.transaction(then=[put(name, "", lease=lease) for name, lease in leases.items()]).revision
+    client.delete(prefix(p))
+    expired = list(leases)[::7]
+    for name in expired:
+        client.leases.revoke(leases[name])
+    threads = set()
+    plan = client.plan_revert(prefix(p), past, progress=lambda *_: threads.add(threading.current_thread()))
+    assert (sorted(plan.expired), len(plan.steps)) == (expired, len(leases) - len(expired))
+    assert threads == {threading.current_thread()}
 
 
 def test_revisions_that_are_not_there(client, p):
