@@ -159,8 +159,8 @@ def test_the_manual_replaces_a_member(running):
 def test_the_manual_recovers_from_quorum_loss(running):
     survivor, *lost = running.members
     running.stop()
-    command = recipe("recovery.md", "miniraft --name")
-    flags = command.removeprefix("miniraft --name n1 --data-dir /var/lib/etcd").split()
+    usual_end = "--data-dir /var/lib/etcd "
+    flags = recipe("recovery.md", f"{usual_end}--force").removeprefix(usual_end).split()
     survivor.start(initial_cluster(*running.members), "new", *flags)
     running.write(survivor)
     running.stop(survivor)
