@@ -11,8 +11,9 @@ if TYPE_CHECKING:
 
 _REDACTED = "<redacted>"
 # A URL's password runs from the colon after the user to the last @ before the next URL or word. It may
-# contain slashes, as a user would type it, but in `host:2379/@name` the digits are a port.
-_URL_LOGIN = r'(://[^\s"/:@\[]*:)(?!\d+/)(?:(?!://)[^\s"])+@'
+# contain slashes, as a user would type it, but the digits are a port in `host:2379/@name`, and in
+# `a=http://a:2380,etcd@b=…`, where the next member's name has an @.
+_URL_LOGIN = r'(://[^\s"/:@\[]*:)(?!\d+[/,])(?:(?!://)[^\s"])+@'
 # The URLs of v2 discovery, which are accepted without effect, may contain a token or a password.
 _SECRET_FLAGS = ("discovery-password", "discovery-token", "discovery", "discovery-proxy")
 

@@ -34,6 +34,11 @@ def test_a_url_without_a_password_is_unchanged(text):
     assert without_url_passwords(text) == text
 
 
+def test_a_members_name_with_an_at_sign_does_not_turn_the_port_before_it_into_a_password():
+    members = "etcd@a=http://a:2380,etcd@b=http://b:2380"
+    assert without_url_passwords(members) == members
+
+
 @pytest.mark.parametrize("separator", ["=", " "])
 def test_the_discovery_user_keeps_only_its_name(separator):
     line = f"--discovery-user{separator}ann:{{0}} --discovery-endpoints{separator}http://ann:{{0}}@a:1"
