@@ -26,11 +26,13 @@ _MAX_LIST_BYTES = 16 << 20  # the directory may also hold large files of other k
 def list_that_revokes(directory: CertificateDirectory, certificate: x509.Certificate) -> Path | None:
     """Returns a file in the directory that revokes the certificate, if there is one.
 
-    Like a member, it compares only serial numbers. Raises CertificateError if a list cannot be read.
+    Two CAs may use the same serial numbers, so only the lists of the certificate's own CA count. Raises
+    CertificateError if a list cannot be read.
     """
     for name in directory.file_names():
         for revocations in _lists_in(directory.path / name):
-            if any(entry.serial_number == certificate.serial_number for entry in revocations):
+            is_listed = any(entry.serial_number == certificate.serial_number for entry in revocations)
+            if is_listed and revocations.issuer == certificate.issuer:
                 return directory.path / name
     return None
 

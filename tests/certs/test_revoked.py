@@ -14,13 +14,14 @@ from tests.certs.test_hand_signed import read
 from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
 
 
-def revocation_list(directory, *files, encoding=Encoding.PEM):
+def revocation_list(directory, *files, encoding=Encoding.PEM, ca="ca"):
     now = datetime.now(UTC)
     entries = [
         x509.RevokedCertificateBuilder(read(directory, file).serial_number, now).build() for file in files
     ]
-    builder = x509.CertificateRevocationListBuilder(read(directory, "ca").subject, now, now, [], entries)
-    return builder.sign(CertificateDirectory(directory).key("ca.key"), hashes.SHA256()).public_bytes(encoding)
+    builder = x509.CertificateRevocationListBuilder(read(directory, ca).subject, now, now, [], entries)
+    key = CertificateDirectory(directory).key(f"{ca}.key")
+    return builder.sign(key, hashes.SHA256()).public_bytes(encoding)
 
 
 @pytest.mark.parametrize("words", [[], ["--member=n1", "--member=n2", "--client=ada"]])
@@ -29,13 +30,12 @@ def test_a_revoked_certificate_is_not_renewed(tmp_path, form, words):
     certs(tmp_path, "--member=n1", "--member=n2", "--client=ada", "--days=10")
     encoding = Encoding.DER if form == "DER" else Encoding.PEM
     first = revocation_list(tmp_path) if form == "the second of two lists" else b""
-    (tmp_path / "revoked").write_bytes(
-        first + revocation_list(tmp_path, "client-ada", "n2-peer", encoding=encoding)
-    )
+    (tmp_path / "revoked").write_bytes(first + revocation_list(tmp_path, "client-ada", encoding=encoding))
+    (tmp_path / "revoked-peers").write_bytes(revocation_list(tmp_path, "n2-peer", ca="peer-ca"))
     before = content(tmp_path)
     warnings = certs(tmp_path, "--renew", *words)
     named = re.findall(
-        rf"(\S+) is not renewed, because {re.escape(str(tmp_path))}/revoked revokes it", warnings
+        rf"(\S+) is not renewed, because {re.escape(str(tmp_path))}/revoked\S* revokes it", warnings
     )
     assert sorted(named) == ["client-ada.crt", "n2-peer.crt"]
     renewed = {name for name, pem in content(tmp_path).items() if pem != before[name]}
@@ -54,6 +54,15 @@ def test_a_damaged_revocation_list_prevents_the_renewal(tmp_path, name, encoding
     with pytest.raises(CertificateError, match=f"cannot read the revocation list .*{name}: it is damaged"):
         certs(tmp_path, "--renew")
     assert content(tmp_path) == before
+
+
+def test_a_serial_number_in_the_list_of_the_other_ca_does_not_count(tmp_path):
+    """OpenSSL numbers the certificates of each CA from 1."""
+    certs(tmp_path, "--member=n1", "--days=10")
+    (tmp_path / "client.crl").write_bytes(revocation_list(tmp_path, "n1-peer"))
+    before = read(tmp_path, "n1-peer")
+    assert certs(tmp_path, "--renew") == ""
+    assert read(tmp_path, "n1-peer") != before
 
 
 def test_other_files_are_not_taken_for_revocation_lists(tmp_path):
