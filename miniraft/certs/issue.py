@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 
 CLOCK_SKEW = timedelta(hours=1)  # other machines' clocks may be behind
+_CA_KEY_TAG, _CA_SERIAL_TAG = 0x80, 0x82  # fields of an authority key identifier (RFC 5280, 4.2.1.1)
 
 
 MEMBER_USAGES = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
@@ -115,7 +116,10 @@ def copy_leaf(
     without being interpreted, because somebody may have signed `old` by hand, for a purpose that we do not
     know. Raises ValueError if it cannot be copied, for example because it repeats an extension.
     """
-    extensions = der.extensions(old.tbs_certificate_bytes)
+    extensions = [
+        _for_ca(extension, issuer.certificate) if extension.oid == der.CA_IDENTIFIER_OID else extension
+        for extension in der.extensions(old.tbs_certificate_bytes)
+    ]
     if hosts:
         extensions = _with_hosts(extensions, hosts)
     if key:
@@ -134,6 +138,21 @@ def copy_leaf(
     if isinstance(old.signature_hash_algorithm, hashes.SHA384 | hashes.SHA512):
         return builder.sign(issuer.key, old.signature_hash_algorithm)
     return builder.sign(issuer.key, hashes.SHA256())
+
+
+def _for_ca(identifier: der.Extension, ca: x509.Certificate) -> der.Extension:
+    """Updates the fields of an authority key identifier, which stay the same unless the CA has changed.
+
+    A CA that was issued again for its old key has a new serial number, and may have another key identifier.
+    OpenSSL would not find that CA for a certificate that names the old ones.
+    """
+    key_identifier = der.elements(der.extension_value(ca.tbs_certificate_bytes, der.KEY_IDENTIFIER_OID))
+    serial = ca.serial_number
+    current = {_CA_SERIAL_TAG: serial.to_bytes(serial.bit_length() // 8 + 1, signed=True)}
+    if key_identifier:
+        _, current[_CA_KEY_TAG] = key_identifier[0]
+    fields = [der.encode(tag, current.get(tag, value)) for tag, value in der.members(identifier.value)]
+    return identifier._replace(value=der.encode(der.SEQUENCE_TAG, b"".join(fields)))
 
 
 def _with_hosts(extensions: list[der.Extension], hosts: Sequence[str]) -> list[der.Extension]:

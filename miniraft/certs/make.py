@@ -107,6 +107,8 @@ def make(
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
             if action == "replaced" and directory.is_public(f"{leaf.file}.key"):
                 warn(f"{leaf.file}.key has the old key's mode, which lets every user read it")
+        if not request.renew:
+            _warn_of_other_users(plans, request, warn)
         _warn_of_expiring_cas(outcomes, warn)
         if not request.members:
             _warn_of_missing(directory, warn)
@@ -117,6 +119,17 @@ def make(
             "certificates. To leave a member out, name the others with --member"
         )
     return outcomes
+
+
+def _warn_of_other_users(plans: list[_Plan], request: Request, warn: Callable[[str], None]) -> None:
+    """Names each existing certificate of a requested client that is for another user, such as root."""
+    users = {plan.leaf.file: plan.leaf.common_name for plan in plans}
+    for name in request.extra_clients:
+        if (user := users[f"client-{name}"]) != name:
+            warn(
+                f"client-{name}.crt already exists, and is for the user {user}, not {name}. "
+                f"To get a certificate for {name}, move that file and its key away, and run this again"
+            )
 
 
 def _warn_of_expiring_cas(outcomes: list[Outcome], warn: Callable[[str], None]) -> None:

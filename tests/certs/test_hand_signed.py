@@ -113,6 +113,23 @@ def test_a_member_keeps_its_common_name_under_a_new_ca(directory):
     assert read(directory, "n1-peer").subject.rfc4514_string() == "CN=etcd-peer"
 
 
+def test_a_requested_client_whose_certificate_is_another_users_is_named(directory):
+    old = sign(directory, "client-bob", "CN=root", days=300)
+    assert "is for the user root, not bob" in certs(directory, "--member=n1", "--client=bob")
+    assert read(directory, "client-bob") == old
+
+
+def test_a_copy_names_the_ca_as_it_is_now(directory):
+    """The CA was issued again for its old key, so it has another serial number than the certificate names."""
+    ca = read(directory, "ca")
+    key_identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+    issuer = [x509.DirectoryName(ca.issuer)]
+    sign(directory, "client-app", "CN=app", x509.AuthorityKeyIdentifier(b"earlier", issuer, 1))
+    certs(directory, "--renew")
+    named = read(directory, "client-app").extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
+    assert named.value == x509.AuthorityKeyIdentifier(key_identifier, issuer, ca.serial_number)
+
+
 def test_given_hosts_replace_only_the_hosts(directory):
     old = sign(directory, "n1-server", "CN=n1,O=db", NAMES, PRIVATE, days=300)
     assert "n1-server.crt is no longer valid for app.example" in certs(
