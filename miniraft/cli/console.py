@@ -69,8 +69,12 @@ class Console:
         """Writes a line to standard error, without the passwords of URLs, after flushing standard output."""
         from miniraft.common.redaction import without_url_passwords
 
+        self.exact_error_line(without_url_passwords(text))
+
+    def exact_error_line(self, text: str) -> None:
+        """Like `error_line`, but changes nothing. It is for commands to paste, whose keys may be URLs."""
         self.stdout.flush()
-        self.stderr.write(to_bytes(without_url_passwords(text)) + b"\n")
+        self.stderr.write(to_bytes(text) + b"\n")
         self.stderr.flush()
 
     def flush(self) -> None:

@@ -130,6 +130,17 @@ def test_a_long_plan_is_shortened_but_hides_no_kind_of_step(operator):
     assert operator.run(*words, "--dry-run")[0].count("  + long/") == 23
 
 
+def test_a_key_that_looks_like_a_url_with_a_password_is_unchanged_in_the_printed_commands(operator):
+    key = "dsn/amqp://guest:guest@rabbit"
+    operator.client.put(key, "1")
+    operator.client.delete(key)
+    revert = without_connection(printed_command(operator.run("history", key)[1]))
+    undo = without_connection(printed_command(operator.run(*revert, "--yes")[1]))
+    assert operator.values("dsn/") == [b"1"]
+    operator.run(*undo, "--yes")
+    assert operator.values("dsn/") == []
+
+
 def test_json(operator):
     r = operator.client.put(b"json/\xff", '{"a":1}').revision
     operator.client.put(b"json/\xff", '{"a":2}')

@@ -93,7 +93,7 @@ def history(call: Invocation) -> None:
         lines += note_on_variables(call.console, call.options)
     lines += advice
     for line in (*_PARTIAL, *lines) if is_partial else lines:
-        call.console.error_line(line)
+        call.console.exact_error_line(line)
 
 
 @contextmanager

@@ -285,7 +285,7 @@ def _apply(
     report |= {"undo_revision": revision, "undo": whole}
     shell = ", with the same ETCDCTL_* variables" if note_on_variables(console, call.options) else ""
     token = " (add your --auth-jwt-token)" if call.options["auth-jwt-token"] else ""
-    console.error_line(f"To undo this, until revision {revision} is compacted{shell}{token}:\n  {undo}")
+    console.exact_error_line(f"To undo this, until revision {revision} is compacted{shell}{token}:\n  {undo}")
     try:
         with progress_if_long(call, "Writing") as progress:
             result = plan.apply(progress=progress)
