@@ -124,7 +124,7 @@ export class Guide {
     const typed = this.preparing && this.#typed?.action;
     if (typed) setText(this.lacks, "In a terminal, type the command that is shown below the diagram.");
     else if (lacking) setText(this.lacks, lacking.words);
-    drawLines(this.lines, lacking?.lines ?? []);
+    drawLines(this.lines, lacking?.lines ?? linesOf(lacking?.actions ?? [], present, this.cluster));
     setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
     this.prepare.hidden = !this.preparing && !lacking?.actions.length;
     this.prepare.disabled = !usable || Boolean(this.preparing);
@@ -330,9 +330,14 @@ class StepView {
   }
 
   #drawLines(actions, known, cluster) {
-    drawLines(this.lines, actions.map((what) => what.line ?? actionLine(what, known.now, cluster)).filter(Boolean));
+    const lines = linesOf(actions, known.now, cluster);
+    // Nobody types a second command before the leader steps down. The playground has no &&, but can stop time.
+    const isOneLine = this.step.tooLate && cluster.source !== "playground";
+    drawLines(this.lines, isOneLine ? [lines.join(" && ")] : lines);
   }
 }
+
+const linesOf = (actions, now, cluster) => actions.map((what) => what.line ?? actionLine(what, now, cluster)).filter(Boolean);
 
 function drawLines(place, lines) {
   if (place.textContent !== lines.join("")) place.replaceChildren(...lines.map(commandOf));

@@ -137,8 +137,13 @@ def test_a_step_that_is_half_typed_asks_for_the_rest_and_can_be_finished_by_its_
 def test_a_put_that_is_not_typed_before_the_leader_steps_down_is_too_late(page, terminal):
     prepare_scenario(page, "A leader is cut off")
     type_step(page, 0, terminal.type)
-    terminal.type(page.locator(".steps > li.next .line code").first.text_content())
+    partition, _put = page.locator(".steps > li.next .line code").text_content().split(" && ")
+    terminal.type(partition)
     wait_for_text(page, ".steps > li.failed p.seen", "had stepped down before the write reached it")
+
+    page.get_by_role("button", name="restart scenario").click()
+    terminal.type(page.locator(".line code:visible", has_text="heal").first.text_content())
+    page.locator(".steps > li.next").wait_for()
 
 
 def test_the_leader_stays_the_one_to_kill_if_its_successor_is_reported_first(cluster, page, terminal):
