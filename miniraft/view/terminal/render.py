@@ -21,7 +21,7 @@ HELP = (  # at most 79 characters each
     "k kill -9  s stop  p pause  c continue  r restart, then a number: k2 kills n2",
     "q quit, data is kept    with Enter: add, remove n3, partition n1,n2 n3, heal",
 )
-VIEWER_HELP = ("q quit; the cluster keeps running    with Enter: partition n1,n2 n3, heal",)
+VIEWER_HELP = ("q quit; the cluster keeps running    or type: partition n1,n2 n3    or: heal",)
 _COLUMNS = (  # with their least widths; all but the last fit into 80 characters
     ("#", 1),
     ("member", 6),
