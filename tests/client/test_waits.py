@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from miniraft.client import Client, ClosedError
+from miniraft.client.connection import Connection
 from miniraft.client.leases.lease import Lease
 from miniraft.testing import SimulatedEtcd
 from tests.client.calls import CALLS, NEVER_WAIT, public_calls
@@ -179,6 +180,16 @@ def test_an_interrupt_between_the_requests_of_a_lease_revokes_it(monkeypatch, ki
         with pytest.raises(KeyboardInterrupt), handle:
             pass
         assert handle.lost
+        etcd.client.close()
+        assert etcd.make_client().leases.list() == ()
+
+
+def test_an_interrupt_before_the_first_request_of_a_release_gives_the_lock_up(monkeypatch):
+    with SimulatedEtcd() as etcd:
+        lock = etcd.client.lock("L")
+        with pytest.raises(KeyboardInterrupt), lock:
+            interrupt_once(monkeypatch, Connection, "limited")
+        assert lock.lost
         etcd.client.close()
         assert etcd.make_client().leases.list() == ()
 

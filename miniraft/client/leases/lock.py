@@ -182,8 +182,9 @@ class Lock(Place[Mode]):
         await self._leave(failed=False)
 
     async def _leave(self, *, failed: bool) -> None:
-        ticket, connection = self._ticket, self._connection.limited(self._connection.timeout)
+        ticket = self._ticket
         try:
+            connection = self._connection.limited(self._connection.timeout)
             lost = not failed and await self._was_lost(connection)
             if ticket._release() and not await connection.finish(ticket._revoke) and not failed:
                 connection.finish_later(ticket._revoke)  # the check may have used up the time
