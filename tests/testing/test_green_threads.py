@@ -25,6 +25,16 @@ def test_class():
     with pytest.raises(ServerError, match="gevent or eventlet"), Etcd():
         pass
 """
+# A member starts its last thread for its first commit. A thread that starts after the patch would hang
+# with a lock that Python needs to exit, and whether that happens would depend on timing.
+PATCH_LATE = """
+import threading, time
+from miniraft.testing import Etcd
+
+with Etcd():
+    while not any(thread.name.startswith("store") and thread.is_alive() for thread in threading.enumerate()):
+        time.sleep(0.01)
+    """
 
 pytestmark = pytest.mark.slow
 
@@ -44,5 +54,5 @@ def test_a_patch_in_conftest(patch, tmp_path):
 
 @pytest.mark.parametrize("patch", ["gevent", "eventlet"])
 def test_a_patch_while_the_member_runs(patch, tmp_path):
-    done = run_python(tmp_path, "-c", f"from miniraft.testing import Etcd\nwith Etcd(): {PATCHES[patch]}")
+    done = run_python(tmp_path, "-c", PATCH_LATE + PATCHES[patch])
     assert "ServerError: gevent or eventlet" in done.stderr
