@@ -50,6 +50,8 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 
 _WINDOW_BYTES: Final = 1024 * 1024  # how far a server may be ahead of the reader of a stream
+# A program may cancel a call at any moment, also while its connection is busy. That is no sign of a stall.
+_STALLED_SECONDS: Final = 0.1
 
 
 class AsyncSocketGrpc(ResumableTransport):
@@ -89,15 +91,15 @@ class AsyncSocketGrpc(ResumableTransport):
             ends = (link.is_lost.wait() for links in here.links.values() for link in links)
             await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
 
-    def close_idle(self, silent_since: float) -> None:
-        """Closes the idle connections that have received nothing since `silent_since`.
+    def close_idle(self, silent_since: float, only: Http2Client | None = None) -> None:
+        """Closes the idle connections, or `only` one, if they have received nothing since `silent_since`.
 
         Called when one connection has gone silent: whatever dropped it has probably dropped these too. A
         connection with a watch or another call is kept, because its pings show whether it works.
         """
         if (loop := running_loop()) and (pool := self._pools.get(loop)):
             for link in [link for links in pool.links.values() for link in links]:
-                if link.received_at <= silent_since and not link.http.streams:
+                if link.received_at <= silent_since and not link.http.streams and only in (None, link.http):
                     link.close()
 
     def reconnect(self, endpoint: str) -> None:
@@ -450,8 +452,8 @@ class _Unary:
                 self._transport.close_idle(self._began)
                 # The call's own connection may have gone silent later, halfway through a message. But a new
                 # one is kept if no response has begun: connecting may have used up the call's time.
-                if not call.connection.streams and (call.headers or not self._has_connected):
-                    call.connection.end("a call on it was not answered")
+                if call.headers or not self._has_connected:
+                    self._transport.close_idle(clock() - _STALLED_SECONDS, only=call.connection)
 
 
 async def _wait_for(attempt: asyncio.Task[ConnectionFailure | None]) -> None:

@@ -11,6 +11,7 @@ import pytest
 from miniraft.client import AsyncClient, Client, EtcdError
 from miniraft.client import messages as pb
 from miniraft.client.rpcs import RANGE, WATCH
+from miniraft.client.runtime.threads import clock
 from miniraft.client.transport.interfaces import RENEWAL_PATH, RpcFailure
 from tests.client.relay import Relay
 from tests.support.free_ports import free_port
@@ -200,6 +201,7 @@ def test_a_connection_on_which_a_response_has_stalled_is_not_used_again(relay, i
             call = transport.begin(endpoint, RANGE.path, GET_LARGE, (), PATIENCE_SECONDS)
             await give_up(call.answer(PATIENCE_SECONDS), lambda: call.received_bytes and gate.is_holding)
             (stalled,) = links_of(client)
+            call._began, stalled.received_at = clock() - 2, clock() - 1
             call.close()
             assert not stalled.http.can_open_stream
             gate.set()
@@ -219,8 +221,26 @@ def test_a_connection_that_goes_silent_before_the_response_begins_is_not_used_ag
             await eventually(lambda: gate.is_holding)
             link.data_received(WINDOW_UPDATE)  # as after the first half of a large request
             assert link.http.can_open_stream
+            await eventually(lambda: clock() - link.received_at > 0.1)
             await give_up(reading, lambda: True)
             assert not link.http.can_open_stream
+
+    gate = relay.passing = Gate()
+    run_with_timeout(test())
+
+
+def test_a_call_that_is_cancelled_while_data_arrives_leaves_its_connection_open(relay):
+    async def test():
+        async with AsyncClient(relay.address, timeout=PATIENCE_SECONDS) as client:
+            await client.get("a")
+            (link,) = links_of(client)
+            gate.chunks_left = 0
+            reading = asyncio.ensure_future(client.get("a"))
+            await eventually(lambda: gate.is_holding)
+            link.received_at = clock() + PATIENCE_SECONDS  # however long the cancellation takes
+            await give_up(reading, lambda: True)
+            assert link.http.can_open_stream
+            gate.set()
 
     gate = relay.passing = Gate()
     run_with_timeout(test())
