@@ -226,6 +226,10 @@ class Planner:
             self._progress(0, len(pairs))
         return pairs
 
+    def _report_leases(self, checked: int, _count: int) -> None:
+        if self._total:  # a caller may divide by it
+            self._progress(self._done + checked, self._total)
+
     async def _digests(
         self, connection: Connection, names: Iterable[bytes], revision: int
     ) -> dict[bytes, tuple[KeyValue, int]]:
@@ -250,9 +254,7 @@ class Planner:
         leases = {pair.lease for pair, _ in past.values()} - {0}
         self._total -= len(unsure) - len(leases)
         present = await self._digests(self._connection, existing, self._revision)
-        ended = await _ended_leases(
-            self._connection, leases, lambda checked, _: self._progress(self._done + checked, self._total)
-        )
+        ended = await _ended_leases(self._connection, leases, self._report_leases)
         steps, expired = [], []
         for old, size_bytes in sorted(past.values(), key=lambda found: _order(found[0])):
             new, _ = present.get(old.key, (None, 0))

@@ -25,6 +25,13 @@ async def delete_keys_with_leases(operator):
 
 
 @tapped
+async def test_a_plan_without_work_reports_no_total_of_zero(client, tap, operator):
+    now, totals = (await operator.put("k/a", "1")).revision, []
+    await client.plan_revert(prefix("k/"), now, progress=lambda _, total: totals.append(total))
+    assert 0 not in totals
+
+
+@tapped
 async def test_eight_leases_are_checked_at_a_time_and_count_as_progress(client, tap, operator):
     async def note_concurrency(request):
         waiting.add(request.ID)
