@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from miniraft.client.transport.diagnosis import Diagnosis
     from miniraft.client.transport.interfaces import Metadata
     from miniraft.http.grpc import GrpcStatus
+    from miniraft.http.http2.connection import Http2Connection
 
 Result = TypeVar("Result")
 
@@ -91,7 +92,7 @@ class AsyncSocketGrpc(ResumableTransport):
             ends = (link.is_lost.wait() for links in here.links.values() for link in links)
             await asyncio.gather(*here.attempts.values(), *ends, return_exceptions=True)
 
-    def close_idle(self, silent_since: float, only: Http2Client | None = None) -> None:
+    def close_idle(self, silent_since: float, only: Http2Connection | None = None) -> None:
         """Closes the idle connections, or `only` one, if they have received nothing since `silent_since`.
 
         Called when one connection has gone silent: whatever dropped it has probably dropped these too. A
