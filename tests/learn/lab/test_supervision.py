@@ -76,7 +76,7 @@ def test_a_missing_program_is_named_with_the_remedy_and_nothing_is_created(tmp_p
     refused = miniraft(tmp_path, "--no-kubernetes", "--topology=external", check=False)
     assert "--topology contradicts --no-kubernetes" in refused.stderr
     monkeypatch.setenv("MINIRAFT_HEALTH_SOCKET", "")  # as in the shell for drills, which has no network
-    with pytest.raises(ClusterError, match="run this on the host"):
+    with pytest.raises(ClusterError, match="docker compose run --rm kubernetes-drills"):
         find_programs(programs)
     assert not (tmp_path / "cluster-data").exists()
 
