@@ -83,9 +83,7 @@ def make_leaf(
     else:
         ca = issuer.certificate
         builder = _builder(name, ca.subject, key.public_key(), days, ca.not_valid_after_utc, since=since)
-        # A CA that another program has created may have no key identifier.
-        if found := der.elements(der.extension_value(ca.tbs_certificate_bytes, der.KEY_IDENTIFIER_OID)):
-            _, identifier = found[0]
+        if (identifier := _key_identifier(ca)) is not None:
             builder = builder.add_extension(
                 x509.AuthorityKeyIdentifier(identifier, None, None), critical=False
             )
@@ -140,17 +138,22 @@ def copy_leaf(
     return builder.sign(issuer.key, hashes.SHA256())
 
 
+def _key_identifier(ca: x509.Certificate) -> bytes | None:
+    """Returns a CA's key identifier. A CA that another program has created may have none."""
+    encoded = der.extension_value(ca.tbs_certificate_bytes, der.KEY_IDENTIFIER_OID)
+    return next((content for _, content in der.elements(encoded)), None)
+
+
 def _for_ca(identifier: der.Extension, ca: x509.Certificate) -> der.Extension:
     """Updates the fields of an authority key identifier, which stay the same unless the CA has changed.
 
     A CA that was issued again for its old key has a new serial number, and may have another key identifier.
     OpenSSL would not find that CA for a certificate that names the old ones.
     """
-    key_identifier = der.elements(der.extension_value(ca.tbs_certificate_bytes, der.KEY_IDENTIFIER_OID))
     serial = ca.serial_number
     current = {_CA_SERIAL_TAG: serial.to_bytes(serial.bit_length() // 8 + 1, signed=True)}
-    if key_identifier:
-        _, current[_CA_KEY_TAG] = key_identifier[0]
+    if (key_identifier := _key_identifier(ca)) is not None:
+        current[_CA_KEY_TAG] = key_identifier
     fields = [der.encode(tag, current.get(tag, value)) for tag, value in der.members(identifier.value)]
     return identifier._replace(value=der.encode(der.SEQUENCE_TAG, b"".join(fields)))
 
