@@ -16,7 +16,7 @@ from miniraft.client import Client, CompactedError, prefix
 from miniraft.client.rpcs import Rpc
 from miniraft.client.runtime.threads import Threads
 from miniraft.common.system import pause_thread
-from miniraft.errors import EtcdError
+from miniraft.errors import Code, EtcdError
 from miniraft.local import partitions
 from miniraft.local.cluster import LocalCluster
 from miniraft.local.detached import ScratchDirectory
@@ -184,7 +184,7 @@ class EtcdCluster:
 
     # Control -------------------------------------------------------------------------------
     def start(self) -> None:
-        """Starts all members and waits for a leader that all follow. Raises ServerError."""
+        """Starts all members, and waits until all follow one leader and serve clients. Raises ServerError."""
         if self._cluster is not None:
             raise ServerError("the cluster is already running")
         if not self._directory.path.exists():
@@ -331,6 +331,11 @@ class EtcdCluster:
         self._wait(
             partial(self._leader_followed_by, len(self.names)), "every member to follow the same leader"
         )
+        # A member follows the leader a moment before it serves clients. If a test cut it off in that moment,
+        # or killed the other members, it would not begin to serve until quorum returned.
+        with Client(self.endpoints, **self._tls_files()) as client:
+            for name in self.names:
+                self._wait(partial(_responds, client.at(self.url(name))), f"{name} to serve clients")
 
     def _cut(self, links: Links) -> None:
         Threads().run(self._cutter.cut(links, self._links, self._names_in(ProcessState.RUNNING), self.names))
@@ -417,6 +422,15 @@ def _command_of(program: str | Path | Sequence[str]) -> tuple[str, ...]:
     if (found := shutil.which(first)) is None:
         raise ServerError(f"program={first!r}: there is no such program; give the path of an etcd, or none")
     return (os.path.abspath(found), *rest)  # noqa: PTH100 (a link may be a virtual environment's Python)
+
+
+def _responds(member: Client) -> bool:
+    """Whether a member responds to a client. A refusal counts, since a test's flags or users may cause it."""
+    try:
+        member.within(_ANSWER_TIMEOUT_SECONDS, wait_for_ready=False).maintenance.status()
+    except EtcdError as error:
+        return error.code is not Code.DEADLINE_EXCEEDED
+    return True
 
 
 def _delete_everything(client: Client, names: list[str]) -> None:

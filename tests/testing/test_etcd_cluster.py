@@ -198,6 +198,29 @@ def test_bad_groups_are_refused(etcd_cluster, groups, words):
         etcd_cluster.partition(*groups)
 
 
+def test_every_member_serves_before_a_test_can_cut_it_off():
+    """A member follows its leader a moment before it serves. Cut off in that moment, it would never serve."""
+
+    def assert_all_serve_alone():
+        for log in map(cluster.log, cluster.names):
+            assert log.count("ready to serve client requests") == log.count('"starting"')
+        cluster.partition(["n1"], ["n2"], ["n3"])
+        for name in cluster.names:
+            member = cluster.client.at(cluster.endpoint(name)).within(PATIENCE_SECONDS)
+            assert member.get("k", serializable=True) is None
+
+    with EtcdCluster(3) as cluster:
+        assert_all_serve_alone()
+        cluster.kill("n3")
+        cluster.reset()
+        assert_all_serve_alone()
+
+
+def test_the_cluster_starts_although_its_flags_refuse_our_client():
+    with EtcdCluster(1, "--client-cert-allowed-hostname=other", tls=True) as cluster:
+        assert cluster.leader == "n1"
+
+
 def test_members_that_are_still_starting_have_no_leader(etcd_cluster, monkeypatch):
     """They answer before they have an id, and all agree on the leader 0."""
     monkeypatch.setattr(etcd_cluster, "_ask", lambda name, *_: DescribeReply(member_name=name))
