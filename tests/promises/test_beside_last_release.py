@@ -10,7 +10,7 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "9aec3d92", "4c38c6a6")
+LAST_RELEASES = ("ddc585ad", "9aec3d92", "1686f583")
 COMMITS_PAST_A_CHANGE = "1239db88"  # 0.11.4, the last release whose commit index does not stop at a change
 
 

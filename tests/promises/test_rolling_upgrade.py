@@ -14,7 +14,7 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASE = "4c38c6a6"
+LAST_RELEASE = "1686f583"
 SAME_FORMAT = "ddc585ad"  # the first release with today's directory format
 PREVIOUS_RELEASE = "b5d33a54"  # format 4, the last that does not compress values
 RELEASE_BEFORE = "8ce5d93"
