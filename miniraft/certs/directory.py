@@ -146,7 +146,9 @@ class CertificateDirectory:
         first = next((block for block in found if block[1].endswith(b"CERTIFICATE")), None)
         renewed = certificate.public_bytes(Encoding.PEM)
         content = b"".join(renewed if block is first else block[0] + b"\n" for block in found)
-        self.write(name, content if first else renewed, CERTIFICATE_MODE, replace=True)
+        # The mode applies if the old file's owner and mode cannot be kept. One of the blocks may be a key.
+        mode = KEY_MODE if first and b"PRIVATE KEY" in content else CERTIFICATE_MODE
+        self.write(name, content if first else renewed, mode, replace=True)
 
     def set_owner(self, name: str = "") -> None:
         """Sets the owner of a file, or of the directory itself, if an owner was requested."""

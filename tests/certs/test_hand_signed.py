@@ -204,6 +204,21 @@ def test_a_chain_in_the_same_file_is_kept(directory):
     assert (fields(new), chain) == (fields(old), [read(directory, "ca")])
 
 
+def test_a_key_in_the_same_file_stays_private_if_its_group_cannot_be_kept(directory, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    sign(directory, "client-app", "CN=app")
+    key, combined = content(directory)["client-app.key"], directory / "client-app.crt"
+    combined.write_bytes(key + combined.read_bytes())
+    combined.chmod(0o640)
+    monkeypatch.setattr("os.fchown", refuse)
+    certs(directory, "--renew")
+    assert key in combined.read_bytes()
+    assert not expires_soon(combined.read_bytes())
+    assert combined.stat().st_mode & 0o777 == 0o600
+
+
 @pytest.mark.parametrize("identifier", [None, b"chosen by hand"])
 def test_a_ca_needs_no_key_identifier(tmp_path, identifier):
     key, name, now = new_key(), x509.Name.from_rfc4514_string("CN=own"), datetime.now(UTC)
