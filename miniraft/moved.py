@@ -397,7 +397,7 @@ def _contents(path: str) -> dict[str, object]:
 class Importer:
     """Imports the earlier paths. Python asks it last, when it has found no file."""
 
-    def find_spec(self, path: str, *_where: object) -> ModuleSpec | None:
+    def find_spec(self, path: str, *_where: object, **_named: object) -> ModuleSpec | None:
         """Returns a module spec if `path` is an earlier import path that has moved, else None."""
         below = path.removeprefix("miniraft.")
         if full_path(below) != path:

@@ -17,14 +17,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from importlib.machinery import ModuleSpec
+    from types import ModuleType
 
 
 class _Finder:
     """Finds our modules in Python's usual way, before pytest's import hook is asked."""
 
     @staticmethod
-    def find_spec(name: str, path: Sequence[str] | None, _target: object = None, /) -> ModuleSpec | None:
-        return PathFinder.find_spec(name, path) if name.startswith("miniraft.") else None
+    def find_spec(
+        fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        return PathFinder.find_spec(fullname, path, target) if fullname.startswith("miniraft.") else None
 
 
 if "pytest" in sys.modules:

@@ -22,6 +22,9 @@ def test_it(etcd):
         name for name, module in sys.modules.items()
         if name.startswith("miniraft") and type(module.__loader__) is type(__loader__)
     }
+    # Other import hooks pass a search on with keywords, as importlib's documentation names them.
+    for finder in sys.meta_path:
+        assert finder.find_spec("no_such_module", None, target=None) is None
     # These are imported before we can do anything about it.
     assert by_pytest == {"miniraft", "miniraft.moved", "miniraft.testing", "miniraft.testing.plain_imports"}
 """
