@@ -145,7 +145,7 @@ def _delete(call: Invocation, start: bytes, *, limited: bool) -> int:
         return call.send(rpcs.DELETE_RANGE, request, limited=limited).header.revision
     except (CommandError, KeyboardInterrupt):
         call.console.error_line("The test's keys may be left. Once the cluster serves, delete them with:")
-        call.console.error_line(f"  etcdctl-py del --prefix {shell_word(to_text(start))}")
+        call.console.exact_error_line(f"  etcdctl-py del --prefix {shell_word(to_text(start))}")
         raise
 
 
