@@ -40,7 +40,8 @@ export function hasEffect(action, step, known, baseline) {
   if (!members.some(({ log }) => log)) return null;
   if (write) {
     // The page's own writer uses the same key, and its last put may be in the logs before it is counted.
-    const ownPuts = baselineOf(known).writerPuts - baseline.writerPuts;
+    // The count can also fall, because the history drops its oldest requests.
+    const ownPuts = Math.max(0, baselineOf(known).writerPuts - baseline.writerPuts);
     return !known.writer.on && members.some(({ log }) => newPuts(log, WRITER_KEY, baseline).length > ownPuts + 1);
   }
   if (operation !== "put" || step.seen === refused) return null;
