@@ -74,9 +74,10 @@ def warn(message: str) -> None:
     "members",
     multiple=True,
     metavar="NAME=HOST,HOST",
-    help="A member and the hosts at which it is reached; can be repeated. Its name, localhost, "
-    "127.0.0.1 and ::1 are added. Without hosts, an existing certificate keeps its own. "
-    "Default: one member called default; with --renew or --new-key, what the directory has.",
+    help="A member and the hosts at which it is reached; can be repeated. The certificate also covers "
+    "the member's name, localhost, 127.0.0.1 and ::1. If you give no hosts, an existing certificate keeps "
+    "the hosts that it has. Default: one member called default; with --renew or --new-key, the members "
+    "that have certificates in the directory.",
 )
 @click.option("--client-cn", help="Common name (the etcd user) of client.crt. Default: as it is, or root.")
 @click.option("--client", "clients", multiple=True, metavar="NAME", help="Also create client-NAME.crt.")

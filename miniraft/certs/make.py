@@ -115,8 +115,8 @@ def make(
         _admit_owner(directory, warn)
     if needed := [f"{leaf.file}.crt" for leaf in skipped if leaf.hosts or leaf.file == "client"]:
         raise CertificateError(
-            f"had to skip {', '.join(needed)}; the warnings say why. This did not hold up the other "
-            "certificates. To leave a member out, name the others with --member"
+            f"had to skip {', '.join(needed)}; the warnings say why. The other certificates were handled as "
+            "usual. To leave a member out, give --member for each member that you do want"
         )
     return outcomes
 
@@ -319,8 +319,9 @@ def _choose_action(
         return "kept"
     elif revoking_list := list_that_revokes(directory, directory.certificate(file)):
         warn(
-            f"{file} is not renewed, because {revoking_list} revokes it. If it is still needed, "
-            f"replace it with --new-key {leaf.holder}; otherwise delete it and its key"
+            f"{file} is not renewed, because {revoking_list} revokes it. If {leaf.holder} should still have "
+            f"access, replace the certificate with --new-key {leaf.holder}; otherwise delete {file} and its "
+            "key"
         )
         return "kept"
     else:
@@ -360,7 +361,8 @@ def _plan(
             return _Plan(leaf, action, _copy(directory, leaf, request, key), key)
         hosts = f" and the hosts {', '.join(leaf.hosts)}" if leaf.hosts else ""
         warn(
-            f"the old {leaf.file}.crt cannot be copied, because it is damaged, unusual or of another CA; "
+            f"the fields of the old {leaf.file}.crt cannot be copied into the new certificate, because it is "
+            "damaged, unusual or of another CA; "
             f"the new one names only CN={leaf.common_name}{hosts}"
         )
     return _Plan(leaf, action, key=key)
@@ -384,7 +386,8 @@ def _copy(
         return copy_leaf(old, issuer, request.days, key=key, common_name=name, hosts=hosts)
     except UNREADABLE as error:
         raise CertificateError(
-            f"{path} cannot be copied exactly ({error}); renew it with the program that issued it"
+            f"the fields of {path} cannot be copied exactly into a new certificate ({error}); "
+            "renew it with the program that issued it"
         ) from None
 
 

@@ -59,8 +59,8 @@ def download(
             advice = "Free space there, or save to another disk."
         elif error.filename2:
             advice = (
-                "The snapshot was not saved. A file cannot be replaced if it is mounted, protected or in "
-                "use: save under another name."
+                "The snapshot was not saved. An existing file cannot be replaced if it is a mount point, "
+                "is protected or is in use. Save under another name."
             )
         else:
             advice = "Check that disk, or save to another one."

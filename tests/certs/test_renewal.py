@@ -147,7 +147,7 @@ def test_a_client_that_cannot_be_renewed_does_not_hold_up_the_members(tmp_path):
 def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
     certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
     (tmp_path / "n2-peer.key").unlink()
-    with pytest.raises(CertificateError, match="name the others with --member"):
+    with pytest.raises(CertificateError, match="give --member for each member that you do want"):
         certs(tmp_path, "--renew")
     certs(tmp_path, "--renew", "--member=n1")
     assert not expires_soon(content(tmp_path)["n1-peer.crt"])

@@ -344,7 +344,7 @@ IN_A_CLUSTER = [
     Row(token_differs, ("has data yet",)),
     Row(
         typo_in_the_list_is_corrected_too_late,
-        ("has none yet", "directory of member n3", "member update", f"see {MISMATCH_RECIPE}"),
+        ("has no keys yet", "directory of member n3", "member update", f"see {MISMATCH_RECIPE}"),
     ),
     Row(list_has_a_fourth_member, ("member remove",), harmful="away"),
     Row(cluster_is_grown_by_flags_alone, ("member add", "miniraft rescue")),

@@ -65,7 +65,7 @@ def test_an_ordinary_link_is_replaced_as_by_etcdctl(save):
 @pytest.mark.parametrize(
     ("call", "number", "failure", "advice"),
     [
-        ("replace", errno.EBUSY, "could not rename backup.db.part to backup.db", "if it is mounted"),
+        ("replace", errno.EBUSY, "could not rename backup.db.part to backup.db", "a mount point"),
         ("replace", errno.ENOSPC, "could not rename backup.db.part to backup.db", "Free space"),
         ("sync", errno.ENOSPC, "could not write backup.db.part", "Free space"),
         ("sync", errno.EIO, "could not write backup.db.part", "Check that disk"),

@@ -59,7 +59,7 @@ def replaced(own: Introduction, peer: Introduction, urls: Sequence[str]) -> str:
         remedies.IF_ELSEWHERE,
         " To start the whole cluster anew, which gives up its data, first stop all its members and move "
         f"their data directories away; to restore it from a snapshot, see {RESTORE_RECIPE}. "
-        "Otherwise, if its data is lost, ",
+        "Otherwise, if only this member's data is lost, ",
         replace,
     )
 

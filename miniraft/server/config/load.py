@@ -115,7 +115,7 @@ def _fix_in_file(error: ConfigError, settings: FlagValues) -> str:
     its warnings, although a key that it has ignored is often the cause of the error.
     """
     sentences = [error.fix] if error.fix else []
-    sentences.append(f"Flags are ignored beside --config-file, so change settings in {settings.config_file}")
+    sentences.append(f"With --config-file, flags are ignored, so change settings in {settings.config_file}")
     for name in dict.fromkeys(re.findall(r"--([a-z-]+)", f"{error.message} {error.fix}")):
         if name in _FLAT_KEYS:
             *groups, key = _FLAT_KEYS[name]
@@ -131,7 +131,7 @@ def _combined(given: FlagValues, environment: Mapping[str, str], warnings: Warni
     if file:
         if given.values:  # the user may have followed advice that names a flag
             warnings.add(
-                "flags are ignored beside a configuration file",
+                "flags are ignored when a configuration file is used",
                 flags=[f"--{name}" for name in given.values],
                 fix=f"put these settings into {file}",
             )

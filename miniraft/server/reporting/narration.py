@@ -245,7 +245,7 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             Fix(". "),
             f"To recover: 1. {long_command(OperatorTask.COMPACT, revision)} (drops old revisions)  "
             f"2. {_DEFRAG} (frees their space)  3. {DISARM}. If that is not "
-            "enough, delete keys first",
+            "enough, delete keys and repeat these steps with the newest revision",
             Setting(flag, ", or restart the members with a larger {}"),
             Setting("--auto-defragment", ". Members with {} do steps 2 and 3 by themselves"),
         )
@@ -331,8 +331,8 @@ class UncompressedWatch(_Steps):
             Advice(
                 f"uncompressed, the keyspace takes {share}% of its quota; at 100% writes are rejected",
                 Fix(". "),
-                f"To free space: {long_command(OperatorTask.COMPACT, revision)}, "
-                "after deleting keys if need be",
+                f"To free space: {long_command(OperatorTask.COMPACT, revision)} (drops old revisions). "
+                "If that is not enough, delete keys and compact again at the newest revision",
                 Setting("--quota-uncompressed-bytes", "; or raise {}"),
             ),
             {

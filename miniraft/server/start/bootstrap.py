@@ -270,8 +270,9 @@ async def _force(
     remedy = "remove the flag before adding members: the next start with it would remove them again"
     if is_by_file:
         remedy = (
-            "the other members join again once their data directories are empty. Those may have writes that "
-            "this member lacks, so move them away, and keep them until you have checked your keys"
+            "to let the other members join again, stop them and move their data directories away. Keep those "
+            "directories until you have checked your keys, because they may have writes that this member "
+            "lacks"
         )
     if not plan.is_needed:
         log.event(

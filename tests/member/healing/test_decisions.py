@@ -120,7 +120,8 @@ def test_a_restored_member_warns_before_it_asks_for_the_others_volumes():
     directory = DirectoryIdentity(1 << 63, lineage=5, is_established=False)
     held = Holding(CLUSTER, 10, directory, RESTORED_INDEX, RESTORED_INDEX, is_alone=True)
     fix = place_for_held("db-0", desired(3), {"db-1": LOADING}, held).fix
-    assert "gives up all writes since it was made, empty their volumes" in fix
+    assert "gives up all writes since it was made" in fix.partition("empty those volumes")[0]
+    assert fix.endswith("empty those volumes")
 
 
 @pytest.mark.parametrize("applied_index", [0, 30], ids=["no snapshot yet", "one from before its addition"])
