@@ -41,6 +41,7 @@ def run(program, size, route, directory, *, ttl, conditions=(), report=print):
             getattr(operator, operation)()
             operator.wait_for_all_roles()
             lost = [reason for application in applications for reason in application.hold_locks()]
+            controls.wait_until_losses_are_noticed()
             seconds = time.monotonic() - began
             report(f"{operation:<20}{seconds:3.0f} s; locks lost: {len(lost)}, by etcdctl: {controls.lost}")
             for reason in set(lost):
@@ -64,7 +65,9 @@ class ControlLocks:
         self._command += [f"--{name}={file}" for name, file in deployment.tls.items()]
         self._command += ["lock", f"--ttl={ttl}"]
         self._logs = (deployment.directory / f"control-{number}.log" for number in itertools.count())
+        self._deployment = deployment
         self._processes = []
+        self._names = {}  # of the lock, by process
 
     @property
     def lost(self):
@@ -74,8 +77,16 @@ class ControlLocks:
         self._processes = [process for process in self._processes if process.poll() is None]
         for log in itertools.islice(self._logs, _CONTROL_LOCKS - len(self._processes)):
             log.touch()
-            self._processes.append(launch([*self._command, log.stem], log))
+            process = launch([*self._command, log.stem], log)
+            self._processes.append(process)
+            self._names[process] = log.stem
             until(lambda log=log: f"{log.stem}/" in log.read_text(), log.read_text)
+
+    def wait_until_losses_are_noticed(self):
+        """etcdctl learns only at its next renewal that its lease was revoked. Our locks watch their keys."""
+        for process in self._processes:
+            if not self._deployment.client.get_range(prefix(f"{self._names[process]}/")).total:
+                process.wait(PATIENCE_SECONDS)
 
     def close(self):
         for process in self._processes:
