@@ -270,9 +270,9 @@ async def _force(
     remedy = "remove the flag before adding members: the next start with it would remove them again"
     if is_by_file:
         remedy = (
-            "to let the other members join again, stop them and move their data directories away. Keep those "
-            "directories until you have checked your keys, because they may have writes that this member "
-            "lacks"
+            "to let the other members join again, stop them, move their data directories away, and restart "
+            "them. Keep those directories until you have checked your keys, because they may have writes "
+            "that this member lacks"
         )
     if not plan.is_needed:
         log.event(
