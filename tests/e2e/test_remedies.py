@@ -187,7 +187,7 @@ def test_a_restore_one_member_at_a_time_and_then_one_member_again(running):
     running.stop(second)
     running.restore(second)
     running.start(second)
-    running.follow(second, part_of(last_words(second), "if its data is lost"))
+    running.follow(second, part_of(last_words(second), "if only this member's data is lost"))
     running.check_health()
 
 
