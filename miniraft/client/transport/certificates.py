@@ -183,3 +183,17 @@ def secure(
                 raise
     context.examine_chains()
     return secure(connect(endpoint, timeout), endpoint, context, timeout)
+
+
+def clear_tls_errors() -> None:
+    """Empties OpenSSL's list of errors for this thread. Call it after a read or write has failed.
+
+    From OpenSSL 3.4 on, a broken pipe stays on that list, because Python does not clear it (CPython's issue
+    148594). Whenever the thread then has to wait for any TLS connection, even a healthy one, it gets that
+    error again. Python has no function to clear the list, but does so when it creates a connection object.
+    """
+    import ssl
+
+    from miniraft.certs.standard_context import StandardContext
+
+    StandardContext(ssl.PROTOCOL_TLS_SERVER).wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary, ref
 
 from miniraft.client.runtime.threads import clock
-from miniraft.client.transport.certificates import secure
+from miniraft.client.transport.certificates import clear_tls_errors, secure
 from miniraft.common.system import wait_for_socket
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http2.client import Http2Client
@@ -142,6 +142,7 @@ class SocketLink:
         except self._would_block:
             return 0
         except OSError as error:
+            self._clear_errors()
             data = b""
             self._error = error.strerror or str(error)
             self.http.end(self._error)
@@ -162,8 +163,13 @@ class SocketLink:
             except self._would_block:
                 return
             except OSError:  # reading returns what the server still sent, and the error
+                self._clear_errors()
                 sent_bytes = len(self._unwritten)
             self._unwritten = self._unwritten[sent_bytes:]
+
+    def _clear_errors(self) -> None:
+        if self.pool.context is not None:
+            clear_tls_errors()
 
     def close(self) -> None:
         """Closes the connection, even while another thread is waiting for input."""

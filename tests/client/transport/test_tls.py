@@ -282,6 +282,11 @@ def test_a_connection_of_an_old_certificate_is_closed_once_it_is_idle(server, ki
         asyncio.run(main(relay))
 
 
+def ping(link):
+    link.http.output.append(PING_HEAD + bytes(8))
+    link.write()
+
+
 def test_a_poll_finds_an_event_behind_another_tls_record(server):
     address, ca = server
     with (
@@ -289,10 +294,61 @@ def test_a_poll_finds_an_event_behind_another_tls_record(server):
         client.watch("polled") as watch,
     ):
         link = watch._stream._link
-        link.http.output.append(PING_HEAD + bytes(8))
-        link.write()
+        ping(link)
         assert select.select([link._socket], [], [], PATIENCE_SECONDS)[0]
         value = b"x" * 500
         client.put("polled", value)
         until(lambda: len(socket.socket.recv(link._socket, 4096, socket.MSG_PEEK)) > len(value), "the event")
         assert watch.next(timeout=0).value == value
+
+
+@contextlib.contextmanager
+def link_to_a_killed_member(address, options):
+    """Yields a connection that was closed without a TLS alert, and then reset. It has noticed neither."""
+    with Relay(address) as relay, Client(relay.address, **options) as client, client.watch("quiet") as watch:
+        link = watch._stream._link
+        relay.disconnect()
+        until(lambda: not relay.connections)
+        ping(link)
+        reset = select.poll()
+        reset.register(link._socket, select.POLLHUP)
+        assert reset.poll(PATIENCE_SECONDS * 1000)
+        yield link
+
+
+def keeps_its_connection(watch):
+    """Polls a watch that has no events."""
+    stream = watch._stream
+    with pytest.raises(TimeoutError):
+        watch.next(timeout=0)
+    return watch._stream is stream
+
+
+@pytest.mark.parametrize("step", [ping, lambda link: link.run_once(0)], ids=["write", "read"])
+def test_a_failed_connection_does_not_break_the_others_of_its_thread(server, step):
+    """This can fail only with OpenSSL 3.4 or later."""
+    address, ca = server
+    options = {"timeout": PATIENCE_SECONDS, **files(ca, ca.issue("root"))}
+    with (
+        Client(address, **options) as client,
+        client.watch("quiet") as watch,
+        link_to_a_killed_member(address, options) as link,
+    ):
+        step(link)
+        assert keeps_its_connection(watch)
+
+
+def test_a_thread_recovers_from_a_tls_error_of_another_library(server):
+    """This can fail only with OpenSSL 3.4 or later."""
+    address, ca = server
+    options = {"timeout": PATIENCE_SECONDS, **files(ca, ca.issue("root"))}
+    with (
+        Client(address, **options) as client,
+        client.watch("quiet") as first,
+        client.watch("quiet") as second,
+        link_to_a_killed_member(address, options) as link,
+    ):
+        with pytest.raises((ConnectionError, ssl.SSLError)):
+            link._socket.send(b"as another library would")
+        keeps_its_connection(first)  # the first one to read may have to reconnect
+        assert keeps_its_connection(second)
