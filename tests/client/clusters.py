@@ -9,6 +9,7 @@ import signal
 import socket
 import struct
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -242,12 +243,14 @@ class Cluster:
             )
 
     def retry(self, write):
-        """Retries an idempotent write until it succeeds."""
+        """Retries an idempotent write until it succeeds. In the end, it raises the last error."""
+        deadline = time.monotonic() + 2 * PATIENCE_SECONDS
         while True:
             try:
                 return write(self.client.within(1.5).idempotent())
             except UnavailableError:
-                continue
+                if time.monotonic() > deadline:
+                    raise
 
 
 class PeerNetwork:
