@@ -66,30 +66,29 @@ class ControlLocks:
         self._command += ["lock", f"--ttl={ttl}"]
         self._logs = (deployment.directory / f"control-{number}.log" for number in itertools.count())
         self._deployment = deployment
-        self._processes = []
-        self._names = {}  # of the lock, by process
+        self._processes = {}  # by the name of their lock
 
     @property
     def lost(self):
-        return sum(process.poll() is not None for process in self._processes)
+        return sum(process.poll() is not None for process in self._processes.values())
 
     def acquire(self):
-        self._processes = [process for process in self._processes if process.poll() is None]
+        self._processes = {
+            name: process for name, process in self._processes.items() if process.poll() is None
+        }
         for log in itertools.islice(self._logs, _CONTROL_LOCKS - len(self._processes)):
             log.touch()
-            process = launch([*self._command, log.stem], log)
-            self._processes.append(process)
-            self._names[process] = log.stem
+            self._processes[log.stem] = launch([*self._command, log.stem], log)
             until(lambda log=log: f"{log.stem}/" in log.read_text(), log.read_text)
 
     def wait_until_losses_are_noticed(self):
         """etcdctl learns only at its next renewal that its lease was revoked. Our locks watch their keys."""
-        for process in self._processes:
-            if not self._deployment.client.get_range(prefix(f"{self._names[process]}/")).total:
+        for name, process in self._processes.items():
+            if not self._deployment.client.get_range(prefix(f"{name}/")).total:
                 process.wait(PATIENCE_SECONDS)
 
     def close(self):
-        for process in self._processes:
+        for process in self._processes.values():
             process.kill()
             process.wait()
 
