@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.contexts import EtcdContext
 from miniraft.certs.remedies import EXPIRED, NAME_MISMATCH, OUT_OF_DATE, UNKNOWN_CA, weakness
-from miniraft.client.transport.certificates import make_context, secure
+from miniraft.client.transport.certificates import clear_tls_errors, make_context, secure
 from miniraft.client.transport.endpoints import connect, host_and_port, uses_tls
 from miniraft.common.advice import Advice, Setting, Words
 from miniraft.common.system import REFUSAL_SECONDS
@@ -102,9 +102,12 @@ def find_cause(
         return _connect_cause(endpoint, error)
     with connection:
         connection.settimeout(min(_ANSWER_TIMEOUT_SECONDS, timeout))
-        if uses_tls(url):
-            return _probe_tls(endpoint, connection)
-        return _probe_plain(endpoint, connection, timed_out=timed_out)
+        try:
+            if uses_tls(url):
+                return _probe_tls(endpoint, connection)
+            return _probe_plain(endpoint, connection, timed_out=timed_out)
+        finally:
+            clear_tls_errors()
 
 
 def diagnose(

@@ -352,3 +352,31 @@ def test_a_thread_recovers_from_a_tls_error_of_another_library(server):
             link._socket.send(b"as another library would")
         keeps_its_connection(first)  # the first one to read may have to reconnect
         assert keeps_its_connection(second)
+
+
+def test_a_diagnosis_does_not_break_the_connections_of_its_thread(server, monkeypatch):
+    """Under gevent, the whole program shares that thread. This can fail only with OpenSSL 3.4 or later."""
+    address, ca = server
+    issued = ca.issue("root")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(issued.cert_file, issued.key_file)
+    ask_health = diagnosis._ask_health
+
+    def close_after_the_handshake(listener):
+        context.wrap_socket(listener.accept()[0], server_side=True).close()
+
+    def ask_once_it_is_closed(*arguments):
+        closing.result(PATIENCE_SECONDS)
+        return ask_health(*arguments)
+
+    monkeypatch.setattr(diagnosis, "_ask_health", ask_once_it_is_closed)
+    with (
+        Client(address, timeout=PATIENCE_SECONDS, **files(ca, issued)) as client,
+        client.watch("quiet") as watch,
+        ThreadPoolExecutor() as threads,
+        socket.create_server(("127.0.0.1", 0)) as listener,
+    ):
+        listener.settimeout(PATIENCE_SECONDS)
+        closing = threads.submit(close_after_the_handshake, listener)
+        diagnosis.find_cause(f"https://127.0.0.1:{listener.getsockname()[1]}", (ca.cert_file, None, None))
+        assert keeps_its_connection(watch)
