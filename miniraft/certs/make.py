@@ -114,10 +114,16 @@ def make(
             _warn_of_missing(directory, warn)
         _admit_owner(directory, warn)
     if needed := [f"{leaf.file}.crt" for leaf in skipped if leaf.hosts or leaf.file == "client"]:
-        raise CertificateError(
+        problem = (
             f"had to skip {', '.join(needed)}; the warnings say why. The other certificates were handled as "
-            "usual. To leave a member out, give --member for each member that you do want"
+            "usual"
         )
+        if "client.crt" not in needed:  # --member also asks for that file, so it would not help
+            problem += (
+                ". To leave a member out, give --member for each member that you do want, and --client for "
+                "each client-NAME.crt"
+            )
+        raise CertificateError(problem)
     return outcomes
 
 
@@ -361,9 +367,8 @@ def _plan(
             return _Plan(leaf, action, _copy(directory, leaf, request, key), key)
         hosts = f" and the hosts {', '.join(leaf.hosts)}" if leaf.hosts else ""
         warn(
-            f"the fields of the old {leaf.file}.crt cannot be copied into the new certificate, because it is "
-            "damaged, unusual or of another CA; "
-            f"the new one names only CN={leaf.common_name}{hosts}"
+            f"the fields of the old {leaf.file}.crt cannot be copied, because it is damaged, unusual or "
+            f"from another CA; the new certificate names only CN={leaf.common_name}{hosts}"
         )
     return _Plan(leaf, action, key=key)
 

@@ -109,7 +109,7 @@ def test_a_member_keeps_its_common_name_under_a_new_ca(directory):
     sign(directory, "n1-peer", "CN=etcd-peer")
     for file in directory.glob("peer-ca.*"):
         file.unlink()
-    assert "the new one names only CN=etcd-peer" in certs(directory, "--new-key=n1")
+    assert "the new certificate names only CN=etcd-peer" in certs(directory, "--new-key=n1")
     assert read(directory, "n1-peer").subject.rfc4514_string() == "CN=etcd-peer"
 
 

@@ -145,12 +145,21 @@ def test_a_client_that_cannot_be_renewed_does_not_hold_up_the_members(tmp_path):
 
 
 def test_a_member_that_cannot_be_renewed_can_be_left_out(tmp_path):
-    certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
+    certs(tmp_path, "--member=n1", "--member=n2", "--client=ada", "--days=10")
     (tmp_path / "n2-peer.key").unlink()
-    with pytest.raises(CertificateError, match="give --member for each member that you do want"):
-        certs(tmp_path, "--renew")
-    certs(tmp_path, "--renew", "--member=n1")
+    with pytest.raises(CertificateError, match="--member for each member that you do want, and --client"):
+        certs(tmp_path, "--renew", "--days=10")
+    certs(tmp_path, "--renew", "--member=n1", "--client=ada")
     assert not expires_soon(content(tmp_path)["n1-peer.crt"])
+    assert not expires_soon(content(tmp_path)["client-ada.crt"])
+
+
+def test_leaving_a_member_out_is_not_advised_for_a_faulty_client_crt(tmp_path):
+    certs(tmp_path, "--member=n1", "--days=10")
+    (tmp_path / "client.key").unlink()
+    with pytest.raises(CertificateError, match=r"had to skip client\.crt") as error:
+        certs(tmp_path, "--renew")
+    assert "--member" not in str(error.value)
 
 
 @pytest.mark.parametrize("file", ["n1-peer", "client"])
