@@ -337,9 +337,9 @@ def place_for_held(name: str, desired: DesiredMembers, sightings: Sightings, hel
             return _not_desired(name)
         if reason := _why_not_bootstrap(name, desired, sightings):
             fix = (
-                "to go on with the other members' data, start those members. To start from the backup "
-                "instead, which gives up all writes since it was made, copy whatever you want to keep from "
-                "the other members' volumes, and then empty those volumes"
+                "to go on with the other members' data, start any of them that are not running. To start "
+                "from the backup instead, which gives up all writes since it was made, copy whatever you "
+                "want to keep from the other members' volumes, and then empty those volumes"
             )
             return Place(Start.WAIT, reason=f"this directory was restored from a backup; {reason}", fix=fix)
     if (place := _wait_if_refused(held, sightings)) is not None:

@@ -166,9 +166,9 @@ def _how_to_unite(one: Introduction, other: Introduction) -> str:
     for formed, empty in ((one, other), (other, one)):
         if empty.is_empty and formed.directory.is_established:
             return (
-                f"Keep the data of {formed.name}; {empty} has no keys yet. To let it join that cluster, you "
-                f"may need 'member update' or 'member add' before you move the data directory of {empty} "
-                f"away. To find out which you need, see {MISMATCH_RECIPE}"
+                f"Keep the data of {formed.name}; {empty} has no keys yet. To let it join the cluster of "
+                f"{formed.name}, you may need 'member update' or 'member add' before you move the data "
+                f"directory of {empty} away. To find out which you need, see {MISMATCH_RECIPE}"
             )
     return (
         f"{remedies.WHICH_TO_KEEP}. The members of the other cluster must give up their data, and may need "

@@ -115,7 +115,9 @@ def _fix_in_file(error: ConfigError, settings: FlagValues) -> str:
     its warnings, although a key that it has ignored is often the cause of the error.
     """
     sentences = [error.fix] if error.fix else []
-    sentences.append(f"With --config-file, flags are ignored, so change settings in {settings.config_file}")
+    sentences.append(
+        f"With a configuration file, flags are ignored, so change settings in {settings.config_file}"
+    )
     for name in dict.fromkeys(re.findall(r"--([a-z-]+)", f"{error.message} {error.fix}")):
         if name in _FLAT_KEYS:
             *groups, key = _FLAT_KEYS[name]

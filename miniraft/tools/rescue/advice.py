@@ -140,7 +140,8 @@ def _addition(outcome: Outcome, asked: Sequence[MemberInfo], member: MemberInfo)
         f"To bring {member.name or 'it'} back, move its data directory away, and keep it until you have "
         "checked your keys, because it may have writes that the cluster lacks. Then "
         f"{worded(join(Commands(Deployment.BY_HAND)))} "
-        "('miniraft doctor' prints the command that starts it). This command adds the member:",
+        "(once the member is added, 'miniraft doctor' prints the command that starts it). "
+        "This command adds the member:",
         (f"{etcdctl(outcome, asked, 'member', 'add', '--learner')} --peer-urls={urls} -- {name}",),
         "add",
         member.name,

@@ -84,8 +84,9 @@ def adding_again(facts: Facts) -> str:
     return Advice(
         "If a member ran there and its log says that it was removed, its data directory may have writes that "
         "the cluster lacks. Keep that directory until you have checked that the cluster has your keys; "
-        "'miniraft rescue DATA-DIR' can read it. The cause may be that another member was started with "
-        "--force-new-cluster, which removes all the others, so make sure that no member still has that flag.",
+        "'miniraft rescue DATA-DIR' can read it. The member may have been removed because another one was "
+        "started with --force-new-cluster, which removes all the others. Make sure that no member still has "
+        "that flag.",
         Break(),
         "To add the member again with a new data directory, ",
         _adding(facts, "it"),
