@@ -118,7 +118,8 @@ def make(
             f"had to skip {', '.join(needed)}; the warnings say why. The other certificates were handled as "
             "usual"
         )
-        if "client.crt" not in needed:  # --member also asks for that file, so it would not help
+        # --member also asks for client.crt: it fails on a faulty one, and creates a missing one for root.
+        if directory.exists("client.crt") and "client.crt" not in needed:
             problem += (
                 ". To leave a member out, give --member for each member that you do want, and --client for "
                 "each client-NAME.crt"

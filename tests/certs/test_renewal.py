@@ -162,6 +162,15 @@ def test_leaving_a_member_out_is_not_advised_for_a_faulty_client_crt(tmp_path):
     assert "--member" not in str(error.value)
 
 
+def test_leaving_a_member_out_is_not_advised_if_it_would_create_a_certificate_for_root(tmp_path):
+    certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
+    for file in ("client.crt", "client.key", "n2-peer.key"):
+        (tmp_path / file).unlink()
+    with pytest.raises(CertificateError, match=r"had to skip n2-peer\.crt") as error:
+        certs(tmp_path, "--renew")
+    assert "--member" not in str(error.value)
+
+
 @pytest.mark.parametrize("file", ["n1-peer", "client"])
 def test_a_needed_certificate_that_cannot_be_renewed_fails_the_command_after_the_others(tmp_path, file):
     certs(tmp_path, "--member=n1", "--member=n2", "--days=10")
