@@ -17,7 +17,7 @@ from miniraft.api.operations import OPERATIONS
 from miniraft.api.web.browser_access import ANY, FOREIGN_ORIGIN, AccessControl
 from miniraft.api.web.gateway import PLAIN_TEXT, Gateway, is_gateway_path
 from miniraft.api.web.pages import NOT_FOUND, Information, Monitoring, Response
-from miniraft.common.tasks import Cancelled, Task
+from miniraft.common.tasks import Cancelled, InlineTask
 from miniraft.errors import TooManyRequests
 from miniraft.http.exchange import Receiver
 from miniraft.http.grpc import UnknownMethodCall, is_grpc
@@ -217,7 +217,7 @@ class _PageCall(Receiver):
         self._answer = answer
         self._scheduler = scheduler
         self._body = b""
-        self._task: Task | None = None
+        self._task: InlineTask | None = None
         exchange.receiver = self
 
     def body_received(self, data: bytes, *, ended: bool) -> None:
@@ -228,7 +228,7 @@ class _PageCall(Receiver):
         self._exchange.consumed(len(data))
         self._body = (self._body + data)[:_MAX_PAGE_BODY_BYTES]
         if ended:
-            self._task = Task(self._serve(), self._done)
+            self._task = InlineTask(self._serve(), self._done)
 
     async def _serve(self) -> Response:
         scheduler, head = self._scheduler, self._exchange.head

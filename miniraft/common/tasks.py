@@ -4,7 +4,7 @@ asyncio spends a task, a future and two turns of the event loop on each step of 
 needs an event loop, which neither the simulator nor a web page has. Here, resolving a future runs the
 coroutine that waits for it immediately, within the same call.
 
-    async def put(...):                       task = Task(put(...), done)
+    async def put(...):                       task = InlineTask(put(...), done)
         result = await proposed      <----    proposed.resolve(result)     # later, by an event
         return answer(result)        ---->    done(answer, None)
 """
@@ -28,7 +28,7 @@ class Cancelled(BaseException):
     """
 
 
-class Future(Generic[Result]):
+class InlineFuture(Generic[Result]):
     """The result or error of an operation that has not finished yet.
 
     One task or one callback can wait for it. Only the first result or error counts; later ones are
@@ -43,7 +43,7 @@ class Future(Generic[Result]):
         self._error: BaseException | None = None
         self._callback: Callable[[], None] | None = None
         # Called once it is done, before the callback, and also if nothing waits any more
-        self.observer: Callable[[Future[Any]], None] | None = None
+        self.observer: Callable[[InlineFuture[Any]], None] | None = None
 
     @property
     def has_failed(self) -> bool:
@@ -97,7 +97,7 @@ class Future(Generic[Result]):
         if callback is not None:
             callback()
 
-    def __await__(self) -> Generator[Future[Any], None, Result]:
+    def __await__(self) -> Generator[InlineFuture[Any], None, Result]:
         if not self.is_done:
             yield self
         if self._error is not None:
@@ -105,16 +105,16 @@ class Future(Generic[Result]):
         return self._result  # type: ignore[no-any-return]
 
 
-class Task:
+class InlineTask:
     """A running coroutine. It runs until it waits for a future, and resumes when that future is done."""
 
     __slots__ = ("_awaited", "_coroutine", "_done", "_is_cancelled", "is_done")
 
     def __init__(
         self,
-        coroutine: Coroutine[Future[Any], None, Any],
+        coroutine: Coroutine[InlineFuture[Any], None, Any],
         done: Callable[[Any, BaseException | None], None],
-        awaited: Future[Any] | None = None,
+        awaited: InlineFuture[Any] | None = None,
     ) -> None:
         """Runs `coroutine`; calls `done(result, error)` when it ends, also when it was cancelled.
 
@@ -123,14 +123,14 @@ class Task:
         self.is_done = False
         self._coroutine = coroutine
         self._done = done
-        self._awaited: Future[Any] | None = None
+        self._awaited: InlineFuture[Any] | None = None
         self._is_cancelled = False  # cancelled while running: Cancelled is raised where it next waits
         if awaited is None:
             self._resume()
         else:
             self._await(awaited)
 
-    def _await(self, awaited: Future[Any]) -> None:
+    def _await(self, awaited: InlineFuture[Any]) -> None:
         self._awaited = awaited
         awaited.when_done(self._resume)
 
@@ -171,7 +171,7 @@ class Signal:
 
     def __init__(self) -> None:
         self._is_set = False
-        self._future: Future[None] | None = None
+        self._future: InlineFuture[None] | None = None
 
     def set(self) -> None:
         """Wakes the waiting task."""
@@ -187,14 +187,14 @@ class Signal:
         if self._is_set:
             self._is_set = False
             return
-        self._future = Future()
+        self._future = InlineFuture()
         try:
             await self._future
         finally:
             self._future = None
 
 
-class Turn(Future[None]):
+class Turn(InlineFuture[None]):
     """A future for the next step of a long operation. It is queued only once something waits for it."""
 
     __slots__ = ("_get_in_line",)
@@ -220,9 +220,9 @@ class Turns:
         `call_soon` schedules a callback behind the events that already wait.
         """
         self._call_soon = call_soon
-        self._waiting: deque[Future[None]] = deque()
+        self._waiting: deque[InlineFuture[None]] = deque()
 
-    def next(self) -> Future[None]:
+    def next(self) -> InlineFuture[None]:
         """Returns a future that is resolved when it is the caller's turn."""
         return Turn(self._get_in_line)
 
@@ -238,11 +238,11 @@ class Turns:
         turn.resolve(None)
 
 
-async def gather(*coroutines: Coroutine[Future[Any], None, Result]) -> list[Any]:
+async def gather(*coroutines: Coroutine[InlineFuture[Any], None, Result]) -> list[Any]:
     """Runs coroutines concurrently; returns the result or exception of each, in the order given."""
     outcomes: list[Any] = [None] * len(coroutines)
     running = len(coroutines)
-    all_done: Future[None] = Future()
+    all_done: InlineFuture[None] = InlineFuture()
 
     def done(position: int, result: Any, error: BaseException | None) -> None:
         nonlocal running
@@ -251,7 +251,7 @@ async def gather(*coroutines: Coroutine[Future[Any], None, Result]) -> list[Any]
         if not running:
             all_done.resolve(None)
 
-    tasks = [Task(coroutine, partial(done, position)) for position, coroutine in enumerate(coroutines)]
+    tasks = [InlineTask(coroutine, partial(done, position)) for position, coroutine in enumerate(coroutines)]
     if tasks:
         try:
             await all_done

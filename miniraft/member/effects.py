@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.common.tasks import Future, Result
+    from miniraft.common.tasks import InlineFuture, Result
     from miniraft.errors import EtcdError
     from miniraft.member.maintenance.alarms import Alarm
     from miniraft.member.membership.member_list import MemberInfo
@@ -55,7 +55,7 @@ def merge(persists: Sequence[Persist]) -> Persist:
 class Reply:
     """The outcome of a request, not yet passed to its future."""
 
-    future: Future[Any]  # `Replies.resolve` has checked that the result is of its type
+    future: InlineFuture[Any]  # `Replies.resolve` has checked that the result is of its type
     result: object
     error: EtcdError | None
 
@@ -74,11 +74,11 @@ class Replies(list[Reply]):
     while that is halfway through an event.
     """
 
-    def resolve(self, future: Future[Result], result: Result) -> None:
+    def resolve(self, future: InlineFuture[Result], result: Result) -> None:
         """Adds a result."""
         self.append(Reply(future, result, None))
 
-    def fail(self, future: Future[Result], error: EtcdError) -> None:
+    def fail(self, future: InlineFuture[Result], error: EtcdError) -> None:
         """Adds an error."""
         self.append(Reply(future, None, error))
 

@@ -17,14 +17,14 @@ from miniraft.raft.quorum import majority
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.errors import EtcdError
     from miniraft.member.effects import Replies
     from miniraft.raft.raft import Raft
 
 
 class _Transfer(NamedTuple):
-    future: Future[None]
+    future: InlineFuture[None]
     target: int
     deadline_ms: int
 
@@ -39,7 +39,7 @@ class LeadershipTransfers:
         # These transfers wait until the committed membership changes are applied.
         self._postponed: list[_Transfer] = []
 
-    def start(self, future: Future[None], target: int, raft: Raft, now_ms: int) -> None:
+    def start(self, future: InlineFuture[None], target: int, raft: Raft, now_ms: int) -> None:
         """Starts to transfer leadership to `target`; `future` resolves once that member leads.
 
         Replies at once if no transfer is needed or possible (checked in etcd's order).
@@ -78,11 +78,11 @@ class LeadershipTransfers:
         for future in self._take(lambda transfer: transfer.deadline_ms <= now_ms):
             self._replies.fail(future, TransferTimedOut())
 
-    def take_all(self) -> list[Future[None]]:
+    def take_all(self) -> list[InlineFuture[None]]:
         """Removes all transfers and returns their futures."""
         return self._take(lambda _transfer: True)
 
-    def _take(self, is_over: Callable[[_Transfer], bool]) -> list[Future[None]]:
+    def _take(self, is_over: Callable[[_Transfer], bool]) -> list[InlineFuture[None]]:
         over = [transfer.future for transfer in self._transfers + self._postponed if is_over(transfer)]
         self._transfers = [transfer for transfer in self._transfers if not is_over(transfer)]
         self._postponed = [transfer for transfer in self._postponed if not is_over(transfer)]

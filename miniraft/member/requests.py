@@ -24,7 +24,7 @@ from miniraft.storage.keyspace.results import CompactionResult
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.member.apply import Applied, StateMachine
     from miniraft.member.commands import CommandKind
     from miniraft.member.config import MemberConfig
@@ -64,17 +64,17 @@ class Requests:
         self.writes.note_stall = self.stalls.note
         self.lessor = PrimaryLessor(config, raft, self.writes, self.replies)
         self.transfers = LeadershipTransfers(self.timeout_ms, self.replies)
-        self._reads: ReadRequests[Future[None]] = ReadRequests(
+        self._reads: ReadRequests[InlineFuture[None]] = ReadRequests(
             self.writes.next_id, self.timeout_ms, config.read_retry_ms, metrics
         )
         self.catch_up = CatchUp(self.writes.next_id, config.tick_ms, self.timeout_ms)
         # Physical compactions: applied, but answered only once their revisions have been dropped
-        self._compactions: list[tuple[int, Future[CompactionResult], CompactionResult]] = []
+        self._compactions: list[tuple[int, InlineFuture[CompactionResult], CompactionResult]] = []
 
     # From clients -----------------------------------------------------------------------------
     def propose(
         self,
-        future: Future[Result],
+        future: InlineFuture[Result],
         kind: CommandKind[Request, Result],
         request: bytes,
         header: bytes,
@@ -96,7 +96,9 @@ class Requests:
             log = self._raft.log
             self.writes.add(future, kind, request, header, now_ms, log.committed - log.applied)
 
-    def propose_config_change(self, future: Future[Sequence[MemberInfo]], change: bytes, now_ms: int) -> None:
+    def propose_config_change(
+        self, future: InlineFuture[Sequence[MemberInfo]], change: bytes, now_ms: int
+    ) -> None:
         """Replicates a membership change (serialized ConfigChange); the result is the new list of members.
 
         Errors: those of `propose` and of `WriteRequests.check_change`.
@@ -104,7 +106,7 @@ class Requests:
         if self._admit(future, now_ms):
             self.writes.add_change(future, change, now_ms)
 
-    def read_index(self, future: Future[None], now_ms: int) -> None:
+    def read_index(self, future: InlineFuture[None], now_ms: int) -> None:
         """Queues a linearizable read; `future` resolves once the local keyspace is recent enough for it.
 
         Errors: TimedOut.
@@ -113,7 +115,12 @@ class Requests:
             self._reads.add(future, now_ms)
 
     def grant_lease(
-        self, future: Future[LeaseGrantResult], lease_id: int, ttl_seconds: int, header: bytes, now_ms: int
+        self,
+        future: InlineFuture[LeaseGrantResult],
+        lease_id: int,
+        ttl_seconds: int,
+        header: bytes,
+        now_ms: int,
     ) -> None:
         """Replicates the grant of a lease; if `lease_id` is 0, an id is chosen. Errors: as for `propose`.
 
@@ -128,7 +135,7 @@ class Requests:
 
     def ask_about_leases(
         self,
-        future: Future[LeaseAnswers],
+        future: InlineFuture[LeaseAnswers],
         lease_ids: Sequence[int],
         now_ms: int,
         /,
@@ -145,7 +152,7 @@ class Requests:
         else:
             self.replies.fail(future, NotPrimaryLessor())
 
-    def transfer_leadership(self, future: Future[None], target: int, now_ms: int) -> None:
+    def transfer_leadership(self, future: InlineFuture[None], target: int, now_ms: int) -> None:
         """Starts a leadership transfer; `future` resolves once `target` is the leader.
 
         Errors: NotLeader, BadLeaderTransferee, TransferTimedOut.
@@ -153,7 +160,7 @@ class Requests:
         if self._admit(future, now_ms):
             self.transfers.start(future, target, self._raft, now_ms)
 
-    def _admit(self, future: Future[Result], now_ms: int) -> bool:
+    def _admit(self, future: InlineFuture[Result], now_ms: int) -> bool:
         self.now_ms = now_ms
         if self._is_stopped:
             self.replies.fail(future, ServerStopped())

@@ -10,7 +10,7 @@ from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, TypeVarTuple, Unpack
 
-from miniraft.common.tasks import Future, Task, Turns
+from miniraft.common.tasks import InlineFuture, InlineTask, Turns
 from miniraft.errors import (
     Code,
     EtcdError,
@@ -87,14 +87,14 @@ class Service:
         self.when_leaderless: list[Callable[[], None]] = []
         self.at_each_tick: list[Callable[[], None]] = []
         # Maps each unanswered call about leases to the leader that it was sent to.
-        self._lease_calls: dict[Future[bytes], int] = {}
+        self._lease_calls: dict[InlineFuture[bytes], int] = {}
         self._renewals = SharedQuestions(partial(self._ask_leader, renew=True, skip_expired=True))
         self._late_renewals = SharedQuestions(partial(self._ask_leader, renew=True), MAX_LATE_CALLS)
         self._times = SharedQuestions(partial(self._ask_leader, renew=False))
         self.turns = Turns(partial(host.call_later, 0))
         member.watches.pauses.call_later = host.call_later
         # The lease ids whose remaining time the leader has yet to be asked for, with the waiting futures.
-        self._requested_times: list[tuple[int, Future[LeaseTimes | None]]] = []
+        self._requested_times: list[tuple[int, InlineFuture[LeaseTimes | None]]] = []
         self.ticks_without_leader = 0
         self.history = History(host.now_ms)
         self.allows_partitions = settings.allows_partitions
@@ -129,49 +129,49 @@ class Service:
     # Requests ---------------------------------------------------------------------------------
     def propose(
         self, kind: CommandKind[Request, Result], request: bytes, header: bytes = b""
-    ) -> Future[Result]:
+    ) -> InlineFuture[Result]:
         """Replicates a serialized request; resolves to its result once this member has applied it.
 
         `header` is the serialized ProposalHeader that names the user, if any. Fails with the errors of
         `Requests.propose`.
         """
-        future: Future[Result] = Future()  # `_ask`, inlined for the two most frequent requests
+        future: InlineFuture[Result] = InlineFuture()  # `_ask`, inlined for the two most frequent requests
         self.member.requests.propose(future, kind, request, header, self.host.now_ms())
         self.host.wake()
         return future
 
-    def propose_config_change(self, change: bytes) -> Future[Sequence[MemberInfo]]:
+    def propose_config_change(self, change: bytes) -> InlineFuture[Sequence[MemberInfo]]:
         """Replicates a membership change (serialized ConfigChange); resolves to the members."""
         return self._ask(self.member.requests.propose_config_change, change)
 
-    def read_index(self) -> Future[None]:
+    def read_index(self) -> InlineFuture[None]:
         """Resolves once the local keyspace is recent enough for a linearizable read that starts now."""
-        future: Future[None] = Future()
+        future: InlineFuture[None] = InlineFuture()
         self.member.requests.read_index(future, self.host.now_ms())
         self.host.wake()
         return future
 
     def _ask(
-        self, ask: Callable[[Future[Result], *Arguments, int], None], *arguments: *Arguments
-    ) -> Future[Result]:
+        self, ask: Callable[[InlineFuture[Result], *Arguments, int], None], *arguments: *Arguments
+    ) -> InlineFuture[Result]:
         """Calls a method of `Requests` with a new future and the time; returns the future."""
-        future: Future[Result] = Future()
+        future: InlineFuture[Result] = InlineFuture()
         ask(future, *arguments, self.host.now_ms())
         self.host.wake()
         return future
 
-    def transfer_leadership(self, target: int) -> Future[None]:
+    def transfer_leadership(self, target: int) -> InlineFuture[None]:
         """Transfers leadership to `target`; resolves once it is the leader."""
         return self._ask(self.member.requests.transfer_leadership, target)
 
-    def hand_over(self) -> Future[None]:
+    def hand_over(self) -> InlineFuture[None]:
         """Transfers leadership before this member stops, which saves the cluster an election timeout.
 
         Resolves at once if there is no `successor`.
         """
         if successor := self.successor():
             return self.transfer_leadership(successor)
-        done: Future[None] = Future()
+        done: InlineFuture[None] = InlineFuture()
         done.resolve(None)
         return done
 
@@ -186,7 +186,9 @@ class Service:
         ]
         return max(voters, key=lambda view: view.match).member_id if self.leads and voters else 0
 
-    def grant_lease(self, lease_id: int, ttl_seconds: int, header: bytes = b"") -> Future[LeaseGrantResult]:
+    def grant_lease(
+        self, lease_id: int, ttl_seconds: int, header: bytes = b""
+    ) -> InlineFuture[LeaseGrantResult]:
         """Grants a lease; a TTL below the minimum is raised to it. If `lease_id` is 0, an id is chosen.
 
         Fails as `propose` does.
@@ -266,7 +268,7 @@ class Service:
 
         Raises NoLeader, TimedOut, ServerStopped. Requests that arrive together share one question.
         """
-        future: Future[LeaseTimes | None] = Future()
+        future: InlineFuture[LeaseTimes | None] = InlineFuture()
         self._requested_times.append((lease_id, future))
         if len(self._requested_times) == 1:
             self.host.call_later(0, self._ask_for_times)
@@ -276,7 +278,7 @@ class Service:
         requested, self._requested_times = self._requested_times, []
         for first in range(0, len(requested), STEP_KEYS):
             lease_ids, futures = zip(*requested[first : first + STEP_KEYS], strict=True)
-            Task(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
+            InlineTask(self._ask_until_answered(lease_ids, renew=False), partial(_answer_each, futures))
 
     async def _ask_until_answered(self, lease_ids: Sequence[int], *, renew: bool) -> LeaseAnswers:
         forward = self._forward_renewals if renew else self._times.ask
@@ -319,7 +321,7 @@ class Service:
             raise error_from(answer.error_code, answer.error)
         return [_read_times(lease) for lease in answer.leases]
 
-    def _ask_here(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> Future[LeaseAnswers]:
+    def _ask_here(self, lease_ids: Sequence[int], **what: Unpack[LeaseFlags]) -> InlineFuture[LeaseAnswers]:
         return self._ask(partial(self.member.requests.ask_about_leases, **what), lease_ids)
 
     async def _answer_about_leases(self, encoded: bytes) -> bytes:
@@ -389,7 +391,7 @@ class Service:
 
 
 def _answer_each(
-    futures: Sequence[Future[LeaseTimes | None]], answers: LeaseAnswers, error: BaseException | None
+    futures: Sequence[InlineFuture[LeaseTimes | None]], answers: LeaseAnswers, error: BaseException | None
 ) -> None:
     for position, future in enumerate(futures):
         if error is None:

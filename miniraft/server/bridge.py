@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.common.tasks import Cancelled, Future, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
 from miniraft.errors import ServerStopped
 
 if TYPE_CHECKING:
@@ -34,12 +34,12 @@ def run(work: Awaitable[Result]) -> asyncio.Future[Result]:
         else:
             outcome.set_exception(error)
 
-    task = Task(wait(), done)
+    task = InlineTask(wait(), done)
     outcome.add_done_callback(lambda _: task.cancel())
     return outcome
 
 
-def resolve_with(future: Future[Result], source: asyncio.Future[Result]) -> None:
+def resolve_with(future: InlineFuture[Result], source: asyncio.Future[Result]) -> None:
     """Resolves `future` with the result or error of `source`, or with ServerStopped if it is cancelled."""
 
     def done(_: asyncio.Future[Result]) -> None:
@@ -53,7 +53,7 @@ def resolve_with(future: Future[Result], source: asyncio.Future[Result]) -> None
 
 
 class Background:
-    """Runs asyncio coroutines as background tasks, each with a `miniraft.common.tasks` future for its result.
+    """Runs asyncio coroutines as background tasks, each with an InlineFuture for its result.
 
     The work continues even if the caller stops waiting, so that a file replacement is never left incomplete.
     """
@@ -61,9 +61,11 @@ class Background:
     def __init__(self) -> None:
         self._tasks: dict[asyncio.Task[Any], bool] = {}  # -> whether `close` lets it finish
 
-    def run(self, work: Coroutine[Any, Any, Result], *, finish_on_close: bool = False) -> Future[Result]:
+    def run(
+        self, work: Coroutine[Any, Any, Result], *, finish_on_close: bool = False
+    ) -> InlineFuture[Result]:
         """Starts the work. `finish_on_close`: `close` waits for it instead of cancelling it."""
-        future: Future[Result] = Future()
+        future: InlineFuture[Result] = InlineFuture()
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = finish_on_close
         task.add_done_callback(self._tasks.pop)

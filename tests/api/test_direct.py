@@ -8,7 +8,7 @@ import pytest
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code
 from miniraft.pb.election_pb2 import LeaderRequest, LeaderResponse
 from miniraft.pb.lock_pb2 import LockRequest, LockResponse
@@ -280,7 +280,7 @@ def test_only_a_leader_that_has_answered_lists_the_keys_of_a_lease_at_once(clien
 
 @pytest.mark.parametrize(("is_revoked", "expected"), [(False, (60, [b"a", b"b"])), (True, (-1, []))])
 def test_a_member_catches_up_before_it_lists_the_keys_of_a_lease(client, is_revoked, expected):
-    leases, caught_up = client.service.member.keyspace.leases, Future()
+    leases, caught_up = client.service.member.keyspace.leases, InlineFuture()
     lease = leases.grant(7, 60)
     client.service.member.raft.leader = client.service.member.member_id + 1
     client.service.read_index = lambda: caught_up

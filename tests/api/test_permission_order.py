@@ -6,7 +6,7 @@ import bcrypt
 import pytest
 
 from miniraft.api.operations import OPERATIONS
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import AuthFailed, Code, InvalidAuthToken, PermissionDenied, TimedOut, UserNameEmpty
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.pb import rpc_pb2 as rpc
@@ -115,7 +115,7 @@ class Member(Client):
     def fall_behind(self):
         """Makes read indexes wait, until the returned function is called."""
         waiting = []
-        self.service.read_index = lambda: waiting.append(Future()) or waiting[-1]
+        self.service.read_index = lambda: waiting.append(InlineFuture()) or waiting[-1]
 
         def catch_up():
             while waiting:
@@ -142,7 +142,7 @@ def member():
 # Before any work ------------------------------------------------------------------------------
 @pytest.mark.parametrize(("name", "fields"), CHANGES + LOCAL_FOR_ROOT)
 def test_administration_is_refused_before_it_costs_a_read_index_or_a_hash(member, name, fields):
-    member.host.in_thread = lambda *_: Future()
+    member.host.in_thread = lambda *_: InlineFuture()
     member.fall_behind()
     member.ask(name, fields, "ada")
     assert member.refusals == [PermissionDenied.message]
@@ -438,7 +438,7 @@ def test_a_later_watch_does_not_vouch_for_an_earlier_one(member):
 
 @pytest.mark.parametrize("is_overlapping", [True, False])
 def test_a_read_index_confirms_only_the_watches_from_before_it(member, is_overlapping):
-    first_round, second_round = Future(), Future()
+    first_round, second_round = InlineFuture(), InlineFuture()
     member.service.read_index = iter([first_round, second_round]).__next__
     stream, responses = watch(member, key=b"a")
     if is_overlapping:
@@ -453,8 +453,8 @@ def test_a_read_index_confirms_only_the_watches_from_before_it(member, is_overla
 
 
 def test_events_flow_again_once_all_new_watches_have_passed_the_new_rules(member):
-    first_round = Future()
-    member.service.read_index = iter([first_round, Future()]).__next__
+    first_round = InlineFuture()
+    member.service.read_index = iter([first_round, InlineFuture()]).__next__
     stream, responses = watch(member, key=b"a")
     add_watch(stream, key=b"a")
     allow_only(member, b"a")

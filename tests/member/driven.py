@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from miniraft.api.context import Context
 from miniraft.api.direct import DirectUnaryCall
 from miniraft.api.operations import OPERATIONS
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.member.backpressure import Backpressure
 from miniraft.member.driver import Driver
 from miniraft.member.host import ASK_SPACE, PeerUnreachableError
@@ -94,14 +94,14 @@ class MemoryDriver(VirtualHost, Driver):
         return self._cluster.connected_ms
 
     def call_peer(self, member_id, method, question, timeout_ms):
-        answer = Future()
+        answer = InlineFuture()
         if self._cluster.do_calls_fail or self.connected_since_ms(member_id) is None:
             answer.fail(PeerUnreachableError("no route"))
             return answer
         peer = self._cluster.by_id[member_id]
         if method == ASK_SPACE:
             return resolved(SpaceAnswer(applied_index=peer.member.raft.applied).SerializeToString())
-        Task(peer.service.answer_peer(method, question), complete(answer))
+        InlineTask(peer.service.answer_peer(method, question), complete(answer))
         return answer
 
     # Driver
@@ -114,7 +114,7 @@ class MemoryDriver(VirtualHost, Driver):
     def _reply(self, replies):
         self._node.answers.take(replies)
         for reply in replies:
-            if isinstance(reply.future, Future):
+            if isinstance(reply.future, InlineFuture):
                 reply.deliver()
 
     def _report(self, effects):
@@ -177,14 +177,14 @@ class DrivenCluster(MemoryCluster):
         async def wait():
             return await awaitable
 
-        outcome = Future()
-        Task(wait(), complete(outcome))
+        outcome = InlineFuture()
+        InlineTask(wait(), complete(outcome))
         self.settle()
         return outcome
 
     def call(self, node, method, request, token=None):
         """Makes a client's call, such as `KV/Put`; returns the future of its serialized response."""
-        outcome = Future()
+        outcome = InlineFuture()
         metadata = {b"token": token} if token else {}
         path = f"/etcdserverpb.{method}"
         DirectUnaryCall(node.driver.context, path, request.SerializeToString(), complete(outcome), metadata)

@@ -4,7 +4,7 @@ from functools import cache
 from itertools import combinations
 from types import SimpleNamespace
 
-from miniraft.common.tasks import Task
+from miniraft.common.tasks import InlineTask
 from miniraft.member.membership import confirmation
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.pb.peer_pb2 import SpaceAnswer
@@ -53,7 +53,7 @@ def _is_confirmed(own, index, config, applied):
         sleep=resolved,
         call_peer=lambda peer, *_: resolved(SpaceAnswer(applied_index=applied[peer]).SerializeToString()),
     )
-    Task(confirmation.confirm_change(member, host), lambda _, error: errors.append(error))
+    InlineTask(confirmation.confirm_change(member, host), lambda _, error: errors.append(error))
     return errors == [None]
 
 

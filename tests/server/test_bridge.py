@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import ServerStopped
 from miniraft.server.bridge import Background, run
 from tests.support.patience import PATIENCE_SECONDS
@@ -28,7 +28,7 @@ def test_closing_cancels_background_work_but_waits_for_work_that_must_finish():
 
 
 def test_cancelling_the_future_ends_the_members_coroutine():
-    never, ended = Future(), asyncio.Event()
+    never, ended = InlineFuture(), asyncio.Event()
 
     async def work():
         try:

@@ -13,7 +13,7 @@ from random import Random
 from types import SimpleNamespace
 
 from miniraft.api.operations import COMMANDS
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import NotLeader
 from miniraft.member.apply import Applied, StateMachine
 from miniraft.member.auth.authorization import Authorization
@@ -42,7 +42,7 @@ MEMBER_ID = 10276657743932975437
 
 
 def resolved(result):
-    future = Future()
+    future = InlineFuture()
     future.resolve(result)
     return future
 
@@ -67,12 +67,12 @@ class LoopHost:
         asyncio.get_running_loop().call_later(delay_ms / 1000, callback)
 
     def sleep(self, delay_ms):
-        future = Future()
+        future = InlineFuture()
         self.call_later(delay_ms, lambda: future.resolve(None))
         return future
 
     def in_thread(self, function, *arguments):
-        future = Future()
+        future = InlineFuture()
         resolve_with(future, asyncio.get_running_loop().run_in_executor(None, function, *arguments))
         return future
 
@@ -258,7 +258,7 @@ class MemoryService(Service):
 
     # Requests
     def propose(self, kind, request, header=b""):
-        future = Future()
+        future = InlineFuture()
         if self.hold_writes:
             self.held.append(future)
         elif self.delay_ms:
@@ -287,7 +287,7 @@ class MemoryService(Service):
     def read_index(self):
         self.read_index_rounds += 1
         if self.read_error is not None:
-            future = Future()
+            future = InlineFuture()
             future.fail(self.read_error)
             return future
         return resolved(None)
@@ -316,7 +316,7 @@ class MemoryService(Service):
         if self.leads:
             self.transferred_to.append(target)
             return resolved(None)
-        future = Future()
+        future = InlineFuture()
         future.fail(NotLeader())
         return future
 

@@ -11,7 +11,7 @@ from unittest import mock
 
 from miniraft.client import rpcs
 from miniraft.client.transport.interfaces import RpcFailure
-from miniraft.common.tasks import Task
+from miniraft.common.tasks import InlineTask
 from miniraft.learn.playground import cluster as playground
 from miniraft.learn.playground.run import Run
 from miniraft.learn.playground.script import Script
@@ -65,7 +65,7 @@ class Outages(Observer):
         """Runs them side by side, and returns their results or errors."""
         outcomes = []
         for coroutine in coroutines:
-            Task(coroutine, lambda result, error: outcomes.append(error or result))
+            InlineTask(coroutine, lambda result, error: outcomes.append(error or result))
         while len(outcomes) < len(coroutines):
             self.wait(0.1)
         assert all(isinstance(outcome, dict | bytes | RpcFailure | ClusterError) for outcome in outcomes)

@@ -14,7 +14,7 @@ from miniraft.api.admission.memory import CALL_BYTES, Upload
 from miniraft.api.admission.windows import PUT_BYTES, write_cost
 from miniraft.api.callers import common_name, token_of
 from miniraft.api.responses.memory import Holder, ResponseMemoryExhausted
-from miniraft.common.tasks import Cancelled, Future, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
 from miniraft.errors import (
     OUT_OF_SPACE,
     Code,
@@ -71,7 +71,7 @@ class Call(Holder):
     user = ""  # of a watch stream, whose token may expire while it runs
     began = 0.0  # by `Context.seconds`; set by `admit`
     # Only used by calls that wait
-    task: Task | None = None
+    task: InlineTask | None = None
     end_reason: EtcdError | None = None  # set by `end`
     deadline: dict[Call, None] | None = None  # the calls that share this call's timer: see `Deadlines`
     steps_done = 0  # of a long operation
@@ -136,7 +136,7 @@ class Call(Holder):
 
     async def start_proposal(
         self, kind: CommandKind[Request, Result], request: bytes
-    ) -> tuple[Future[Result], bytes]:
+    ) -> tuple[InlineFuture[Result], bytes]:
         """Starts a write that goes on if the call ends; returns its future and its proposal header."""
         header = await self._wait_to_write()
         return self._propose_now(kind, request, header), header
@@ -147,7 +147,7 @@ class Call(Holder):
 
     def _propose_now(
         self, kind: CommandKind[Request, Result], request: bytes, header: bytes
-    ) -> Future[Result]:
+    ) -> InlineFuture[Result]:
         proposed = self.service.propose(kind, request, header)
         self.route.writes.hold(proposed, write_cost(len(request)))
         return proposed
@@ -165,9 +165,10 @@ class Call(Holder):
         window = self.route.scheduler.passwords
         if not window.is_open():
             await self._wait_for_window(window)
-        hashed: Future[Result] = Future()
+        hashed: InlineFuture[Result] = InlineFuture()
         window.hold(hashed, 1)
-        Task(hashing(*arguments), partial(_settle, hashed))  # not cancelled with the call: nor is its thread
+        # The task is not cancelled with the call, because its thread is not either.
+        InlineTask(hashing(*arguments), partial(_settle, hashed))
         return await hashed
 
     async def require_space(self, cost: Callable[[Request], int], request: Request) -> None:
@@ -212,7 +213,7 @@ class Call(Holder):
                 return current
             await self._wait_for_window(self.route.writes)
 
-    def _wait_for_window(self, window: Window) -> Future[None]:
+    def _wait_for_window(self, window: Window) -> InlineFuture[None]:
         route = self.route
         # A campaign may have waited for days before it writes.
         since_ms = self.arrived_ms if route.endpoint.is_short else self.service.host.now_ms()
@@ -352,7 +353,7 @@ class Call(Holder):
         else:
             self.end_upload()
 
-    def _wait(self, task: Task) -> None:
+    def _wait(self, task: InlineTask) -> None:
         """Registers a call that has to wait, and starts its deadline."""
         self.task = task
         route = self.route
@@ -393,7 +394,7 @@ class Call(Holder):
             self.context.memory.ended(self)
 
 
-def _settle(future: Future[Result], result: Result, error: BaseException | None) -> None:
+def _settle(future: InlineFuture[Result], result: Result, error: BaseException | None) -> None:
     if error is None:
         future.resolve(result)
     else:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from miniraft.api.admission.memory import CALL_BYTES
 from miniraft.api.call.base import OK, Call, client_error, parse
 from miniraft.api.call.task import ScheduledTask
-from miniraft.common.tasks import Cancelled, Future, Signal, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask, Signal
 from miniraft.errors import EtcdError
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class StreamCall(Call):
         [], None
     ]  # called when requests begin to queue, after their end, or after a bad one
     writable: Signal  # set when the client has read enough for more to be sent
-    background: Task | None  # see `run_in_background`
+    background: InlineTask | None  # see `run_in_background`
     shares_responses = True  # with other streams that send the same bytes
     pending_bytes: Callable[[], int] | None = None  # of responses that the operation has not written yet
 
@@ -142,11 +142,11 @@ class StreamCall(Call):
     async def wait_until_disconnected(self) -> NoReturn:
         """Waits forever: the call ends when the client disconnects."""
         while True:
-            await Future()
+            await InlineFuture()
 
     def run_in_background(self, work: Coroutine[Any, None, None]) -> None:
         """Runs `work` concurrently with the operation, and cancels it at the end. Its errors end the call."""
-        self.background = Task(work, self._background_ended)
+        self.background = InlineTask(work, self._background_ended)
 
     def _background_ended(self, _result: None, error: BaseException | None) -> None:
         if error is not None and not isinstance(error, Cancelled):
@@ -161,7 +161,7 @@ class StreamCall(Call):
             self.failed(error)
             return
         if self.route.endpoint.operation.is_urgent:  # renewals are batched, and must never wait for a turn
-            task = Task(self._serve(), self._done)
+            task = InlineTask(self._serve(), self._done)
         else:
             task = ScheduledTask(self, self._serve(), self._done)
         if not task.is_done:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.api.admission.fair_queue import Ticket
 from miniraft.api.admission.scheduler import Stage
-from miniraft.common.tasks import Future, Task, Turn
+from miniraft.common.tasks import InlineFuture, InlineTask, Turn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from miniraft.api.call.base import Call
 
 
-class ScheduledTask(Task):
+class ScheduledTask(InlineTask):
     """A task that asks the scheduler for CPU time before it resumes after an event.
 
     One event, such as a read index, can resume thousands of calls. Those beyond the time slice are queued.
@@ -27,14 +27,14 @@ class ScheduledTask(Task):
     def __init__(
         self,
         call: Call,
-        coroutine: Coroutine[Future[Any], None, Any],
+        coroutine: Coroutine[InlineFuture[Any], None, Any],
         done: Callable[[Any, BaseException | None], None],
-        awaited: Future[Any] | None = None,
+        awaited: InlineFuture[Any] | None = None,
     ) -> None:
         """Runs a call's coroutine, and calls `done(result, error)` when it ends.
 
-        `awaited` is the future that an already started coroutine waits for. This repeats `Task.__init__`,
-        inlined because nearly every request has a task.
+        `awaited` is the future that an already started coroutine waits for. This repeats
+        `InlineTask.__init__`, because nearly every request has a task.
         """
         self._call = call
         self._coroutine = coroutine
@@ -43,12 +43,12 @@ class ScheduledTask(Task):
         self.is_done = self._is_cancelled = False
         if awaited is None:
             self._resume()
-        elif type(awaited) is Future:
+        elif type(awaited) is InlineFuture:
             awaited.when_done(self._event_arrived)
         else:
             self._await(awaited)
 
-    def _await(self, awaited: Future[Any]) -> None:
+    def _await(self, awaited: InlineFuture[Any]) -> None:
         kind = type(awaited)
         if kind is Turn:  # the scheduler takes turns between clients instead of between operations
             awaited.resolve(None)

@@ -23,7 +23,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code, KnownError
 from miniraft.http.exchange import RemoteAddress
 from miniraft.storage.steps import SMALL_RESPONSE_BYTES
@@ -134,7 +134,7 @@ class Claim:
         self.part = part
         self.size_bytes = 0  # as counted in `part`; may be too high until the next poll
         self.reserved_bytes = 0  # for a response that is being built
-        self.waiting: tuple[_Part, int, Future[None]] | None = None  # with the size that was refused
+        self.waiting: tuple[_Part, int, InlineFuture[None]] | None = None  # with the size that was refused
         self.read_ms = now_ms  # when the client was last seen to read
         self.unsent_bytes = 0  # at that time
         self.step_bytes = 0  # what it has to read to be seen again
@@ -229,10 +229,10 @@ class ResponseMemory:
         if call.is_read or call.claim is not None:
             call.meter()
 
-    def wait(self, call: Call, size_bytes: int) -> Future[None]:
+    def wait(self, call: Call, size_bytes: int) -> InlineFuture[None]:
         """Puts a call that was refused `size_bytes` in line; resolves once at least as much is reserved."""
         self.settle(call)
-        claim, admitted = self._claim(call), Future[None]()
+        claim, admitted = self._claim(call), InlineFuture[None]()
         part = self._lane if size_bytes <= MEDIUM_BYTES else self._main
         claim.waiting = part, size_bytes, admitted
         part.join(claim)

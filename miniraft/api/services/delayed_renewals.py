@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from miniraft.common.tasks import Task
+from miniraft.common.tasks import InlineTask
 from miniraft.errors import EtcdError
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
 from miniraft.storage.steps import STEP_KEYS
@@ -91,7 +91,7 @@ class DelayedRenewals:
                 del self._streams[stream]
         if delayed and self._service.member.raft.leader:
             self._is_reporting = True
-            Task(self._report(delayed), self._reported)
+            InlineTask(self._report(delayed), self._reported)
 
     async def _report(self, streams: Iterable[RenewalStream]) -> None:
         permitted = chain.from_iterable(map(self._permitted_ids, streams))
@@ -133,5 +133,5 @@ class DelayedRenewals:
 def _known_caller(call: StreamCall) -> AuthenticatedUser | None:
     """Returns the user of a stream; None if its token is invalid, or this member does not know it yet."""
     found: list[AuthenticatedUser | None] = []
-    Task(call.caller(), lambda caller, _error: found.append(caller)).cancel()
+    InlineTask(call.caller(), lambda caller, _error: found.append(caller)).cancel()
     return found[0]

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Iterator
 
     from miniraft.api.call import Call
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.storage.watch.stream import WatchEvent
 
 _SEPARATOR = b"/"
@@ -130,7 +130,7 @@ class KeyQueue:
         raw = _deletion(key, create_revision).SerializeToString()
         self._call.undo_proposal(RequestKind.TXN, raw, self._proposal_header)
 
-    def _abandon_if_new(self, key: bytes, proposed: Future[TxnResult]) -> None:
+    def _abandon_if_new(self, key: bytes, proposed: InlineFuture[TxnResult]) -> None:
         """Gives up a place that was taken after its call had been cancelled."""
         with suppress(EtcdError):
             result = proposed.result()
@@ -140,7 +140,7 @@ class KeyQueue:
     async def _txn(self, request: TxnRequest) -> TxnResult:
         return await (await self._propose(request))
 
-    async def _propose(self, request: TxnRequest) -> Future[TxnResult]:
+    async def _propose(self, request: TxnRequest) -> InlineFuture[TxnResult]:
         await self._call.require_space(txn_cost, request)
         check_txn(request, self._service.member.limits.max_txn_operations)
         raw = request.SerializeToString()

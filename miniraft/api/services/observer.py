@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.metrics.traffic import Tally
 from miniraft.api.operation import stream, unary
-from miniraft.common.tasks import Cancelled, Task
+from miniraft.common.tasks import Cancelled, InlineTask
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.monitoring.report import Report
 from miniraft.pb import observer_pb2 as pb
@@ -75,7 +75,7 @@ async def observe(call: StreamCall) -> None:
     except Cancelled:
         if call.context.is_stopping and call.has_capacity and report.has_news:
             # A leader has handed over since the last poll. Send that, unless it means waiting.
-            Task(_send_next(call, report), lambda _result, _error: None).cancel()
+            InlineTask(_send_next(call, report), lambda _result, _error: None).cancel()
         raise
     finally:
         del viewers[call]

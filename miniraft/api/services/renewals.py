@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 
 from miniraft.api.call import client_error
 from miniraft.api.services.delayed_renewals import DelayedRenewals
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.common.wire import UNSIGNED, varint
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
 from miniraft.pb.rpc_pb2 import LeaseKeepAliveRequest
@@ -76,10 +76,10 @@ class SharedRenewals:
         self.delayed = DelayedRenewals(service)
         self._service = service
         self._headers = headers
-        self._served: dict[StreamCall, Future[None]] = {}  # resolved to resume the stream's coroutine
+        self._served: dict[StreamCall, InlineFuture[None]] = {}  # resolved to resume the stream's coroutine
         self._ready: dict[StreamCall, None] = {}  # streams on which something has arrived
         self._is_asking = False  # a batch is in progress or scheduled
-        self._renewing: Task | None = None  # the last batch
+        self._renewing: InlineTask | None = None  # the last batch
         service.at_each_tick.append(self._tick)
 
     async def serve(self, call: StreamCall) -> None:
@@ -90,7 +90,7 @@ class SharedRenewals:
         """
         if not self._can_share:
             return
-        left = self._served[call] = Future()
+        left = self._served[call] = InlineFuture()
         call.on_incoming = partial(self._incoming, call)
         call.on_incoming()
         try:
@@ -148,7 +148,7 @@ class SharedRenewals:
         if asked:
             batch = _Batch(header, lease_ids)
             renewing = self._service.renew_leases_at_once(lease_ids, batch.responses)
-            self._renewing = Task(renewing, partial(self._answer, asked, batch))
+            self._renewing = InlineTask(renewing, partial(self._answer, asked, batch))
         else:
             self._schedule_batch()
 

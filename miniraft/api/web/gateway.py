@@ -17,7 +17,7 @@ from miniraft.api.call import Call, ClientGone, Route, StreamCall, UnaryCall, cl
 from miniraft.api.callers import common_name
 from miniraft.api.responses.pieces import KEY_BYTES, joined_if_small
 from miniraft.api.web.json_codec import JsonError, JsonSplitter, MessageCodec
-from miniraft.common.tasks import Cancelled, Task
+from miniraft.common.tasks import Cancelled, InlineTask
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.http.exchange import Receiver
 from miniraft.storage.steps import PAUSE, Pace, drain
@@ -152,7 +152,7 @@ class Gateway:
 class _JsonCall(Call, Receiver):
     """The common part of unary and streaming JSON calls."""
 
-    _conversion: Task | None = None  # of a large response, while it is running
+    _conversion: InlineTask | None = None  # of a large response, while it is running
     _converting_bytes = 0  # the estimated size of its text
 
     def __init__(self, exchange: Exchange, known: _JsonRoute) -> None:
@@ -202,7 +202,7 @@ class _JsonCall(Call, Receiver):
 
         reserved_bytes = 0 if self.claim is None else self.claim.reserved_bytes
         self._converting_bytes = max(reserved_bytes, self.memory_for(sum(map(len, pieces))))
-        self._conversion = Task(self.service.in_turns(self._texts(list(pieces))), done)
+        self._conversion = InlineTask(self.service.in_turns(self._texts(list(pieces))), done)
 
     def _texts(self, pieces: list[bytes]) -> Steps[list[bytes]]:
         yield PAUSE  # so that `send` is never called from within `_convert`

@@ -12,7 +12,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from miniraft.client.keyspace import to_pair
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.learn.playground.membership import SimulatedOwner
 from miniraft.learn.playground.network import TabNetwork, message_record
 from miniraft.local.membership import Change
@@ -104,9 +104,9 @@ class TabCluster(Observer):
         """Returns the simulated time as the web UI shows it, in milliseconds since the epoch."""
         return self._start_ms + self.world.scheduler.now_us / 1000
 
-    def sleep(self, duration_us: int) -> Future[None]:
+    def sleep(self, duration_us: int) -> InlineFuture[None]:
         """Returns a future that is resolved after this much of the cluster's time."""
-        future: Future[None] = Future()
+        future: InlineFuture[None] = InlineFuture()
         self.world.scheduler.after(duration_us, partial(future.resolve, None))
         return future
 

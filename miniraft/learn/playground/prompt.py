@@ -13,7 +13,7 @@ from etcdctl_py.cli import run
 from miniraft.cli.console import Console, to_bytes, to_text
 from miniraft.cli.failure import ExitCode
 from miniraft.cli.invocation import TOOLS, run_tool
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.learn.playground.other_programs import CLUSTER_COMMANDS, PROGRAMS, run_other
 from miniraft.learn.playground.rerun import MAX_ANSWERS, Program
 from miniraft.local.state import ClusterError
@@ -129,9 +129,9 @@ class Prompt:
 
         As in a real shell, an interrupt ends only the waiting: the cluster finishes what it has begun.
         """
-        result: Future[str | None] = Future()
+        result: InlineFuture[str | None] = InlineFuture()
         self._interrupt = partial(result.resolve, None)
-        Task(
+        InlineTask(
             run_other(self._cluster, program, words),
             lambda text, error: result.fail(error) if error else result.resolve(text),
         )

@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from miniraft.common.tasks import Cancelled, Future, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
 from miniraft.sim.programs.virtual_thread import VirtualThread
 from miniraft.sim.world import Scheduler
 
@@ -52,7 +52,7 @@ class Program:
         seed: float,
         exhausted: Callable[[], None],
     ) -> None:
-        self.ended: Future[int] = Future()
+        self.ended: InlineFuture[int] = InlineFuture()
         self.scheduler = scheduler
         self.network = network
         self.seed = seed
@@ -102,10 +102,10 @@ class Attempt(Scheduler):
         super().__init__()
         self.now_us = program.started_us
         self.is_over = False
-        self.tasks: list[Task] = []  # in the background
+        self.tasks: list[InlineTask] = []  # in the background
         self._program = program
         self._soon: deque[Callable[[], None]] = deque()
-        self._questions: list[Future[Any]] = []
+        self._questions: list[InlineFuture[Any]] = []
         self._effect_count = self._answer_count = 0
 
     def connect(self) -> tuple[Transport, Runtime]:
@@ -125,7 +125,7 @@ class Attempt(Scheduler):
     async def ask(self, work: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Returns the result of `work`, which runs only once, in a task that outlives this attempt."""
         future, answer = self._question()
-        task = self.once(lambda: Task(work(), answer))
+        task = self.once(lambda: InlineTask(work(), answer))
         try:
             return await future  # type: ignore[no-any-return]
         finally:
@@ -147,8 +147,8 @@ class Attempt(Scheduler):
             while not task.is_done:
                 task.cancel()
 
-    def _question(self) -> tuple[Future[Any], Callable[[Any, BaseException | None], None]]:
-        self._questions.append(Future())
+    def _question(self) -> tuple[InlineFuture[Any], Callable[[Any, BaseException | None], None]]:
+        self._questions.append(InlineFuture())
         return self._questions[-1], partial(self._program.answer, len(self._questions) - 1)
 
     def _wait(self) -> None:
@@ -176,7 +176,7 @@ class _Thread(VirtualThread):
         self._attempt = attempt
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:  # noqa: ARG002
-        self._attempt.tasks.append(Task(work, self._ended))
+        self._attempt.tasks.append(InlineTask(work, self._ended))
 
     def _ended(self, _result: None, error: BaseException | None) -> None:
         if error is not None and not self._attempt.is_over:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.tasks import Task
+from miniraft.common.tasks import InlineTask
 from miniraft.learn.playground.cluster import TabCluster
 from miniraft.learn.playground.network import MAX_DELAY_MS
 from miniraft.learn.playground.prompt import Prompt
@@ -81,12 +81,12 @@ class Run:
             if answered is not None:
                 answered(answer)
 
-        Task(self.session.post(action.path, action.body.encode(errors="replace")), ended)
+        InlineTask(self.session.post(action.path, action.body.encode(errors="replace")), ended)
         return True
 
     def _write(self) -> None:
         self.scheduler.after(to_us(PERIOD_SECONDS), self._write)
-        Task(self.session.write(), must_not_fail)
+        InlineTask(self.session.write(), must_not_fail)
 
     # The playground's own actions --------------------------------------------------------------
     async def _drop(self, body: bytes) -> Answer:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from miniraft.common.tasks import Future, gather
+from miniraft.common.tasks import InlineFuture, gather
 from miniraft.errors import EtcdError
 from miniraft.member.healing import decisions
 from miniraft.member.healing.decisions import (
@@ -76,7 +76,7 @@ class Surroundings(Protocol):
 
     def read_kept_claims(self) -> Awaitable[Sequence[str] | None]:
         """Returns the volume claims of pods beyond the StatefulSet's size; None, logged, on a failure."""
-        none: Future[Sequence[str] | None] = Future()
+        none: InlineFuture[Sequence[str] | None] = InlineFuture()
         none.resolve(())
         return none
 

@@ -48,7 +48,7 @@ from miniraft.pb.rpc_pb2 import LeaseCheckpointRequest, LeaseRevokeRequest
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.errors import EtcdError
     from miniraft.member.config import MemberConfig
     from miniraft.member.effects import Replies
@@ -90,7 +90,7 @@ class LeaseQuestion:
     lease, for instance, is answered only once the lease has been revoked.
     """
 
-    future: Future[LeaseAnswers]
+    future: InlineFuture[LeaseAnswers]
     lease_ids: Sequence[int]
     deadline_ms: int
     renew: bool
@@ -167,7 +167,11 @@ class PrimaryLessor:
 
     # Questions --------------------------------------------------------------------------------
     def ask(
-        self, future: Future[LeaseAnswers], lease_ids: Sequence[int], now_ms: int, **what: Unpack[LeaseFlags]
+        self,
+        future: InlineFuture[LeaseAnswers],
+        lease_ids: Sequence[int],
+        now_ms: int,
+        **what: Unpack[LeaseFlags],
     ) -> None:
         """Queues a request to renew leases (`renew`) or to read their TTL; `future` gets the answers.
 
@@ -427,7 +431,7 @@ class PrimaryLessor:
             if not self._until_revoked[lease_id]:
                 del self._until_revoked[lease_id]
 
-    def take_all(self) -> list[Future[LeaseAnswers]]:
+    def take_all(self) -> list[InlineFuture[LeaseAnswers]]:
         """Removes all questions and returns their futures."""
         return [question.future for question in (*self._take_unconfirmed(), *self._take_waiting())]
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.storage.steps import STEP_KEYS
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class SharedQuestions:
     ) -> None:
         self._max_calls = max_calls or MAX_CALLS
         self._call = call
-        self._queued: dict[Future[LeaseAnswers], Sequence[int]] = {}
+        self._queued: dict[InlineFuture[LeaseAnswers], Sequence[int]] = {}
         self._call_count = 0
 
     async def ask(self, lease_ids: Sequence[int]) -> LeaseAnswers:
@@ -41,7 +41,7 @@ class SharedQuestions:
 
         Returns the TTLs of each lease, or None for one that does not exist.
         """
-        future: Future[LeaseAnswers] = Future()
+        future: InlineFuture[LeaseAnswers] = InlineFuture()
         self._queued[future] = lease_ids
         self._start_calls()
         try:
@@ -52,16 +52,19 @@ class SharedQuestions:
     def _start_calls(self) -> None:
         while self._queued and self._call_count < self._max_calls:
             lease_ids: list[int] = []
-            shares: dict[Future[LeaseAnswers], slice] = {}
+            shares: dict[InlineFuture[LeaseAnswers], slice] = {}
             while self._queued and len(lease_ids) < STEP_KEYS:
                 future, start = next(iter(self._queued)), len(lease_ids)
                 lease_ids += self._queued.pop(future)
                 shares[future] = slice(start, len(lease_ids))
             self._call_count += 1
-            Task(self._call(lease_ids), partial(self._answer, shares))
+            InlineTask(self._call(lease_ids), partial(self._answer, shares))
 
     def _answer(
-        self, shares: dict[Future[LeaseAnswers], slice], answers: LeaseAnswers, error: BaseException | None
+        self,
+        shares: dict[InlineFuture[LeaseAnswers], slice],
+        answers: LeaseAnswers,
+        error: BaseException | None,
     ) -> None:
         for future, share in shares.items():
             if error is None:

@@ -20,7 +20,7 @@ from miniraft.raft.quorum import majority
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.member.host import Host
     from miniraft.member.member import Member
     from miniraft.member.membership.member_list import MemberInfo
@@ -47,7 +47,7 @@ async def confirm_change(member: Member, host: Host) -> None:
     """Returns once a majority of the voters has applied as much as this member. Raises TimedOut."""
     index, until_ms = member.raft.applied, host.now_ms() + member.requests.timeout_ms
     confirmed = {member.member_id}
-    calls: dict[int, Future[bytes]] = {}
+    calls: dict[int, InlineFuture[bytes]] = {}
     while len(confirmed.intersection(voters := member.raft.config.voters)) < majority(len(voters)):
         if host.now_ms() >= until_ms:
             raise TimedOut

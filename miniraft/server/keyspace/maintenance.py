@@ -24,7 +24,7 @@ from miniraft.server.reporting import log
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.store_committer import StoreCommitter
     from miniraft.member.member import Member
@@ -53,14 +53,14 @@ class Maintenance:
         self._is_closing = True
         await self._background.close()
 
-    def defragment(self) -> Future[None]:
+    def defragment(self) -> InlineFuture[None]:
         """Rewrites the keyspace file without its unused space, in the background; resolves when done.
 
         A call during a defragmentation starts another one afterwards.
         """
         return self._background.run(_with_client_errors(self._defragment()), finish_on_close=True)
 
-    def hash_store(self) -> Future[int]:
+    def hash_store(self) -> InlineFuture[int]:
         """Commits the store and hashes all of it, in the background; resolves to the hash."""
         return self._background.run(_with_client_errors(self._hash_store()), finish_on_close=True)
 
@@ -135,7 +135,7 @@ class ClientSnapshot(SnapshotFile):
         self._is_closed = False
         self._is_reading = False
 
-    def next(self) -> Future[tuple[bytes, int] | None]:
+    def next(self) -> InlineFuture[tuple[bytes, int] | None]:
         return self._background.run(self._next())
 
     async def _next(self) -> tuple[bytes, int] | None:

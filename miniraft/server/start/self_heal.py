@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from miniraft.common.deployment import FORCE_FILE, Deployment, kubectl
 from miniraft.common.procedures import words_in
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.datadir.set_aside import SPARE_BYTES, FormerData
 from miniraft.member.healing.decisions import (
     DesiredMembers,
@@ -246,21 +246,21 @@ class SelfHeal(Placement, Surroundings):
     def now_ms(self) -> int:
         return int(time.monotonic() * 1000)
 
-    def sleep(self, delay_ms: int) -> Future[None]:
-        future: Future[None] = Future()
+    def sleep(self, delay_ms: int) -> InlineFuture[None]:
+        future: InlineFuture[None] = InlineFuture()
         asyncio.get_running_loop().call_later(delay_ms / 1000, future.resolve, None)
         return future
 
     def log(self, level: str, message: str, **fields: Any) -> None:
         log.event(level, message, **fields)
 
-    def read_desired(self) -> Future[DesiredMembers | None]:
+    def read_desired(self) -> InlineFuture[DesiredMembers | None]:
         return self._work.run(self._read_desired())
 
-    def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:
+    def look_at(self, name: str, urls: Sequence[str]) -> InlineFuture[Sighting | None]:
         return self._work.run(self._look_at(name, urls))
 
-    def read_kept_claims(self) -> Future[Sequence[str] | None]:
+    def read_kept_claims(self) -> InlineFuture[Sequence[str] | None]:
         return self._work.run(self._read_kept_claims())
 
     async def _read_kept_claims(self) -> Sequence[str] | None:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from miniraft.api.operations import OPERATIONS
-from miniraft.common.tasks import Future, Signal, Task
+from miniraft.common.tasks import InlineFuture, InlineTask, Signal
 from miniraft.errors import AuthRevisionOld, Code, EtcdError, InvalidAuthToken, KnownError, UserNameEmpty
 from miniraft.pb.rpc_pb2 import AuthenticateRequest
 from miniraft.sim.clients.credentials import SimStreamCall, SimUnaryCall
@@ -60,17 +60,17 @@ class Clients(Observer):
         self.world = world
         self.random = random
         self.checker = checker
-        self._waiting: dict[Future[Answer], SimServer] = {}
+        self._waiting: dict[InlineFuture[Answer], SimServer] = {}
         self._streams: dict[Stream, None] = {}
         self._tokens: dict[str, bytes] = {}  # by user
 
-    def start(self, work: Coroutine[Future[Any], None, Any]) -> None:
+    def start(self, work: Coroutine[InlineFuture[Any], None, Any]) -> None:
         """Starts a client's coroutine. If it raises, the run fails."""
-        Task(work, must_not_fail)
+        InlineTask(work, must_not_fail)
 
     async def pause(self, shortest_us: int, longest_us: int) -> bool:
         """Sleeps for a random time. Returns whether the client should continue its loop."""
-        future: Future[None] = Future()
+        future: InlineFuture[None] = InlineFuture()
         delay_us = self.random.randint(shortest_us, longest_us)
         self.world.scheduler.after(delay_us, partial(future.resolve, None))
         await future
@@ -93,7 +93,7 @@ class Clients(Observer):
         """
         if server is None:
             server = self.random.choice(self.world.servers)
-        future: Future[Answer] = Future()
+        future: InlineFuture[Answer] = InlineFuture()
         self._waiting[future] = server
         calls: list[SimUnaryCall] = []
         metadata = self.metadata(user)
@@ -131,7 +131,7 @@ class Clients(Observer):
             await self.log_in(user, login_server)
         return answer
 
-    def _end(self, future: Future[Answer], answer: Answer) -> None:
+    def _end(self, future: InlineFuture[Answer], answer: Answer) -> None:
         self._waiting.pop(future, None)
         future.resolve(answer)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
 
 MAX_CALLS = 63  # of the 64 streams of a control connection, one carries the messages
 
@@ -40,10 +40,10 @@ class CallSlots:
     """The calls of one member to one peer. Those beyond the limit wait, in order, until one ends."""
 
     def __init__(self) -> None:
-        self._open: list[Future[bytes]] = []
-        self._waiting: deque[tuple[Future[bytes], Callable[[], None]]] = deque()
+        self._open: list[InlineFuture[bytes]] = []
+        self._waiting: deque[tuple[InlineFuture[bytes], Callable[[], None]]] = deque()
 
-    def add(self, answer: Future[bytes], send: Callable[[], None]) -> None:
+    def add(self, answer: InlineFuture[bytes], send: Callable[[], None]) -> None:
         """Queues a call, and runs `send` once a slot is free. The call holds it until `answer` is done."""
         self._waiting.append((answer, send))
         self.start_waiting()

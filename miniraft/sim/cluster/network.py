@@ -17,7 +17,7 @@ from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.identity.introduction import Difference, compare
 from miniraft.member.position import load_position
@@ -464,9 +464,9 @@ class Connections:
                 lost = partial(self._handle, self._member.report_unreachable, message.receiver)
                 self._world.network.send(self, message, self._urls_of(message.receiver), lost)
 
-    def ask(self, member_id: int, method: str, rpc: bytes, timeout_ms: int) -> Future[bytes]:
+    def ask(self, member_id: int, method: str, rpc: bytes, timeout_ms: int) -> InlineFuture[bytes]:
         """Sends an RPC to a peer. Fails with PeerUnreachableError after the timeout."""
-        future: Future[bytes] = Future()
+        future: InlineFuture[bytes] = InlineFuture()
         route = (self, member_id, self._urls_of(member_id))
         calls = self._calls.setdefault(member_id, CallSlots())
 

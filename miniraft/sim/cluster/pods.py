@@ -6,7 +6,7 @@ from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.common.tasks import Cancelled, Future, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
 from miniraft.member.healing.decisions import Holding, Sighting, Start
 from miniraft.member.healing.healer import Healer, Surroundings
 from miniraft.member.identity.ids import new_identity
@@ -100,8 +100,8 @@ class Pod(Surroundings):
         self._owner = owner
         self._world = owner.world
         self._random = random
-        self._tasks: list[Task] = []
-        self._watch: Task | None = None  # `Healer.run`
+        self._tasks: list[InlineTask] = []
+        self._watch: InlineTask | None = None  # `Healer.run`
 
     # For the kubelet --------------------------------------------------------------------------
     def start(self) -> None:
@@ -171,12 +171,12 @@ class Pod(Surroundings):
             self._world.servers.remove(self.server)
 
     # The process, as in `server/` -------------------------------------------------------------
-    def _run(self, work: Coroutine[Future[Any], None, None]) -> Task:
+    def _run(self, work: Coroutine[InlineFuture[Any], None, None]) -> InlineTask:
         def done(_result: None, error: BaseException | None) -> None:
             if error is not None and not isinstance(error, Cancelled):
                 raise error
 
-        task = Task(work, done)
+        task = InlineTask(work, done)
         self._tasks = [*(other for other in self._tasks if not other.is_done), task]
         return task
 
@@ -304,8 +304,8 @@ class Pod(Surroundings):
     def now_ms(self) -> int:
         return self._world.scheduler.now_us // 1000
 
-    def sleep(self, delay_ms: int) -> Future[None]:
-        future: Future[None] = Future()
+    def sleep(self, delay_ms: int) -> InlineFuture[None]:
+        future: InlineFuture[None] = InlineFuture()
         self._later(delay_ms * 1000, partial(future.resolve, None))
         return future
 
@@ -313,10 +313,10 @@ class Pod(Surroundings):
         self.advice = fields.get("fix", "") if fields.get("cause") == "self-heal-waits" else ""
         self._trace(f"{message} {fields or ''}".strip())
 
-    def read_desired(self) -> Future[DesiredMembers | None]:
+    def read_desired(self) -> InlineFuture[DesiredMembers | None]:
         return self._ask(partial(self._owner.desired_by, self))
 
-    def look_at(self, name: str, urls: Sequence[str]) -> Future[Sighting | None]:  # noqa: ARG002 (follow from it)
+    def look_at(self, name: str, urls: Sequence[str]) -> InlineFuture[Sighting | None]:  # noqa: ARG002 (follow from it)
         is_named = self.healer is not None and self.healer.is_running
 
         def describe() -> Sighting | None:
@@ -331,12 +331,12 @@ class Pod(Surroundings):
 
         return self._ask(describe)
 
-    def _ask(self, answer: Callable[[], Result | None]) -> Future[Result | None]:
+    def _ask(self, answer: Callable[[], Result | None]) -> InlineFuture[Result | None]:
         """Simulates a remote query: calls `answer` after one delay, and delivers its result after another.
 
         The result may be out of date when it arrives, and is None if the query is lost.
         """
-        future: Future[Result | None] = Future()
+        future: InlineFuture[Result | None] = InlineFuture()
         world, random = self._world, self._random
 
         def delay_us() -> int:

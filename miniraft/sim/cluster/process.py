@@ -14,7 +14,7 @@ from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
-from miniraft.common.tasks import Cancelled, Future, Task
+from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
 from miniraft.errors import Code, EtcdError, KnownError
 from miniraft.member.backpressure import Backpressure
 from miniraft.member.driver import Driver
@@ -81,7 +81,7 @@ class Process(Driver):
         self._world = world
         self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
         self._has_ended = False
-        self._defragmenting: Task | None = None
+        self._defragmenting: InlineTask | None = None
         self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
         self._is_drain_scheduled = False
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
@@ -105,7 +105,7 @@ class Process(Driver):
             member.watches.pauses.rule = PauseRule(min_messages=1, member_us=pause_us)
         self.defragmenter = SimDefragmenter(service, self._server, self._world)
         if self._world.options.auto_defragment:
-            self._defragmenting = Task(self.defragmenter.run(), _raise_error)
+            self._defragmenting = InlineTask(self.defragmenter.run(), _raise_error)
         self.later(self.random.randrange(self._tick_us), self._tick)
         self.wake()
 
@@ -118,7 +118,7 @@ class Process(Driver):
     def compare_before_serving(self) -> None:
         """Starts comparing the keyspace with the peers' (InitialCorruptCheck); refuses clients until then."""
         self.is_serving = False
-        Task(self._compare(), self._compared)
+        InlineTask(self._compare(), self._compared)
 
     async def _compare(self) -> None:
         compared = 0
@@ -216,9 +216,9 @@ class Process(Driver):
         """Handles a peer's RPC (method and request), then calls `answered(response, error)`."""
         method, request = rpc
         if method == ASK_SPACE:
-            Task(self.defragmenter.answer(), answered)
+            InlineTask(self.defragmenter.answer(), answered)
         else:
-            Task(self.api.service.answer_peer(method, request), answered)
+            InlineTask(self.api.service.answer_peer(method, request), answered)
 
     def _check_change(self, change: ConfigChange) -> None:
         self.api.service.changes.check(change)
@@ -318,8 +318,8 @@ class Process(Driver):
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self.later(delay_ms * self._tick_us // TICK_MS or self._world.options.turn_us, callback)
 
-    def in_thread(self, function: Callable[..., Result], *arguments: Any) -> Future[Result]:
-        future: Future[Result] = Future()
+    def in_thread(self, function: Callable[..., Result], *arguments: Any) -> InlineFuture[Result]:
+        future: InlineFuture[Result] = InlineFuture()
 
         def end() -> None:
             try:
@@ -336,13 +336,13 @@ class Process(Driver):
         if level in ("warn", "error"):
             self._server.trace(f"{message}: {fields}")
 
-    def call_peer(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> Future[bytes]:
+    def call_peer(self, member_id: int, method: str, question: bytes, timeout_ms: int) -> InlineFuture[bytes]:
         return self.connections.ask(member_id, method, question, timeout_ms)
 
     def connected_since_ms(self, member_id: int) -> int | None:
         return self.connections.connected_since_ms(member_id)
 
-    def defragment(self) -> Future[None]:
+    def defragment(self) -> InlineFuture[None]:
         return self.in_thread(self._server.persistence.store.defragment)
 
     def hash_store(self) -> NoReturn:

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure, Transport
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code
 from miniraft.sim.world import Observer, to_us
 
@@ -42,11 +42,11 @@ _PAUSE_US = (500_000, 20_000_000)  # many outlast a short lease; shorter ones ar
 class Wait(Protocol):
     """A function that awaits a simulator future, in a virtual thread or in an asyncio task."""
 
-    async def __call__(self, future: Future[Result], /) -> Result:
+    async def __call__(self, future: InlineFuture[Result], /) -> Result:
         """Returns the future's result or raises its error."""
 
 
-async def in_virtual_thread(future: Future[Result], /) -> Result:
+async def in_virtual_thread(future: InlineFuture[Result], /) -> Result:
     """Waits for a future in a coroutine that `VirtualThread` runs."""
     return await future
 
@@ -72,7 +72,7 @@ class ClientNetwork(Observer, Transport):
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
     ) -> bytes:
-        answer: Future[bytes] = Future()
+        answer: InlineFuture[bytes] = InlineFuture()
         breaks = self._has_faults and self._random.random() < _LOST_SHARE
         connection = _Connection(self, endpoint, answer.fail)
 
@@ -237,7 +237,7 @@ class _Stream:
     ) -> None:
         self._network = network
         self._received: deque[bytes | RpcFailure | None] = deque()
-        self._arrival: Future[bool] = Future()
+        self._arrival: InlineFuture[bool] = InlineFuture()
         self._connection = _Connection(network, endpoint, self._enqueue)
 
         def responded(response: bytes) -> None:
@@ -259,7 +259,7 @@ class _Stream:
 
     async def receive(self, timeout: float | None) -> bytes | None:
         while not self._received:
-            arrival = self._arrival = Future()
+            arrival = self._arrival = InlineFuture()
             if timeout is not None:
                 self._network.deliver(partial(arrival.resolve, False), to_us(timeout))
             if not await self._network.wait(arrival):

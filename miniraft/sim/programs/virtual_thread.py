@@ -9,7 +9,7 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.sim.world import must_not_fail, to_us
 
 if TYPE_CHECKING:
@@ -75,7 +75,7 @@ class VirtualThread:
         ended: list[tuple[Result, BaseException | None]] = []
         with self._turns:
             self._is_wait_endless = False
-            task = Task(work, lambda result, error: ended.append((result, error)))
+            task = InlineTask(work, lambda result, error: ended.append((result, error)))
             is_endless = self._is_wait_endless  # a call says so before it first waits
         try:
             while not ended:
@@ -95,7 +95,7 @@ class VirtualThread:
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:  # noqa: ARG002
         """Starts a background task, which makes progress whenever the thread waits."""
-        Task(work, must_not_fail)
+        InlineTask(work, must_not_fail)
 
     def now(self) -> float:
         """Virtual seconds."""
@@ -114,7 +114,7 @@ class _Event:
     def __init__(self, scheduler: Scheduler) -> None:
         self._scheduler = scheduler
         self._is_set = False
-        self._waiting: list[Future[None]] = []
+        self._waiting: list[InlineFuture[None]] = []
 
     def is_set(self) -> bool:
         return self._is_set
@@ -127,7 +127,7 @@ class _Event:
 
     async def wait(self, timeout: float | None) -> bool:
         if not self._is_set:
-            future: Future[None] = Future()
+            future: InlineFuture[None] = InlineFuture()
             self._waiting.append(future)
             if timeout is not None:
                 self._scheduler.after(to_us(timeout), partial(future.resolve, None))
@@ -140,11 +140,11 @@ class _Lock:
 
     def __init__(self) -> None:
         self._is_taken = False
-        self._waiting: list[Future[None]] = []
+        self._waiting: list[InlineFuture[None]] = []
 
     async def __aenter__(self) -> None:
         while self._is_taken:
-            future: Future[None] = Future()
+            future: InlineFuture[None] = InlineFuture()
             self._waiting.append(future)
             await future
         self._is_taken = True

@@ -17,7 +17,7 @@ from miniraft.sim.world import to_us
 if TYPE_CHECKING:
     from random import Random
 
-    from miniraft.common.tasks import Future
+    from miniraft.common.tasks import InlineFuture
     from miniraft.sim.world import Scheduler
 
 Result = TypeVar("Result")
@@ -72,7 +72,7 @@ class VirtualTasks(EventLoop):
         return asyncio.get_running_loop().time()
 
 
-async def in_event_loop(future: Future[Result], /) -> Result:
+async def in_event_loop(future: InlineFuture[Result], /) -> Result:
     """Waits for a future in an asyncio task."""
     if not future.is_done:
         woken = asyncio.get_running_loop().create_future()

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from miniraft.api.application import ApiOptions, ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.common.version import CLUSTER_VERSION
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
 from miniraft.errors import Code, EtcdError
@@ -173,8 +173,8 @@ class _ReadOnlyService(Service):
     def propose(self, *_arguments: Any, **_more: Any) -> NoReturn:
         _refuse()
 
-    def read_index(self) -> Future[None]:
-        done: Future[None] = Future()
+    def read_index(self) -> InlineFuture[None]:
+        done: InlineFuture[None] = InlineFuture()
         done.resolve(None)
         return done
 
@@ -218,7 +218,7 @@ class _Host(Host):
     def defragment(self) -> NoReturn:
         _refuse()
 
-    def hash_store(self) -> Future[int]:
+    def hash_store(self) -> InlineFuture[int]:
         return self._maintenance.hash_store()
 
     def open_snapshot(self) -> SnapshotFile:

@@ -9,7 +9,7 @@ from miniraft.api.admission.limits import AdmissionLimits
 from miniraft.api.admission.scheduler import Scheduler
 from miniraft.api.application import ClientApi
 from miniraft.api.metrics.counters import Metrics
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code, TooManyRequests
 from miniraft.http.exchange import RemoteAddress, RequestHead
 from miniraft.http.grpc import GrpcClientCall
@@ -78,7 +78,7 @@ class Member:
 
     def _read_index(self):
         """One response confirms all reads that have arrived, as in a real member."""
-        self._round.append(Future())
+        self._round.append(InlineFuture())
         return self._round[-1]
 
     def turn(self):

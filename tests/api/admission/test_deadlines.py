@@ -10,7 +10,7 @@ import pytest
 from miniraft.api import services
 from miniraft.api.admission.scheduler import Stage
 from miniraft.api.direct import DirectUnaryCall
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code, NoLeader, TimedOutConnectionLost
 from miniraft.http.exchange import RemoteAddress
 from miniraft.pb import rpc_pb2 as rpc
@@ -204,7 +204,7 @@ def test_a_long_queue_of_large_writes_drops_some_of_them_but_no_small_one(kind, 
 
 @pytest.mark.parametrize("stage", ["start", "read index", "steps"])
 def test_a_long_queue_drops_a_read_with_little_time_left_at_each_stage(stage):
-    client, answered, read_indexes = Client(), [], [Future(), Future()]
+    client, answered, read_indexes = Client(), [], [InlineFuture(), InlineFuture()]
     for number in range(2 * STEP_KEYS if stage == "steps" else 0):
         helpers.put(client.service.member.keyspace, b"k%d" % number)
     scheduler, caller = client.context.scheduler, RemoteAddress("10.0.0.1", 1, False)

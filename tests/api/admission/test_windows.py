@@ -4,7 +4,7 @@ import pytest
 
 from miniraft.api.admission.fair_queue import Flow
 from miniraft.api.admission.windows import Window, WriteWindow
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import TimedOut
 
 
@@ -16,7 +16,7 @@ class Writes:
         )
 
     def batch(self, count, latency_ms, apply_ms=0.0, *, is_complete=True):
-        self.window.hold(work := Future(), count)
+        self.window.hold(work := InlineFuture(), count)
         self.now_ms += latency_ms + count * apply_ms
         self.apply_ms += count * apply_ms
         if is_complete:
@@ -69,7 +69,7 @@ def test_a_free_place_goes_to_the_queue_and_a_turn_admits_one_write():
 
     def write():
         is_open.append(window.is_open())
-        window.hold(Future(), 1)
+        window.hold(InlineFuture(), 1)
         is_open.append(window.is_open())
 
     gives_up, writes = (window.queue.add(Flow()) for _ in range(2))
@@ -82,14 +82,14 @@ def test_a_free_place_goes_to_the_queue_and_a_turn_admits_one_write():
 
 
 def test_a_write_that_has_failed_at_once_holds_no_place():
-    window, refused = Window(1, 0, lambda: None), Future()
+    window, refused = Window(1, 0, lambda: None), InlineFuture()
     refused.fail(TimedOut())
     window.hold(refused, 1)
     assert window.is_open()
 
 
 def test_the_last_write_that_has_waited_can_time_out_but_not_early():
-    window, work = Window(1, 0, lambda: None), Future()
+    window, work = Window(1, 0, lambda: None), InlineFuture()
     ticket = window.queue.add(Flow(), 100)
     ticket.leave()
     ticket.when_done(lambda: window.hold(work, 1))

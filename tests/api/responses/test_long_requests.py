@@ -15,7 +15,7 @@ from google.protobuf.json_format import MessageToJson
 from miniraft.api.application import ClientApi
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.metrics.counters import Metrics
-from miniraft.common.tasks import Task
+from miniraft.common.tasks import InlineTask
 from miniraft.http.exchange import RemoteAddress
 from miniraft.http.http1 import MAX_WRITE_BYTES, Http1Connection
 from miniraft.pb import rpc_pb2 as rpc
@@ -231,7 +231,7 @@ def test_the_work_for_a_client_ends_whenever_it_disconnects(member, send):
 
 def test_cancelled_work_is_freed_without_the_garbage_collector(member):
     steps = member.keyspace.range_in_steps(rpc.RangeRequest(**ALL))
-    task, steps = Task(member.service.in_turns(steps), lambda *_: None), weakref.ref(steps)
+    task, steps = InlineTask(member.service.in_turns(steps), lambda *_: None), weakref.ref(steps)
     gc.disable()
     try:
         task.cancel()

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from miniraft.api.direct import DirectStreamCall
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.pb.rpc_pb2 import SnapshotRequest, SnapshotResponse
 from tests.api.test_direct import Client
 
@@ -22,7 +22,7 @@ def five_backups(client):
 
 
 def test_a_backup_has_its_place_while_it_is_created_and_frees_it_when_cancelled(client):
-    file = Mock(next=Future)
+    file = Mock(next=InlineFuture)
     client.host.open_snapshot = opened = Mock(return_value=file)
     first, *_ = five_backups(client)
     client.host.pass_time(20_000)

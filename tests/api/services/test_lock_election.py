@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.pb import election_pb2 as election
 from miniraft.pb import lock_pb2 as lock
 from miniraft.pb.rpc_pb2 import PutRequest
@@ -119,7 +119,7 @@ def test_a_waiter_takes_one_read_index_before_it_gets_the_lock(api, locks):
     waiting = locks.lock(b"l", lease)
     locks.wait_for_waiters(1)
     assert api.service.read_index_rounds == 0
-    caught_up = Future()
+    caught_up = InlineFuture()
     api.service.read_index = lambda: caught_up
     locks.unlock(first.key)
     locks.revoke_lease(lease)

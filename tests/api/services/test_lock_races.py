@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import LockSessionExpired
 from miniraft.pb.election_pb2 import CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse
 from miniraft.pb.lock_pb2 import LockRequest
@@ -32,7 +32,7 @@ def test_a_call_that_is_cancelled_during_its_write_deletes_only_a_key_that_it_cr
 
 
 def test_a_waiter_whose_key_is_recreated_during_its_read_index_does_not_get_the_lock(client):
-    caught_up = Future()
+    caught_up = InlineFuture()
     client.service.read_index = lambda: caught_up
     client.put(b"l/holder")
     client.call(LOCK, REQUEST)

@@ -8,7 +8,7 @@ from miniraft.api.context import Context
 from miniraft.api.direct import DirectStreamCall
 from miniraft.api.operations import OPERATIONS
 from miniraft.api.services import delayed_renewals
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import Code, LeaderReplaced
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
@@ -28,12 +28,12 @@ class Lessor(MemoryService):
         self.separate = []  # the same, for streams that renew separately
 
     async def renew_leases_at_once(self, lease_ids, prepare):
-        self.shared.append((lease_ids, Future()))
+        self.shared.append((lease_ids, InlineFuture()))
         prepare([LeaseTimes(1, 1)] * len(lease_ids))  # never the final answers, so no client may see them
         return await self.shared[-1][1]
 
     def renew_leases(self, lease_ids):
-        self.separate.append((lease_ids, Future()))
+        self.separate.append((lease_ids, InlineFuture()))
         return self.separate[-1][1]
 
     def extended_at_a_tick(self):

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.member.healing.decisions import DesiredMembers, Sighting, Start
 from miniraft.member.healing.healer import LISTEN_MS, Healer
 from miniraft.member.identity.ids import healed_member_id
@@ -24,7 +24,7 @@ def member(number, **changes):
 
 
 def resolved(value=None):
-    future = Future()
+    future = InlineFuture()
     future.resolve(value)
     return future
 
@@ -37,25 +37,25 @@ def start(work):
         assert error is None
         results.append(result)
 
-    Task(work, done)
+    InlineTask(work, done)
     return results
 
 
 class Around:
-    """The surroundings of n1, whose flags list `names`. `answers`: by URL; a Future is a late answer."""
+    """The surroundings of n1, whose flags list `names`. `answers`: by URL; a future is a late answer."""
 
     def __init__(self, *names):
         self.desired = DesiredMembers({name: urls(name) for name in names})
         self.answers, self.lines, self.time_ms = {}, [], 0
         self.levels = []
         self.healer = Healer("n1", self)
-        self._sleeping = Future()
+        self._sleeping = InlineFuture()
 
     def now_ms(self):
         return self.time_ms
 
     def sleep(self, _delay_ms):
-        self._sleeping = Future()
+        self._sleeping = InlineFuture()
         return self._sleeping
 
     def advance(self, delay_ms):
@@ -71,7 +71,7 @@ class Around:
 
     def look_at(self, _name, at):
         answer = self.answers.get(at)
-        return answer if isinstance(answer, Future) else resolved(answer)
+        return answer if isinstance(answer, InlineFuture) else resolved(answer)
 
 
 class Leader:
@@ -105,7 +105,7 @@ class Leader:
 )
 def test_a_leader_drops_answers_from_before_a_change_of_its_member_list(meanwhile, removed):
     around, leader = Around("n1", "n2", "n3"), Leader([member(1), member(2), member(3)], down={3, 4})
-    late = around.answers[urls("n3")] = Future()
+    late = around.answers[urls("n3")] = InlineFuture()
     leader.look_around(around)
     leader.members[2] = meanwhile
     late.resolve(EMPTY)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.member.healing.decisions import Sighting, pods
 from miniraft.member.healing.healer import Healer
 from miniraft.member.membership.member_list import MemberInfo
@@ -17,7 +17,7 @@ LEARNER = MemberInfo(11, "db-1", DESIRED.members["db-1"], (), True, 0)
 
 
 def resolved(value):
-    future = Future()
+    future = InlineFuture()
     future.resolve(value)
     return future
 

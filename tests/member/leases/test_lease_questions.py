@@ -5,7 +5,7 @@ import weakref
 import pytest
 
 from miniraft.api.operations import COMMANDS
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import EtcdError, LeaderReplaced, NoLeader, TimedOut
 from miniraft.member.leases.deadlines import LeaseTimes
 from miniraft.member.leases.primary_lessor import AWAITS_ENTRY
@@ -38,8 +38,8 @@ class Network(VirtualHost):
 
     def call_peer(self, member_id, method, question, timeout_ms):
         assert member_id == LEADER
-        answer = Future()
-        Task(self.leader.answer_peer(method, question), lambda encoded, _error: answer.resolve(encoded))
+        answer = InlineFuture()
+        InlineTask(self.leader.answer_peer(method, question), lambda encoded, _error: answer.resolve(encoded))
         return answer
 
     def _answer(self, future, lease_ids, now_ms, **what):
@@ -53,7 +53,9 @@ class Network(VirtualHost):
     def ask(self, question):
         """Returns the answer to a question of the follower, or the error message."""
         outcomes = []
-        Task(question, lambda result, error: outcomes.append(result if error is None else error.message))
+        InlineTask(
+            question, lambda result, error: outcomes.append(result if error is None else error.message)
+        )
         self.pass_time(1000)
         (outcome,) = outcomes
         return outcome
@@ -64,8 +66,8 @@ def test_a_renewal_does_not_wait_for_a_silent_leader_that_was_replaced(monkeypat
     network.answers[7] = [LeaseTimes(30, 30)]
     network.follower.member.raft.leader = 3
     with monkeypatch.context() as silent:
-        silent.setattr(network, "call_peer", lambda *_call: Future())
-        Task(network.follower.renew_leases([7]), lambda result, _error: outcomes.append(result))
+        silent.setattr(network, "call_peer", lambda *_call: InlineFuture())
+        InlineTask(network.follower.renew_leases([7]), lambda result, _error: outcomes.append(result))
     network.follower.member.raft.leader = LEADER
     network.follower.tick(10)
     network.pass_time(100)
@@ -90,7 +92,7 @@ def test_requests_for_the_time_to_live_share_a_question(fails):
     times = LeaseTimes(30, 12)
     network.answers = {7: [TimedOut() if fails else times] * 2, 8: [None]}
     for lease_id in 7, 8, 7:
-        Task(
+        InlineTask(
             network.follower.lease_time_to_live(lease_id),
             lambda result, error: outcomes.append(result if error is None else error.message),
         )
@@ -109,7 +111,7 @@ def test_the_leader_drafts_at_once_but_answers_only_when_it_is_confirmed():
     leader.answers.take = lambda replies: [reply.deliver() for reply in replies]
     drafts, outcomes = [], []
     renewing = Service(leader.member, host).renew_leases_at_once([7], drafts.append)
-    Task(renewing, lambda *outcome: outcomes.append(outcome))
+    InlineTask(renewing, lambda *outcome: outcomes.append(outcome))
     host.pass_time(0)
     assert (drafts, outcomes) == ([[LeaseTimes(30, 30)]], [])
     cluster.pump()
@@ -127,7 +129,7 @@ def test_renewals_of_expired_leases_do_not_delay_a_live_one():
     cluster.tick(21)  # they have expired, and are revoked in the next pass
     for lease_id in range(1, 41):
         renewing = network.follower.renew_leases([lease_id])
-        Task(renewing, lambda result, _error, lease_id=lease_id: outcomes.update({lease_id: result}))
+        InlineTask(renewing, lambda result, _error, lease_id=lease_id: outcomes.update({lease_id: result}))
         cluster.pump()
     assert outcomes == {40: [LeaseTimes(60, 60)]}
     cluster.tick(6)
@@ -207,7 +209,7 @@ def test_renewals_and_queries_leave_calls_free_for_the_report_of_waiting_renewal
 
 
 def test_a_follower_keeps_no_answered_call(monkeypatch):
-    class Call(Future):
+    class Call(InlineFuture):
         pass
 
     network, calls = Network(), weakref.WeakSet()

@@ -1,6 +1,6 @@
 """A follower has only a few calls about leases in progress; further questions share one."""
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import LeaderReplaced
 from miniraft.member.leases.questions import MAX_CALLS, SharedQuestions
 from miniraft.storage.steps import STEP_KEYS
@@ -12,10 +12,12 @@ class Follower:
     def __init__(self, count, max_calls=0):
         self.calls, self.outcomes = [], {}
         shared = SharedQuestions(self._call, max_calls)
-        self.tasks = [Task(shared.ask([lease_id]), self._recorder(lease_id)) for lease_id in range(count)]
+        self.tasks = [
+            InlineTask(shared.ask([lease_id]), self._recorder(lease_id)) for lease_id in range(count)
+        ]
 
     async def _call(self, lease_ids):
-        self.calls.append((lease_ids, Future()))
+        self.calls.append((lease_ids, InlineFuture()))
         return await self.calls[-1][1]
 
     def _recorder(self, lease_id):

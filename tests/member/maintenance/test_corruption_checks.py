@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import Compacted
 from miniraft.member.maintenance import corruption_checks
 from miniraft.member.maintenance.corruption_checks import (
@@ -84,7 +84,7 @@ class Cluster:
         self.members = {member_id: Follower(self, member_id) for member_id in range(1, 4)}
 
     def later(self, *_):
-        self.waiting.append(Future())
+        self.waiting.append(InlineFuture())
         return self.waiting[-1]
 
     async def call(self, member_id, _method, question, _timeout_ms):
@@ -101,7 +101,7 @@ class Cluster:
     def run(self, check):
         """Returns the result and the error of a check, during which the members go on."""
         outcomes = []
-        Task(check, lambda *outcome: outcomes.append(outcome))
+        InlineTask(check, lambda *outcome: outcomes.append(outcome))
         while not outcomes:
             if self.random.random() < 0.3:
                 self.advance()

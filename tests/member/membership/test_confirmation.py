@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from miniraft.common.tasks import Future, Task
+from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import TimedOut
 from miniraft.member.host import PeerUnreachableError
 from miniraft.member.membership.confirmation import confirm_change
@@ -21,10 +21,10 @@ class Peers(VirtualHost):
         self.applied, self.outcomes = applied, []
         raft = SimpleNamespace(applied=CHANGE_INDEX, config=config)
         member = SimpleNamespace(member_id=1, raft=raft, requests=SimpleNamespace(timeout_ms=7000))
-        Task(confirm_change(member, self), lambda _result, error: self.outcomes.append(error))
+        InlineTask(confirm_change(member, self), lambda _result, error: self.outcomes.append(error))
 
     def call_peer(self, member_id, method, question, timeout_ms):
-        answer = Future()
+        answer = InlineFuture()
         if member_id in self.applied:
             answer.resolve(SpaceAnswer(applied_index=self.applied[member_id]).SerializeToString())
         else:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from miniraft.common.tasks import Future
+from miniraft.common.tasks import InlineFuture
 from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance import corruption_checks
@@ -124,7 +124,7 @@ def test_a_large_keyspace_is_hashed_in_slices_with_the_same_result(tmp_path, mon
         await put(server, "in between", "v")
         assert (await hashing)[:3] == expected
         # A compaction waits for the hash.
-        compacted = Future()
+        compacted = InlineFuture()
         monkeypatch.setattr(node.service, "turns", SimpleNamespace(next=lambda: compacted))
         hashing = as_asyncio(hash_keyspace(node.service, revision))
         compacting = asyncio.ensure_future(compact(server))
