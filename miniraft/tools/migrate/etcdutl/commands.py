@@ -6,7 +6,7 @@ import math
 import re
 import shlex
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -20,9 +20,11 @@ from miniraft.cli.options import WRITE_OUT
 from miniraft.cli.output import Output, unsupported
 from miniraft.cli.snapshots import RESTORE_FLAGS
 from miniraft.common.gotext import humanize_bytes
+from miniraft.common.stopping import stopping_as_if_killed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
+    from contextlib import AbstractContextManager
 
     from miniraft.cli.console import Console
     from miniraft.etcd_files.snapshot.contents import Contents
@@ -78,6 +80,12 @@ class Invocation(Call):
         from miniraft.etcd_files.packed import taken
 
         return self._scratch.enter_context(taken(Path(name)))
+
+    def leaving_remains(self) -> AbstractContextManager[None]:
+        """Makes SIGTERM and SIGHUP end the command at once. It removes only what it has unpacked."""
+        if not self.console.uses_process_streams:
+            return nullcontext()
+        return stopping_as_if_killed(self._scratch.close)
 
     def run(self) -> None:
         """Runs the command, and removes what it has unpacked. Errors of files become CommandError."""
@@ -272,6 +280,7 @@ def restore(call: Invocation) -> None:
     )
     log.configure(level="warn")  # shows a wait for DNS
     with (
+        call.leaving_remains(),  # or the start after a reboot would find no data, and serve an empty cluster
         call.console.progress("checking the hash") as verifying,
         call.console.progress("restoring") as importing,
     ):
