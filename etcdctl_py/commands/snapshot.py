@@ -56,7 +56,8 @@ def save(call: Invocation) -> None:
         )
     target = Path(name)
     name_in_errors = f"{target}.part"  # as in etcdctl
-    download(call, call.cluster, whole_file(target, replace=True), name_in_errors)
+    with call.cleaning_up_before_stopping():
+        download(call, call.cluster, whole_file(target, replace=True), name_in_errors)
     call.console.line(f"Snapshot saved at {target}")
 
 

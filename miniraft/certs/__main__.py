@@ -17,6 +17,7 @@ from miniraft.certs.explain import explain
 from miniraft.certs.leaves import Member, Request
 from miniraft.certs.make import make, parse_member
 from miniraft.common.program import run_command
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.system import exit_on_windows
 
 if TYPE_CHECKING:
@@ -145,7 +146,8 @@ def main(words: Sequence[str] | None = None) -> int:
     name = "miniraft-certs" if words is None else "miniraft certs"
     exit_on_windows(name)
     os.umask(0o077)
-    return run_command(command, name, sys.argv[1:] if words is None else words, CertificateError)
+    with cleaning_up_before_stopping():  # a temporary file may hold a key
+        return run_command(command, name, sys.argv[1:] if words is None else words, CertificateError)
 
 
 if __name__ == "__main__":

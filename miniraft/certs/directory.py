@@ -28,7 +28,6 @@ from cryptography.hazmat.primitives.serialization import (
 from miniraft.certs import CertificateError
 from miniraft.certs.reading import check_fields, reading
 from miniraft.common import system
-from miniraft.common.stopping import cleaning_up_before_stopping
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -69,8 +68,7 @@ class CertificateDirectory:
             import fcntl  # Windows has none, and is to get an explanation instead of an ImportError
 
             fcntl.flock(handle, fcntl.LOCK_EX)
-            with cleaning_up_before_stopping():  # a temporary file may hold a key
-                yield
+            yield
         finally:
             os.close(handle)
 

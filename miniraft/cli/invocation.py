@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -92,6 +92,12 @@ class Invocation(Call):
         """Tells the user how long the command will wait, if a response takes long."""
         timeout_seconds = self.options["command-timeout"]
         return self.console.notice_when_slow(f"No response yet; timeout after {timeout_seconds:g} s")
+
+    def cleaning_up_before_stopping(self) -> AbstractContextManager[None]:
+        """Lets the block remove its files after SIGTERM or SIGHUP, if the process is this command's own."""
+        from miniraft.common.stopping import cleaning_up_before_stopping
+
+        return cleaning_up_before_stopping() if self.console.uses_process_streams else nullcontext()
 
     def flags_with_wrong_dash(self) -> list[str]:
         """Returns the flags of this command that became arguments because of a typographic dash."""

@@ -16,7 +16,6 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, BinaryIO
 
 from miniraft.common import system
-from miniraft.common.stopping import cleaning_up_before_stopping
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,8 +54,8 @@ def whole_file(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
 def partial_path(directory: Path, prefix: str) -> Iterator[Path]:
     """Yields a new temporary path, and deletes its file afterwards, unless the block has renamed it.
 
-    The file is deleted even if SIGINT, SIGTERM or SIGHUP stops the program. Only SIGKILL or a crash leaves
-    it behind, so this also deletes the files with this prefix that have not been written to for six hours.
+    SIGKILL or a crash leaves the file behind, as does SIGTERM or SIGHUP in a command without `stopping.py`.
+    So this also deletes the files with this prefix that have not been written to for six hours.
     """
     own_names = re.compile(re.escape(prefix) + r"[0-9a-f]{16}\.part")
     for old in directory.glob("*.part"):
@@ -64,12 +63,11 @@ def partial_path(directory: Path, prefix: str) -> Iterator[Path]:
             if own_names.fullmatch(old.name) and time.time() - old.stat().st_mtime > _ABANDONED_SECONDS:
                 old.unlink()
     partial = directory / f"{prefix}{os.urandom(8).hex()}.part"
-    with cleaning_up_before_stopping():
-        try:
-            yield partial
-        finally:
-            with suppress(OSError):
-                partial.unlink()
+    try:
+        yield partial
+    finally:
+        with suppress(OSError):
+            partial.unlink()
 
 
 @contextmanager

@@ -9,6 +9,7 @@ import click
 
 from miniraft.certs import CertificateError
 from miniraft.common.program import run_command
+from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.compose import size
 
 # The volumes of docker-compose.yml
@@ -39,7 +40,8 @@ def certs(clients: tuple[str, ...], renew: bool) -> None:
     """Create the missing certificates."""
     from miniraft.compose.certificates import issue  # slow to import
 
-    issue(_CERTS, _CA_KEYS, clients=clients, renew=renew)
+    with cleaning_up_before_stopping():  # a temporary file may hold a key
+        issue(_CERTS, _CA_KEYS, clients=clients, renew=renew)
 
 
 @command.command()

@@ -10,7 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from miniraft.certs.directory import CertificateDirectory
 from miniraft.common.stopping import cleaning_up_before_stopping
+from miniraft.common.whole_file import whole_file
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from tests.support.etcdctl import run_ours, running
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.server_under_test import MINIRAFT, running_server
@@ -121,3 +124,45 @@ def test_the_handlers_are_restored_and_any_thread_may_write():
     before = signal.getsignal(signal.SIGTERM)
     with ThreadPoolExecutor() as pool:
         assert pool.submit(handler_afterwards).result() == handler_afterwards() == before
+
+
+# Runs etcdutl-py, which gets a signal while it copies the keys.
+_STOPPED_WHILE_RESTORING = """
+import signal, sys
+from miniraft.tools.migrate import restore
+from miniraft.tools.migrate.etcdutl.__main__ import main
+number = signal.Signals[sys.argv.pop(1)]
+restore.seed_store = lambda *_: signal.raise_signal(number)
+main()
+"""
+
+
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
+def test_a_stopped_restore_prevents_a_start_and_removes_what_it_has_unpacked(stopped_member, tmp_path, name):
+    words = ("snapshot", "restore", stopped_member / "saved.db.gz", f"--data-dir={tmp_path / 'data'}")
+    done = python(_STOPPED_WHILE_RESTORING, name, *words, env=os.environ | {"TMPDIR": str(tmp_path)})
+    assert done.returncode == -signal.Signals[name], done.stderr
+    assert list(tmp_path.iterdir()) == [tmp_path / "data"]
+    with pytest.raises(DataDirectoryError, match="was interrupted"):
+        DataDirectory(tmp_path / "data")
+
+
+def test_library_code_installs_no_handler(tmp_path, monkeypatch):
+    """It would replace one that `signal` cannot see, such as that of `faulthandler.register`."""
+    installed = []
+    monkeypatch.setattr(signal, "getsignal", lambda _: signal.SIG_DFL)
+    monkeypatch.setattr(signal, "signal", lambda number, _: installed.append(number))
+    with CertificateDirectory(tmp_path).locked(), whole_file(tmp_path / "file", replace=False):
+        pass
+    monkeypatch.undo()
+    assert installed == []
+
+
+@pytest.mark.slow
+def test_a_backup_whose_terminal_is_closed_removes_its_file(tmp_path):
+    (tmp_path / "backups").mkdir()
+    with running_server(tmp_path, program=MINIRAFT) as address:
+        words = ("miniraft", "backup", ".", f"--endpoints={address}")
+        done = python(_STOPPED_WHILE_WRITING, *words, cwd=tmp_path / "backups")
+    assert done.returncode == -signal.SIGHUP, done.stderr
+    assert list((tmp_path / "backups").iterdir()) == []

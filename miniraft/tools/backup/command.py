@@ -84,9 +84,10 @@ def backup(call: Invocation) -> None:
     if call.console.uses_process_streams:
         signal.signal(signal.SIGTERM, _stop)
     began = clock()
-    _back_up(call, target, show)
-    if every_seconds := call.flags["every"]:
-        _repeat(call, lambda: _back_up(call, target, show), began, every_seconds)
+    with call.cleaning_up_before_stopping():
+        _back_up(call, target, show)
+        if every_seconds := call.flags["every"]:
+            _repeat(call, lambda: _back_up(call, target, show), began, every_seconds)
 
 
 def _stop(number: int, _frame: object) -> None:
