@@ -15,7 +15,7 @@ from miniraft.certs import CertificateError, client_environment, member_flags
 from miniraft.certs.directory import CertificateDirectory, Owner
 from miniraft.certs.explain import explain
 from miniraft.certs.leaves import Member, Request
-from miniraft.certs.make import make, parse_member
+from miniraft.certs.make import Action, make, parse_member
 from miniraft.common.program import run_command
 from miniraft.common.stopping import cleaning_up_before_stopping
 from miniraft.common.system import exit_on_windows
@@ -42,7 +42,7 @@ def summary(directory: Path, outcomes: list[Outcome]) -> Iterator[str]:
         until = outcome.not_valid_after.strftime("%Y-%m-%d")
         yield f"{outcome.action:8} {directory / outcome.file}  (until {until})"
     counts = Counter(outcome.action for outcome in outcomes)
-    kept = counts.pop("kept", 0)
+    kept = counts.pop(Action.KEPT, 0)
     changes = ", ".join(f"{count} {action}" for action, count in counts.items())
     yield f"{changes}, {kept} kept in {directory}" if changes else f"nothing to do in {directory}"
 

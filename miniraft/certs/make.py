@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from enum import StrEnum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 from cryptography.exceptions import InvalidSignature
@@ -40,11 +41,20 @@ _CAS = ("ca", "peer-ca")
 _OUR_FILE = re.compile(r"(ca|peer-ca|client|client-.+|[^.].*-server|[^.].*-peer)\.(crt|key)")
 
 
+class Action(StrEnum):
+    """What is done with a certificate. The value is the word in the command's output."""
+
+    CREATED = auto()
+    KEPT = auto()
+    RENEWED = auto()  # with the same key
+    REPLACED = auto()  # with a new key
+
+
 class Outcome(NamedTuple):
     """What happened to one certificate."""
 
     file: str
-    action: str  # created, kept, renewed or replaced
+    action: Action
     not_valid_after: datetime
     leaf: Leaf | None = None  # None for a CA
 
@@ -53,7 +63,7 @@ class _Plan(NamedTuple):
     """What will happen to the certificate of a member or a client."""
 
     leaf: Leaf
-    action: str  # as in `Outcome`
+    action: Action
     copy: x509.Certificate | None = None  # the new certificate, if it is a copy of the old one
     key: ec.EllipticCurvePrivateKey | None = None  # the new key, if the old one is replaced
 
@@ -103,9 +113,9 @@ def make(
             outcomes.append(_ensure_leaf(directory, plan, request))
             directory.set_owner(f"{leaf.file}.crt")
             directory.set_owner(f"{leaf.file}.key")
-            if action != "kept" and leaf.dropped_hosts:
+            if action is not Action.KEPT and leaf.dropped_hosts:
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
-            if action == "replaced" and directory.is_public(f"{leaf.file}.key"):
+            if action is Action.REPLACED and directory.is_public(f"{leaf.file}.key"):
                 warn(f"{leaf.file}.key has the old key's mode, which lets every user read it")
         if not request.renew:
             _warn_of_other_users(plans, request, warn)
@@ -144,10 +154,10 @@ def _warn_of_expiring_cas(outcomes: list[Outcome], warn: Callable[[str], None]) 
     new_ends = {
         (f"{outcome.leaf.ca}.crt", outcome.not_valid_after)
         for outcome in outcomes
-        if outcome.leaf and outcome.action != "kept"
+        if outcome.leaf and outcome.action is not Action.KEPT
     }
     for file, action, end, leaf in outcomes:
-        if leaf is None and action == "kept" and (_is_soon(end) or (file, end) in new_ends):
+        if leaf is None and action is Action.KEPT and (_is_soon(end) or (file, end) in new_ends):
             warn(
                 f"the CA {file} expires on {end:%Y-%m-%d}. Its certificates stop working on that day, even "
                 f"if they are renewed. Replace the CA before then: see {ROTATE_RECIPE}"
@@ -275,11 +285,11 @@ def _check_ca(directory: CertificateDirectory, name: str) -> x509.Certificate:
 
 def _ensure_ca(directory: CertificateDirectory, name: str, request: Request) -> Outcome:
     if directory.exists(f"{name}.crt"):
-        return Outcome(f"{name}.crt", "kept", _check_ca(directory, name).not_valid_after_utc)
+        return Outcome(f"{name}.crt", Action.KEPT, _check_ca(directory, name).not_valid_after_utc)
     subject = "miniraft peer authority" if name == "peer-ca" else "miniraft authority"
     certificate = make_ca(subject, _ensure_key(directory, name), request.ca_days)
     directory.write_certificate(f"{name}.crt", certificate)
-    return Outcome(f"{name}.crt", "created", certificate.not_valid_after_utc)
+    return Outcome(f"{name}.crt", Action.CREATED, certificate.not_valid_after_utc)
 
 
 def _plan_all(
@@ -311,28 +321,25 @@ def _plan_all(
 
 def _choose_action(
     directory: CertificateDirectory, leaf: Leaf, request: Request, warn: Callable[[str], None]
-) -> str:
-    """Returns what to do with a certificate: "created", "kept", "renewed" or "replaced".
-
-    Raises CertificateError if that is not possible.
-    """
+) -> Action:
+    """Returns what to do with a certificate. Raises CertificateError if that is not possible."""
     file = f"{leaf.file}.crt"
     if leaf.holder in request.new_keys:
         directory.check_owner_can_be_kept(f"{leaf.file}.key")
-        action = "replaced"
+        action = Action.REPLACED
     elif not directory.exists(file):
-        action = "created"
+        action = Action.CREATED
     elif not (request.renew and _is_due(directory, leaf)):
-        return "kept"
+        return Action.KEPT
     elif revoking_list := list_that_revokes(directory, directory.certificate(file)):
         warn(
             f"{file} is not renewed, because {revoking_list} revokes it. If {leaf.holder} should still have "
             f"access, replace the certificate with --new-key {leaf.holder}; otherwise delete {file} and its "
             "key"
         )
-        return "kept"
+        return Action.KEPT
     else:
-        action = "renewed"
+        action = Action.RENEWED
     if directory.exists(f"{leaf.ca}.crt"):
         if not directory.exists(f"{leaf.ca}.key"):
             raise CertificateError(
@@ -355,12 +362,12 @@ def _is_soon(end: datetime) -> bool:
 
 
 def _plan(
-    directory: CertificateDirectory, leaf: Leaf, action: str, request: Request, warn: Callable[[str], None]
+    directory: CertificateDirectory, leaf: Leaf, action: Action, request: Request, warn: Callable[[str], None]
 ) -> _Plan:
     """Makes the copy that an action needs, in memory. Raises CertificateError."""
-    if action == "renewed":
+    if action is Action.RENEWED:
         return _Plan(leaf, action, _copy(directory, leaf, request))
-    if action != "replaced":
+    if action is not Action.REPLACED:
         return _Plan(leaf, action)
     key = new_key()
     if directory.exists(f"{leaf.file}.crt"):
@@ -404,7 +411,7 @@ def _issuer(directory: CertificateDirectory, leaf: Leaf) -> Issuer:
 def _ensure_leaf(directory: CertificateDirectory, plan: _Plan, request: Request) -> Outcome:
     leaf, action, certificate, key = plan
     file = f"{leaf.file}.crt"
-    if action == "kept":
+    if action is Action.KEPT:
         return Outcome(file, action, directory.certificate(file).not_valid_after_utc, leaf)
     if certificate is None:
         usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
@@ -414,10 +421,10 @@ def _ensure_leaf(directory: CertificateDirectory, plan: _Plan, request: Request)
         )
     if key:
         directory.write_key(f"{leaf.file}.key", key, replace=True)
-    if action == "renewed":
+    if action is Action.RENEWED:
         directory.write_renewed(file, certificate)
     else:
-        directory.write_certificate(file, certificate, replace=action == "replaced")
+        directory.write_certificate(file, certificate, replace=action is Action.REPLACED)
     return Outcome(file, action, certificate.not_valid_after_utc, leaf)
 
 
