@@ -1,4 +1,4 @@
-"""`get`, `ls`, `put`, `del` and `compaction`."""
+"""`get`, `put`, `del` and `compaction`."""
 
 from __future__ import annotations
 
