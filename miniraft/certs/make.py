@@ -23,7 +23,7 @@ from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
 from miniraft.certs.reading import reading
 from miniraft.certs.remedies import ROTATE_RECIPE
-from miniraft.certs.revocations import list_that_revokes
+from miniraft.certs.revocations import Revocations
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -297,6 +297,7 @@ def _plan_all(
 ) -> tuple[list[_Plan], list[Leaf]]:
     """Returns the plans, and the certificates that have to be skipped. Raises CertificateError."""
     plans, skipped = [], []
+    revocations = Revocations(directory)
 
     @contextmanager
     def skipping(leaf: Leaf) -> Iterator[None]:
@@ -313,14 +314,18 @@ def _plan_all(
             _check_existing(directory, leaf, request)
         if leaf in skipped:
             continue
-        action = _choose_action(directory, leaf, request, warn)
+        action = _choose_action(directory, leaf, request, revocations, warn)
         with skipping(leaf):
             plans.append(_plan(directory, leaf, action, request, warn))
     return plans, skipped
 
 
 def _choose_action(
-    directory: CertificateDirectory, leaf: Leaf, request: Request, warn: Callable[[str], None]
+    directory: CertificateDirectory,
+    leaf: Leaf,
+    request: Request,
+    revocations: Revocations,
+    warn: Callable[[str], None],
 ) -> Action:
     """Returns what to do with a certificate. Raises CertificateError if that is not possible."""
     file = f"{leaf.file}.crt"
@@ -331,11 +336,11 @@ def _choose_action(
         action = Action.CREATED
     elif not (request.renew and _is_due(directory, leaf)):
         return Action.KEPT
-    elif revoking_list := list_that_revokes(directory, directory.certificate(file)):
+    elif revoking_list := revocations.list_that_revokes(directory.certificate(file)):
         warn(
-            f"{file} is not renewed, because {revoking_list} revokes it. If {leaf.holder} should still have "
-            f"access, replace the certificate with --new-key {leaf.holder}; otherwise delete {file} and its "
-            "key"
+            f"{file} is not renewed, because {revoking_list} revokes its serial number. Members compare only "
+            f"that number, even if the list is another CA's. If {leaf.holder} should still have access, "
+            f"replace the certificate with --new-key {leaf.holder}; otherwise delete {file} and its key"
         )
         return Action.KEPT
     else:

@@ -2,10 +2,14 @@
 
 A list names a certificate by its serial number. A renewal changes that number, so it would let the holder of
 a revoked certificate back in.
+
+Members compare only serial numbers, whichever CA a list names or is signed by, and so does this module.
+Two CAs may use the same number, but we cannot know which list a member has been given for which port.
 """
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from cryptography import x509
@@ -23,18 +27,23 @@ _USUAL_ENDINGS = (".crl", "crl.pem", "crl.der")
 _MAX_LIST_BYTES = 16 << 20  # the directory may also hold large files of other kinds
 
 
-def list_that_revokes(directory: CertificateDirectory, certificate: x509.Certificate) -> Path | None:
-    """Returns a file in the directory that revokes the certificate, if there is one.
+class Revocations:
+    """The revocation lists in a directory. They are read once, when they are first needed."""
 
-    Two CAs may use the same serial numbers, so only the lists of the certificate's own CA count. Raises
-    CertificateError if a list cannot be read.
-    """
-    for name in directory.file_names():
-        for revocations in _lists_in(directory.path / name):
-            is_listed = any(entry.serial_number == certificate.serial_number for entry in revocations)
-            if is_listed and revocations.issuer == certificate.issuer:
-                return directory.path / name
-    return None
+    def __init__(self, directory: CertificateDirectory) -> None:
+        self._directory = directory
+
+    def list_that_revokes(self, certificate: x509.Certificate) -> Path | None:
+        """Returns a file that lists the certificate's serial number, if there is one.
+
+        Raises CertificateError if a list cannot be read.
+        """
+        return self._files_by_serial_number.get(certificate.serial_number)
+
+    @cached_property
+    def _files_by_serial_number(self) -> dict[int, Path]:
+        paths = [self._directory.path / name for name in self._directory.file_names()]
+        return {entry.serial_number: path for path in paths for found in _lists_in(path) for entry in found}
 
 
 def _lists_in(path: Path) -> list[x509.CertificateRevocationList]:

@@ -14,12 +14,13 @@ from tests.certs.test_hand_signed import read
 from tests.certs.test_renewal import certs, content, without_syncs  # noqa: F401 (a fixture)
 
 
-def revocation_list(directory, *files, encoding=Encoding.PEM, ca="ca"):
+def revocation_list(directory, *files, encoding=Encoding.PEM, ca="ca", issuer=None):
     now = datetime.now(UTC)
     entries = [
         x509.RevokedCertificateBuilder(read(directory, file).serial_number, now).build() for file in files
     ]
-    builder = x509.CertificateRevocationListBuilder(read(directory, ca).subject, now, now, [], entries)
+    name = x509.Name.from_rfc4514_string(issuer) if issuer else read(directory, ca).subject
+    builder = x509.CertificateRevocationListBuilder(name, now, now, [], entries)
     key = CertificateDirectory(directory).key(f"{ca}.key")
     return builder.sign(key, hashes.SHA256()).public_bytes(encoding)
 
@@ -56,13 +57,23 @@ def test_a_damaged_revocation_list_prevents_the_renewal(tmp_path, name, encoding
     assert content(tmp_path) == before
 
 
-def test_a_serial_number_in_the_list_of_the_other_ca_does_not_count(tmp_path):
-    """OpenSSL numbers the certificates of each CA from 1."""
+@pytest.mark.parametrize("file", ["client", "n1-peer"])
+@pytest.mark.parametrize("issuer", [None, "O=Acme,CN=miniraft authority"])
+def test_only_the_serial_number_counts_as_for_a_member(tmp_path, file, issuer):
+    """cfssl respells the name of a list's CA, and one list may be given for both of a member's ports."""
     certs(tmp_path, "--member=n1", "--days=10")
-    (tmp_path / "client.crl").write_bytes(revocation_list(tmp_path, "n1-peer"))
-    before = read(tmp_path, "n1-peer")
-    assert certs(tmp_path, "--renew") == ""
-    assert read(tmp_path, "n1-peer") != before
+    (tmp_path / "all.crl").write_bytes(revocation_list(tmp_path, file, issuer=issuer))
+    before = read(tmp_path, file)
+    assert "Members compare only that number" in certs(tmp_path, "--renew")
+    assert read(tmp_path, file) == before
+
+
+def test_each_file_is_searched_once_however_many_certificates_are_due(tmp_path, monkeypatch):
+    certs(tmp_path, "--member=n1", "--days=10")
+    searched = []
+    monkeypatch.setattr("miniraft.certs.revocations._lists_in", lambda path: searched.append(path) or [])
+    certs(tmp_path, "--renew")
+    assert searched == sorted(tmp_path.iterdir())
 
 
 def test_other_files_are_not_taken_for_revocation_lists(tmp_path):
