@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 import secrets
 import stat
 from contextlib import suppress
@@ -39,7 +38,6 @@ DIRECTORY_MODE = 0o700
 KEY_MODE = 0o600
 CERTIFICATE_MODE = 0o644
 MAX_FILE_BYTES = 1 << 20
-_PEM_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----", re.DOTALL)
 
 
 class Owner(NamedTuple):
@@ -104,7 +102,7 @@ class CertificateDirectory:
 
     def certificate(self, name: str) -> x509.Certificate:
         """Reads a certificate. Raises CertificateError."""
-        content = self._read(name)
+        content = self.read(name)
         if b"CERTIFICATE-----" not in content:
             raise CertificateError(f"{self.path / name} contains no certificate; restore it from a copy")
         with reading(self.path / name):
@@ -113,7 +111,7 @@ class CertificateDirectory:
     def key_of_any_kind(self, name: str) -> PrivateKeyTypes:
         """Reads a private key, which another program may have created. Raises CertificateError."""
         try:
-            return load_pem_private_key(self._read(name), None)
+            return load_pem_private_key(self.read(name), None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
             raise CertificateError(
                 f"{self.path / name} contains no readable private key; restore it from a copy"
@@ -138,15 +136,10 @@ class CertificateDirectory:
         """Writes a certificate. An existing file is an error unless `replace` is set."""
         self.write(name, certificate.public_bytes(Encoding.PEM), CERTIFICATE_MODE, replace=replace)
 
-    def write_renewed(self, name: str, certificate: x509.Certificate) -> None:
-        """Replaces the first certificate in a file, and keeps its other PEM blocks, such as a chain."""
-        found = list(_PEM_BLOCK.finditer(self._read(name)))
-        first = next((block for block in found if block[1].endswith(b"CERTIFICATE")), None)
-        renewed = certificate.public_bytes(Encoding.PEM)
-        content = b"".join(renewed if block is first else block[0] + b"\n" for block in found)
-        # The mode applies if the old file's owner and mode cannot be kept. One of the blocks may be a key.
-        mode = KEY_MODE if first and b"PRIVATE KEY" in content else CERTIFICATE_MODE
-        self.write(name, content if first else renewed, mode, replace=True)
+    def replace_certificate(self, name: str, content: bytes) -> None:
+        """Replaces a certificate's file, which may also hold a chain and a key."""
+        # The mode applies if the old file's owner and mode cannot be kept.
+        self.write(name, content, KEY_MODE if b"PRIVATE KEY" in content else CERTIFICATE_MODE, replace=True)
 
     def set_owner(self, name: str = "") -> None:
         """Sets the owner of a file, or of the directory itself, if an owner was requested."""
@@ -185,7 +178,8 @@ class CertificateDirectory:
                 "run as root or leave out --owner"
             ) from None
 
-    def _read(self, name: str) -> bytes:
+    def read(self, name: str) -> bytes:
+        """Returns a file's content. Raises CertificateError."""
         try:
             with (self.path / name).open("rb") as file:
                 content = file.read(MAX_FILE_BYTES + 1)

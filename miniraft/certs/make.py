@@ -3,18 +3,17 @@
 An existing certificate must match its key, be signed by the directory's CA, not have expired and cover
 every requested host. Anything else is an error. Files are replaced only on request: `renew` replaces a
 certificate and keeps its key, `new_keys` replaces both. In both cases the new certificate is a copy of the
-old one, except for its dates, its serial number and what the request changes.
+old one, except for its dates, its serial number and what the request changes. `replacement.py` checks the
+new file before the old one is given up.
 """
 
 from __future__ import annotations
 
 import re
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum, auto
 from typing import TYPE_CHECKING, NamedTuple
-
-from cryptography.exceptions import InvalidSignature
 
 from miniraft.certs import CertificateError
 from miniraft.certs.chains import UNREADABLE
@@ -23,6 +22,7 @@ from miniraft.certs.issue import CLIENT_USAGES, MEMBER_USAGES, Issuer, copy_leaf
 from miniraft.certs.leaves import Leaf, Member, Request, choose_leaves
 from miniraft.certs.reading import reading
 from miniraft.certs.remedies import ROTATE_RECIPE
+from miniraft.certs.replacement import is_signed_by, new_content, why_worse
 from miniraft.certs.revocations import Revocations
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class _Plan(NamedTuple):
 
     leaf: Leaf
     action: Action
-    copy: x509.Certificate | None = None  # the new certificate, if it is a copy of the old one
+    content: bytes = b""  # of the certificate's file, if an existing one is replaced
     key: ec.EllipticCurvePrivateKey | None = None  # the new key, if the old one is replaced
 
 
@@ -115,8 +115,8 @@ def make(
             directory.set_owner(f"{leaf.file}.key")
             if action is not Action.KEPT and leaf.dropped_hosts:
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
-            if action is Action.REPLACED and directory.is_public(f"{leaf.file}.key"):
-                warn(f"{leaf.file}.key has the old key's mode, which lets every user read it")
+            if action is Action.REPLACED:
+                _warn_of_public_key(directory, plan, warn)
         if not request.renew:
             _warn_of_other_users(plans, request, warn)
         _warn_of_expiring_cas(outcomes, warn)
@@ -136,6 +136,13 @@ def make(
             )
         raise CertificateError(problem)
     return outcomes
+
+
+def _warn_of_public_key(directory: CertificateDirectory, plan: _Plan, warn: Callable[[str], None]) -> None:
+    """Names each file from which every user can read a new key."""
+    for ending in ("key", "crt") if b"PRIVATE KEY" in plan.content else ("key",):
+        if directory.is_public(file := f"{plan.leaf.file}.{ending}"):
+            warn(f"{file} holds the new key, and has kept its mode, which lets every user read it")
 
 
 def _warn_of_other_users(plans: list[_Plan], request: Request, warn: Callable[[str], None]) -> None:
@@ -217,16 +224,18 @@ def _existing(directory: CertificateDirectory) -> Existing:
 
 def _check_existing(directory: CertificateDirectory, leaf: Leaf, request: Request) -> None:
     """Raises CertificateError if an existing certificate does not match the request."""
-    if not directory.exists(f"{leaf.file}.crt") or leaf.holder in request.new_keys:
+    if not directory.exists(f"{leaf.file}.crt"):
         return
     path = directory.path / f"{leaf.file}.crt"
-    certificate = directory.certificate(f"{leaf.file}.crt")
-    _check_key(directory, leaf.file, certificate)
     if not directory.exists(f"{leaf.ca}.crt"):
         raise CertificateError(
             f"{path} exists, but the CA that signed it, {leaf.ca}.crt, is missing; put it back"
         )
-    if not _is_signed_by(certificate, directory.certificate(f"{leaf.ca}.crt")):
+    if leaf.holder in request.new_keys:
+        return
+    certificate = directory.certificate(f"{leaf.file}.crt")
+    _check_key(directory, leaf.file, certificate)
+    if not is_signed_by(certificate, directory.certificate(f"{leaf.ca}.crt")):
         raise CertificateError(
             f"{path} was not signed by the {leaf.ca}.crt in its directory; "
             "one of them is the wrong file. During a CA rotation, copy the new certificate here"
@@ -235,14 +244,6 @@ def _check_existing(directory: CertificateDirectory, leaf: Leaf, request: Reques
         if leaf.dropped_hosts:
             problem += f". To keep {', '.join(leaf.dropped_hosts)}, add that to --member"
         raise CertificateError(f"{path} {problem}")
-
-
-def _is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
-    try:
-        certificate.verify_directly_issued_by(ca)
-    except (InvalidSignature, *UNREADABLE):
-        return False
-    return True
 
 
 def _problems(certificate: x509.Certificate, leaf: Leaf) -> Iterator[str]:
@@ -369,21 +370,32 @@ def _is_soon(end: datetime) -> bool:
 def _plan(
     directory: CertificateDirectory, leaf: Leaf, action: Action, request: Request, warn: Callable[[str], None]
 ) -> _Plan:
-    """Makes the copy that an action needs, in memory. Raises CertificateError."""
-    if action is Action.RENEWED:
-        return _Plan(leaf, action, _copy(directory, leaf, request))
-    if action is not Action.REPLACED:
-        return _Plan(leaf, action)
-    key = new_key()
-    if directory.exists(f"{leaf.file}.crt"):
-        with suppress(CertificateError):  # a new key is also the remedy for a damaged certificate
-            return _Plan(leaf, action, _copy(directory, leaf, request, key), key)
+    """Makes the new content of a file that is to be replaced, and checks it. Raises CertificateError."""
+    file = f"{leaf.file}.crt"
+    key = new_key() if action is Action.REPLACED else None
+    if action is Action.KEPT or not directory.exists(file):
+        return _Plan(leaf, action, key=key)
+    try:
+        certificate, is_copy = _copy(directory, leaf, request, key), True
+    except CertificateError:
+        if key is None:
+            raise
+        # A new key is also the remedy for a damaged certificate.
+        certificate, is_copy = _new_certificate(directory, leaf, request, key), False
+    old = directory.read(file)
+    content = new_content(old, certificate, key)
+    if loss := why_worse(old, content, directory.certificate(f"{leaf.ca}.crt"), key):
+        raise CertificateError(
+            f"{directory.path / file} stays as it is, because {loss}. Replace it with the program that "
+            "issued it. Or move it and its key away, and create a new certificate"
+        )
+    if not is_copy:
         hosts = f" and the hosts {', '.join(leaf.hosts)}" if leaf.hosts else ""
         warn(
-            f"the fields of the old {leaf.file}.crt cannot be copied, because it is damaged, unusual or "
-            f"from another CA; the new certificate names only CN={leaf.common_name}{hosts}"
+            f"the fields of the old {file} cannot be copied, because it is damaged or unusual; the new "
+            f"certificate names only CN={leaf.common_name}{hosts}"
         )
-    return _Plan(leaf, action, key=key)
+    return _Plan(leaf, action, content, key)
 
 
 def _copy(
@@ -395,7 +407,7 @@ def _copy(
     """Returns the successor of an existing certificate. Raises CertificateError."""
     path = directory.path / f"{leaf.file}.crt"
     old, issuer = directory.certificate(path.name), _issuer(directory, leaf)
-    if not _is_signed_by(old, issuer.certificate):  # it could claim anything, even to be a CA
+    if not is_signed_by(old, issuer.certificate):  # it could claim anything, even to be a CA
         raise CertificateError(f"{path} was not signed by the {leaf.ca}.crt in its directory")
     names = CertificateNames(old)
     name = leaf.common_name if leaf.is_name_given and leaf.common_name != names.common_name else ""
@@ -413,24 +425,24 @@ def _issuer(directory: CertificateDirectory, leaf: Leaf) -> Issuer:
     return Issuer(directory.certificate(f"{leaf.ca}.crt"), directory.key(f"{leaf.ca}.key"))
 
 
+def _new_certificate(
+    directory: CertificateDirectory, leaf: Leaf, request: Request, key: ec.EllipticCurvePrivateKey
+) -> x509.Certificate:
+    usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
+    return make_leaf(leaf.common_name, leaf.hosts, usages, key, _issuer(directory, leaf), request.days)
+
+
 def _ensure_leaf(directory: CertificateDirectory, plan: _Plan, request: Request) -> Outcome:
-    leaf, action, certificate, key = plan
+    leaf, action, content, key = plan
     file = f"{leaf.file}.crt"
-    if action is Action.KEPT:
-        return Outcome(file, action, directory.certificate(file).not_valid_after_utc, leaf)
-    if certificate is None:
-        usages = MEMBER_USAGES if leaf.hosts else CLIENT_USAGES
-        own_key = key or _ensure_key(directory, leaf.file)
-        certificate = make_leaf(
-            leaf.common_name, leaf.hosts, usages, own_key, _issuer(directory, leaf), request.days
-        )
     if key:
         directory.write_key(f"{leaf.file}.key", key, replace=True)
-    if action is Action.RENEWED:
-        directory.write_renewed(file, certificate)
-    else:
-        directory.write_certificate(file, certificate, replace=action is Action.REPLACED)
-    return Outcome(file, action, certificate.not_valid_after_utc, leaf)
+    if content:
+        directory.replace_certificate(file, content)
+    elif action is not Action.KEPT:
+        certificate = _new_certificate(directory, leaf, request, _ensure_key(directory, leaf.file))
+        directory.write_certificate(file, certificate)
+    return Outcome(file, action, directory.certificate(file).not_valid_after_utc, leaf)
 
 
 def _ensure_key(directory: CertificateDirectory, file: str) -> ec.EllipticCurvePrivateKey:

@@ -21,6 +21,8 @@ URI = x509.UniformResourceIdentifier("spiffe://example/app")
 MAIL = x509.RFC822Name("ops@example.test")
 NAMES = x509.SubjectAlternativeName([URI, x509.DNSName("app.example"), MAIL])
 PRIVATE = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.6.1.4.1.99999.1"), b"\x05\x00")
+USAGE = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])
+NAMES_TWICE = b"\x06\x03\x55\x1d\x25", b"\x06\x03\x55\x1d\x11"  # the usage becomes a second list of names
 
 
 @pytest.fixture
@@ -33,9 +35,9 @@ def read(directory, file):
     return CertificateDirectory(directory).certificate(f"{file}.crt")
 
 
-def sign(directory, file, subject, *extensions, days=5, edit=None):
+def sign(directory, file, subject, *extensions, days=5, edit=None, key=None):
     """Signs a certificate as another program would. `edit` replaces some bytes by as many others."""
-    files, key, now = CertificateDirectory(directory), new_key(), datetime.now(UTC)
+    files, key, now = CertificateDirectory(directory), key or new_key(), datetime.now(UTC)
     ca = "peer-ca" if file.endswith("-peer") else "ca"
     builder = x509.CertificateBuilder(
         read(directory, ca).subject,
@@ -105,10 +107,8 @@ def test_a_member_keeps_its_common_name(directory, file, words):
     assert read(directory, file).subject.rfc4514_string() == "CN=etcd-peer"
 
 
-def test_a_member_keeps_its_common_name_under_a_new_ca(directory):
-    sign(directory, "n1-peer", "CN=etcd-peer")
-    for file in directory.glob("peer-ca.*"):
-        file.unlink()
+def test_a_member_keeps_its_common_name_if_the_other_fields_cannot_be_copied(directory):
+    sign(directory, "n1-peer", "CN=etcd-peer", NAMES, USAGE, edit=NAMES_TWICE)
     assert "the new certificate names only CN=etcd-peer" in certs(directory, "--new-key=n1")
     assert read(directory, "n1-peer").subject.rfc4514_string() == "CN=etcd-peer"
 
@@ -164,9 +164,10 @@ def test_a_new_key_changes_only_the_key_and_its_identifier(directory):
 
 def test_a_new_key_copies_nothing_that_the_ca_has_not_signed(directory):
     (directory / "client-app.crt").write_bytes((directory / "peer-ca.crt").read_bytes())
-    assert "client-app.crt cannot be copied" in certs(directory, "--new-key=client-app")
-    extensions = read(directory, "client-app").extensions
-    assert not extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+    before = content(directory)
+    with pytest.raises(CertificateError, match=r"client-app\.crt stays as it is"):
+        certs(directory, "--new-key=client-app")
+    assert content(directory) == before
 
 
 def test_an_extension_that_only_go_can_read_is_copied(directory):
@@ -183,9 +184,7 @@ def test_an_extension_that_only_go_can_read_is_copied(directory):
 
 
 def test_a_certificate_that_cannot_be_copied_stays_and_is_named(directory):
-    usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.CLIENT_AUTH])
-    twice = b"\x06\x03\x55\x1d\x25", b"\x06\x03\x55\x1d\x11"  # the usage becomes a second list of names
-    sign(directory, "client-app", "CN=app", NAMES, usage, edit=twice)
+    sign(directory, "client-app", "CN=app", NAMES, USAGE, edit=NAMES_TWICE)
     sign(directory, "n1-server", "CN=n1")
     before = content(directory)
     with pytest.raises(CertificateError, match=r"client-app\.crt cannot be copied exactly"):
