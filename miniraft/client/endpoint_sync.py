@@ -108,8 +108,10 @@ class SyncedEndpoints(Endpoints):
     def current(self) -> str:
         syncer = _Syncer.of(self.connection)
         if not syncer.items and not self.connection.closed.is_set():
-            with suppress(RuntimeError):  # there is no event loop yet
+            try:
                 syncer.add(self)
+            except RuntimeError:  # there is no thread, or no event loop yet: the next request tries again
+                syncer.discard(self)
         return super().current
 
 

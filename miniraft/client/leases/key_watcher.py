@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.client import messages as pb
+from miniraft.client.errors import UnavailableError
 from miniraft.client.leases.states import Occurrence
 from miniraft.client.rpcs import MEMBER_LIST, WATCH
 from miniraft.client.runtime.short_timeouts import BackgroundRequest
@@ -145,6 +146,8 @@ class KeyWatcher:
         if header.member_id == self._sole_member_id and not self._unconfirmed:
             self._proof = _Proof(self._probed_at, header.revision, list(self._watched.copy().values()))
             await stream.send(pb.WatchRequest(progress_request={}).SerializeToString())
+            self._start_survey()
+        elif self._survey is not None and isinstance(self._survey.error, UnavailableError):
             self._start_survey()
 
     def _start_survey(self) -> None:

@@ -8,7 +8,7 @@ member when the first does not answer: anything that the first still writes late
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from miniraft.client.errors import LeaseExpiredError, UnavailableError, lease_expired
 from miniraft.client.keyspace import (
@@ -27,10 +27,13 @@ from miniraft.client.leases.states import IN_USE, Occurrence, State
 from miniraft.client.leases.ticket import Ticket
 from miniraft.client.runtime.short_timeouts import GRACE_SECONDS, within
 from miniraft.client.runtime.sync_or_async import Feed, Handle, Mode, Part, sync_or_async
+from miniraft.client.transport.interfaces import NoThreadError
 from miniraft.client.watches.mirror import Copy
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
+
+_NO_THREAD_DELAY_SECONDS: Final = 0.5
 
 
 class Place(Handle[Mode]):
@@ -139,10 +142,16 @@ class Place(Handle[Mode]):
                 if not await ticket.wait_until_first(connection, deadline):
                     raise TimeoutError(f"{self.name!r} was not free within {self._timeout:g} s")
             except UnavailableError as error:
+                self._rejoin_problem = str(error)
+                lacks_thread = isinstance(error, NoThreadError)
+                if has_waited and lacks_thread:  # no time has passed, unlike in an outage
+                    await ticket._wait_lost(_NO_THREAD_DELAY_SECONDS)
                 if not has_waited or ticket._state is State.RELEASED or connection.runtime.now() >= deadline:
                     raise
-                self._rejoin_problem = str(error)
-                ticket._abandon()
+                if lacks_thread:  # so nothing can revoke the lease in the background
+                    await ticket.give_up(connection.limited(GRACE_SECONDS))
+                else:
+                    ticket._abandon()
             except LeaseExpiredError as error:
                 if ticket._state is State.RELEASED:
                     raise lease_expired(f"{self.name!r} was given up while it was waited for") from None

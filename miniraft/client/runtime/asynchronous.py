@@ -29,8 +29,12 @@ class EventLoop:
         return work
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Runs a coroutine in the background, as a task of the running event loop."""
-        task = asyncio.get_running_loop().create_task(work, name=f"etcd {name}")
+        """Runs a coroutine as a task of the running event loop. Raises RuntimeError if there is none."""
+        try:
+            task = asyncio.get_running_loop().create_task(work, name=f"etcd {name}")
+        except RuntimeError:
+            work.close()
+            raise
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

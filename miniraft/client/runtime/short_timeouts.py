@@ -6,6 +6,7 @@ import os
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from miniraft.client.errors import UnavailableError
+from miniraft.client.transport.interfaces import NoThreadError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -36,14 +37,22 @@ async def within(
 
 
 class BackgroundRequest(Generic[Result]):
-    """Runs requests in the background, so that they can complete over a series of short waits."""
+    """Runs requests in the background, so that they can complete over a series of short waits.
+
+    If no thread can be started, it is done at once, with the kind of error that an outage gives.
+    """
 
     def __init__(self, connection: Connection, work: Coroutine[Any, Any, Result], name: str) -> None:
         self.done = connection.flag()  # setting it ends the waits, not the work
         self.result: Result | None = None
         self.error: Exception | None = None
         self._process_id = os.getpid()
-        connection.runtime.start(self._run(work), name)
+        try:
+            connection.runtime.start(self._run(work), name)
+        except NoThreadError as error:
+            work.close()
+            self.error = error.with_traceback(None)  # the traceback would keep the caller's objects alive
+            self.done.set()
 
     @property
     def is_inherited(self) -> bool:

@@ -4,15 +4,31 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from miniraft.client.transport.interfaces import NoThreadError
 from miniraft.common.system import WAIT_SLICE_SECONDS
 from miniraft.common.system import clock as clock  # noqa: PLC0414 (others import it from here)
+from miniraft.errors import Code
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Callable, Coroutine
+
+
+def start_thread(name: str, work: Callable[[], object]) -> None:
+    """Starts a daemon thread, which does not keep the program running. Raises NoThreadError."""
+    being_handled = sys.exception()
+    try:
+        threading.Thread(target=work, name=name, daemon=True).start()
+    except RuntimeError as error:
+        interruption = error.__context__
+        if interruption is not None and interruption is not being_handled:
+            # The thread may run. A KeyboardInterrupt has upset the lock with which `start` waits for it.
+            raise interruption from None
+        raise NoThreadError(Code.UNAVAILABLE, f"this program cannot start a thread ({error})") from None
 
 
 class Threads:
@@ -35,8 +51,12 @@ class Threads:
         raise RuntimeError("a coroutine was suspended outside an event loop; is the transport blocking?")
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Starts a daemon thread, which does not keep the program running."""
-        threading.Thread(target=self.run, args=(work,), name=f"etcd {name}", daemon=True).start()
+        """Runs a coroutine in a new thread. Raises NoThreadError."""
+        try:
+            start_thread(f"etcd {name}", lambda: self.run(work))
+        except NoThreadError:
+            work.close()
+            raise
 
     def event(self) -> ThreadEvent:
         """Returns a new event that threads can wait for, and even a signal handler can set."""

@@ -83,12 +83,10 @@ class CleanUps:
                 done.set()
 
         self._running[done] = os.getpid()
-        running = run()
         try:
-            self._runtime.start(running, "clean-up")
-        except RuntimeError:  # the program is ending: there are no more threads, or there is no event loop
+            self._runtime.start(run(), "clean-up")
+        except RuntimeError:  # there is no thread or no event loop, so the lease is left to expire
             del self._running[done]
-            running.close()
             work.close()
 
     async def close(self) -> None:

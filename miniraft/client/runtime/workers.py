@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 
 from miniraft.client.connection import log
 from miniraft.client.errors import ClosedError
+from miniraft.client.transport.interfaces import NoThreadError
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
@@ -47,18 +48,15 @@ class Worker(Generic[Item]):
         return worker
 
     def add(self, item: Item, due_at: float = -math.inf) -> None:
-        """Adds an item that needs nothing before `due_at`."""
+        """Adds an item that needs nothing before `due_at`.
+
+        Raises NoThreadError. The item then waits for the next `add`, unless it is discarded.
+        """
         self.items[item] = True
         if self._serving:
             self.wake(due_at)
-            return
-        work = self._run()
-        try:
-            self._connection.runtime.start(work, self.name)
-        except RuntimeError as error:
-            if error.__context__ is None:  # otherwise the thread may run, and its start was interrupted
-                work.close()
-            raise
+        else:
+            self._connection.runtime.start(self._run(), self.name)
 
     def discard(self, item: Item) -> bool:
         """Removes an item, and returns whether it was there."""
@@ -116,7 +114,7 @@ class BackgroundLog(Worker["partial[None]"]):
         if not self._connection.runtime.blocking:  # a handler would block the event loop in any task
             log(*arguments)
         elif len(self.items) < _MAX_QUEUED_MESSAGES:
-            with suppress(RuntimeError):  # the program is ending, and starts no more threads
+            with suppress(NoThreadError):  # the message is written with the next one
                 self.add(partial(log, *arguments))
 
     async def _serve(self) -> None:

@@ -9,14 +9,14 @@ from __future__ import annotations
 import asyncio
 import math
 import os
-import threading
 from collections import deque
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 from miniraft.certs.contexts import EtcdContext
 from miniraft.client.runtime.asynchronous import EventLoop, call_in, running_loop
-from miniraft.client.runtime.threads import clock
+from miniraft.client.runtime.threads import clock, start_thread
 from miniraft.client.transport import sockets
 from miniraft.client.transport.endpoints import connect, host_and_port
 from miniraft.client.transport.interfaces import (
@@ -26,10 +26,12 @@ from miniraft.client.transport.interfaces import (
     RENEWAL_PATH,
     ConnectionFailure,
     LimitedStream,
+    NoThreadError,
     ResumableTransport,
     RpcFailure,
     closed_failure,
 )
+from miniraft.client.transport.lazy_diagnosis import try_to_diagnose
 from miniraft.client.transport.socket_link import keep_from_children
 from miniraft.errors import Code
 from miniraft.http.exchange import RemoteAddress
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.certificates import Files, TlsFiles
     from miniraft.client.transport.diagnosis import Diagnosis
     from miniraft.client.transport.interfaces import Metadata
     from miniraft.http.grpc import GrpcStatus
@@ -173,10 +175,10 @@ class AsyncSocketGrpc(ResumableTransport):
             return ConnectionFailure(
                 Code.DEADLINE_EXCEEDED, f"no connection within {CONNECT_TIMEOUT_SECONDS:g} s"
             )
-        except OSError as error:
+        except (OSError, ImportError, NoThreadError) as error:  # an import needs a free descriptor
             diagnosis = None if connection is None else await self._diagnose(endpoint, context)
             text, is_permanent = diagnosis or (
-                error.strerror or str(error) or "it closed the connection",
+                getattr(error, "strerror", None) or str(error) or "it closed the connection",
                 False,
             )
             return ConnectionFailure(Code.UNAVAILABLE, text, is_permanent=is_permanent)
@@ -184,13 +186,9 @@ class AsyncSocketGrpc(ResumableTransport):
 
     async def _diagnose(self, endpoint: str, context: ssl.SSLContext | None) -> Diagnosis | None:
         """Returns why a member accepted a connection and closed it, or None if that is not known."""
-        from miniraft.client.transport.diagnosis import diagnose
-
         until, diagnosis = self._diagnoses.get(endpoint, (-math.inf, None))
         if clock() >= until:
-            diagnosis = await in_thread(
-                lambda: diagnose(endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS, context)
-            )
+            diagnosis = await diagnose_in_thread(endpoint, self._tls.files, context)
             self._diagnoses[endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
@@ -211,12 +209,22 @@ class _Pool:
             link.close()
 
 
+async def diagnose_in_thread(
+    endpoint: str, files: Files, context: ssl.SSLContext | None = None
+) -> Diagnosis | None:
+    """Returns why an endpoint cannot be used, or None if that is not known."""
+    with suppress(NoThreadError):
+        return await in_thread(lambda: try_to_diagnose(endpoint, files, CONNECT_TIMEOUT_SECONDS, context))
+    return None
+
+
 async def in_thread(
     work: Callable[[], Result], discard: Callable[[Result], object] = lambda _: None
 ) -> Result:
     """Returns the result of blocking work, or gives it to `discard` if the caller was cancelled.
 
-    The loop's executor may be busy with the program's own work, and `asyncio.run` would wait for it.
+    The loop's executor may be busy with the program's own work, and `asyncio.run` would wait for it. Raises
+    NoThreadError.
     """
     outcome: Future[Result] = Future()
     outcome.set_running_or_notify_cancel()
@@ -227,7 +235,7 @@ async def in_thread(
         except Exception as error:  # noqa: BLE001 (the caller raises it)
             outcome.set_exception(error)
 
-    threading.Thread(target=run, name="etcd connection", daemon=True).start()
+    start_thread("etcd connection", run)
     done = EventLoop().event()
     outcome.add_done_callback(lambda _: done.set())
     try:

@@ -19,7 +19,7 @@ import grpc.aio
 from miniraft.client.errors import ClosedError
 from miniraft.client.rpcs import HEALTH_CHECK
 from miniraft.client.runtime.threads import clock
-from miniraft.client.transport.async_sockets import in_thread
+from miniraft.client.transport.async_sockets import diagnose_in_thread
 from miniraft.client.transport.certificates import Pem, TlsFiles, make_context
 from miniraft.client.transport.endpoints import proxy_in_use
 from miniraft.client.transport.interfaces import (
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 
     from miniraft.client.transport.certificates import File, Files
-    from miniraft.client.transport.diagnosis import Diagnosis
     from miniraft.client.transport.interfaces import Metadata
 
 Result = TypeVar("Result")
+_Reason = tuple[str, bool]  # why a channel does not connect, and whether that is permanent
 
 OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", -1),  # unlimited: the response to a range may be large
@@ -95,7 +95,7 @@ class Grpcio(PoolingTransport):
         self._tls = TlsFiles(files, _credentials)
         # With the credentials and proxy of each. A replaced channel is open until its last call has ended.
         self._channels: dict[str, tuple[grpc.aio.Channel, object]] = {}
-        self._diagnoses: dict[str, tuple[float, asyncio.Task[Diagnosis]]] = {}  # with the time of each
+        self._diagnoses: dict[str, tuple[float, asyncio.Task[_Reason]]] = {}  # with the time of each
         self._running: set[asyncio.Task[Any]] = set()
         self._closed = False
 
@@ -199,7 +199,7 @@ class Grpcio(PoolingTransport):
             self._channels[endpoint] = channel, (credentials, proxy)
         return channel
 
-    def _diagnosis(self, endpoint: str, channel: grpc.aio.Channel) -> asyncio.Task[Diagnosis]:
+    def _diagnosis(self, endpoint: str, channel: grpc.aio.Channel) -> asyncio.Task[_Reason]:
         """Returns the task that finds out why a channel does not connect.
 
         Calls that fail together share it.
@@ -210,10 +210,8 @@ class Grpcio(PoolingTransport):
             self._diagnoses[endpoint] = clock(), task
         return task
 
-    async def _diagnose(self, endpoint: str, channel: grpc.aio.Channel) -> Diagnosis:
-        from miniraft.client.transport.diagnosis import Diagnosis, diagnose
-
-        if found := await in_thread(lambda: diagnose(endpoint, self._tls.files, CONNECT_TIMEOUT_SECONDS)):
+    async def _diagnose(self, endpoint: str, channel: grpc.aio.Channel) -> _Reason:
+        if found := await diagnose_in_thread(endpoint, self._tls.files):
             return found
         text = "it was not connected"
         check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(HEALTH_CHECK.path)
@@ -221,7 +219,7 @@ class Grpcio(PoolingTransport):
             await check(b"", timeout=CONNECT_TIMEOUT_SECONDS)
         except grpc.RpcError as error:
             text = error.details() or text
-        return Diagnosis(f"grpcio: {text}", is_permanent=False)
+        return f"grpcio: {text}", False
 
 
 class _Stream:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
+from miniraft.client.errors import UnavailableError
 from miniraft.common.system import REFUSAL_SECONDS
 from miniraft.errors import AuthRevisionOld, Code, original_code
 
@@ -180,6 +181,13 @@ class Signal(Protocol):
         """Waits for the flag, at most `timeout` seconds; returns whether it is set."""
 
 
+class NoThreadError(UnavailableError, RuntimeError):
+    """The program cannot start a thread: it has reached a limit, or is ending.
+
+    Whatever retries when no member answers retries then too. Python itself raises a RuntimeError.
+    """
+
+
 class Runtime(Protocol):
     """Time, randomness and background work."""
 
@@ -189,7 +197,7 @@ class Runtime(Protocol):
         """Returns the result of a coroutine if `blocking`, otherwise the coroutine, to be awaited."""
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        """Runs a coroutine in the background."""
+        """Runs a coroutine in the background. If it raises NoThreadError, it has closed the coroutine."""
 
     def now(self) -> float:
         """Returns a monotonic time in seconds, which includes the time the machine is suspended."""

@@ -11,13 +11,12 @@ from __future__ import annotations
 
 import math
 import os
-import threading
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakValueDictionary
 
-from miniraft.client.runtime.threads import ThreadEvent, clock
+from miniraft.client.runtime.threads import ThreadEvent, clock, start_thread
 from miniraft.client.transport.endpoints import connect
 from miniraft.client.transport.interfaces import (
     CONNECT_TIMEOUT_SECONDS,
@@ -28,10 +27,12 @@ from miniraft.client.transport.interfaces import (
     RENEWAL_PATH,
     ConnectionFailure,
     LimitedStream,
+    NoThreadError,
     ResumableTransport,
     RpcFailure,
     closed_failure,
 )
+from miniraft.client.transport.lazy_diagnosis import try_to_diagnose
 from miniraft.client.transport.socket_link import MIN_STEP_TIMEOUT_SECONDS, SocketLink
 from miniraft.errors import Code
 from miniraft.http.grpc import GrpcClientCall
@@ -143,8 +144,8 @@ class SocketGrpc(ResumableTransport):
         except TimeoutError:
             text = f"no connection within {limit:g} s"
             raise ConnectionFailure(Code.DEADLINE_EXCEEDED, text, sent=False) from None
-        except OSError as error:
-            text = error.strerror or str(error)
+        except (OSError, ImportError) as error:  # without a free descriptor, an import can raise either
+            text = getattr(error, "strerror", None) or str(error)
             is_permanent = False
             if connection is not None and (diagnosis := self._diagnose(pool, deadline)):
                 text, is_permanent = diagnosis
@@ -162,10 +163,8 @@ class SocketGrpc(ResumableTransport):
             return None
         until, diagnosis = self._diagnoses.get(pool.endpoint, (-math.inf, None))
         if clock() >= until:
-            from miniraft.client.transport.diagnosis import diagnose
-
             timeout = max(deadline - clock(), MIN_STEP_TIMEOUT_SECONDS)
-            diagnosis = diagnose(pool.endpoint, self._tls.files, timeout, pool.context)
+            diagnosis = try_to_diagnose(pool.endpoint, self._tls.files, timeout, pool.context)
             self._diagnoses[pool.endpoint] = clock() + DIAGNOSIS_INTERVAL_SECONDS, diagnosis
         return diagnosis
 
@@ -250,8 +249,8 @@ class _Attempt:
         self.outcome: SocketLink | Exception | None = None
         self.woken = ThreadEvent()  # of the stream that waits for it
         try:
-            threading.Thread(target=self._run, args=[transport], name="etcd connection", daemon=True).start()
-        except RuntimeError:  # since Python 3.12, exit handlers cannot start threads
+            start_thread("etcd connection", lambda: self._run(transport))
+        except NoThreadError:  # at a limit on threads, and since Python 3.12 in exit handlers
             self._run(transport)
 
     def _run(self, transport: SocketGrpc) -> None:

@@ -12,6 +12,7 @@ from miniraft.client.keyspace import Keys, KeyValue, Text, get_range, to_bytes, 
 from miniraft.client.rpcs import RANGE
 from miniraft.client.runtime.short_timeouts import within
 from miniraft.client.runtime.sync_or_async import Handle, Mode, sync_or_async
+from miniraft.client.transport.interfaces import NoThreadError
 from miniraft.client.watches.continuity import Continuity
 from miniraft.client.watches.watch import Watch
 from miniraft.errors import Code, EtcdError
@@ -298,11 +299,17 @@ class Mirror(Handle[Mode], Mapping[Text, KeyValue]):
         copy.revision = self._copy.revision
         copy._continuity = self._copy._continuity
         await copy.load(self._connection)
-        earlier, self._copy, self._failure, self._process_id = self._copy, copy, None, os.getpid()
+        earlier, earlier_failure, earlier_process_id = self._copy, self._failure, self._process_id
+        self._copy, self._failure, self._process_id = copy, None, os.getpid()
         try:
-            earlier.close()
             self._connection.runtime.start(self._follow(copy), "mirror")
+            earlier.close()
+        except NoThreadError:  # in a forked child, the next lookup tries again
+            self._copy, self._failure, self._process_id = earlier, earlier_failure, earlier_process_id
+            copy.close()
+            raise
         except BaseException:
+            earlier.close()
             copy.close()
             raise
 
