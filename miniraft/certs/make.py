@@ -103,9 +103,11 @@ def make(
                 f"check --member {member.name}"
             )
     with directory.locked():
-        plans, skipped = _plan_all(directory, request, warn)
-        ca_names = sorted({plan.leaf.ca for plan in plans})
-        outcomes = [_ensure_ca(directory, name, request) for name in ca_names]
+        is_in_use = bool(_existing(directory))
+        with _before_any_renewal(request):
+            plans, skipped = _plan_all(directory, request, warn)
+            ca_names = sorted({plan.leaf.ca for plan in plans})
+            outcomes = [_ensure_ca(directory, name, request) for name in ca_names]
         for name in ca_names:
             directory.set_owner(f"{name}.crt")  # but not of its key, which no member needs
         for plan in plans:
@@ -117,25 +119,49 @@ def make(
                 warn(f"{leaf.file}.crt is no longer valid for {', '.join(leaf.dropped_hosts)}")
             if action is Action.REPLACED:
                 _warn_of_public_key(directory, plan, warn)
+            if is_in_use and action is Action.CREATED and leaf.file == "client" and not leaf.is_name_given:
+                warn(
+                    "client.crt was missing, and has been created for the user root, who may do everything. "
+                    "If you do not want that certificate, delete client.crt and client.key"
+                )
         if not request.renew:
             _warn_of_other_users(plans, request, warn)
         _warn_of_expiring_cas(outcomes, warn)
         if not request.members:
             _warn_of_missing(directory, warn)
         _admit_owner(directory, warn)
-    if needed := [f"{leaf.file}.crt" for leaf in skipped if leaf.hosts or leaf.file == "client"]:
-        problem = (
-            f"had to skip {', '.join(needed)}; the warnings say why. The other certificates were handled as "
-            "usual"
-        )
-        # --member also asks for client.crt: it fails on a faulty one, and creates a missing one for root.
-        if directory.exists("client.crt") and "client.crt" not in needed:
-            problem += (
-                ". To leave a member out, give --member for each member that you do want, and --client for "
-                "each client-NAME.crt"
-            )
-        raise CertificateError(problem)
+    _check_none_is_needed(directory, skipped, plans)
     return outcomes
+
+
+@contextmanager
+def _before_any_renewal(request: Request) -> Iterator[None]:
+    """Adds to an error that nothing was renewed, because it may name only one of the certificates."""
+    try:
+        yield
+    except CertificateError as error:
+        if not request.renew:
+            raise
+        raise CertificateError(f"nothing was renewed: {error}") from None
+
+
+def _check_none_is_needed(directory: CertificateDirectory, skipped: list[Leaf], plans: list[_Plan]) -> None:
+    """Raises CertificateError if a member's certificate, or client.crt, was skipped."""
+    needed = [f"{leaf.file}.crt" for leaf in skipped if leaf.hosts or leaf.file == "client"]
+    if not needed:
+        return
+    problem = f"had to skip {', '.join(needed)}; the warnings say why. "
+    if any(plan.action is not Action.KEPT for plan in plans):
+        problem += "The other certificates were handled as usual"
+    else:
+        problem += "Nothing was renewed"
+    # --member also asks for client.crt: it fails on a faulty one, and creates a missing one for root.
+    if directory.exists("client.crt") and "client.crt" not in needed:
+        problem += (
+            ". To leave a member out, give --member for each member that you do want, and --client for "
+            "each client-NAME.crt"
+        )
+    raise CertificateError(problem)
 
 
 def _warn_of_public_key(directory: CertificateDirectory, plan: _Plan, warn: Callable[[str], None]) -> None:

@@ -63,6 +63,6 @@ def _lists_in(path: Path) -> list[x509.CertificateRevocationList]:
             return []  # a file of another kind
         reason = error.strerror if isinstance(error, OSError) else "it is damaged"
         raise CertificateError(
-            f"cannot read the revocation list {path}: {reason}. Nothing was renewed, because a renewal "
-            "could let a revoked holder back in; correct the list, or move it away if it is not in use"
+            f"cannot read the revocation list {path}: {reason}. A renewal could let a revoked holder back "
+            "in, so correct the list, or move it away if it is not in use"
         ) from None

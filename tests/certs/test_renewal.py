@@ -181,6 +181,31 @@ def test_a_needed_certificate_that_cannot_be_renewed_fails_the_command_after_the
     assert due == [f"{file}.crt"]
 
 
+@pytest.mark.parametrize(
+    ("missing", "words"), [("n1-peer.key", ["--member=n1"]), ("ca.key", []), ("ca.crt", [])]
+)
+def test_a_failed_run_says_if_it_has_renewed_nothing(tmp_path, missing, words):
+    certs(tmp_path, "--member=n1", "--days=10")
+    (tmp_path / missing).unlink()
+    if missing == "ca.crt":  # then every certificate is skipped
+        (tmp_path / "peer-ca.crt").unlink()
+    before = content(tmp_path)
+    with pytest.raises(CertificateError, match=r"[Nn]othing was renewed"):
+        certs(tmp_path, "--renew", *words)
+    assert content(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("words", "is_for_root"),
+    [("--member=n2", True), ("--renew --member=n1", True), ("--member=n1 --client-cn=app", False)],
+)
+def test_a_certificate_for_root_that_nobody_named_gets_a_warning(tmp_path, words, is_for_root):
+    assert certs(tmp_path, "--member=n1") == ""
+    for file in tmp_path.glob("client.*"):
+        file.unlink()
+    assert ("has been created for the user root" in certs(tmp_path, *words.split())) == is_for_root
+
+
 def test_a_renewal_names_a_certificate_of_which_only_the_key_is_left(tmp_path):
     certs(tmp_path)
     (tmp_path / "client.crt").unlink()
