@@ -33,12 +33,6 @@ if TYPE_CHECKING:
 _MAX_UNANSWERED: Final = 128  # on one stream: a period counts from the sending, not from the answer
 
 
-def _denial(failure: RpcFailure) -> EtcdError | None:
-    error = from_status(failure.code, failure.message)
-    is_denial = isinstance(error, PermissionDeniedError) and is_permanent(failure.code, failure.message)
-    return error if is_denial else None
-
-
 class Renewer(Upkeep["Lease[Any]"]):
     """The worker that renews leases."""
 
@@ -135,7 +129,7 @@ class Renewer(Upkeep["Lease[Any]"]):
                 try:
                     await hedged.call(endpoint, LEASE_KEEP_ALIVE.path, b"", metadata, connection.patience)
                 except RpcFailure as failure:
-                    if _denial(failure):
+                    if self._denial(failure, token):
                         return  # `_exchange` has dealt with it
                     self.trouble = f"{hedged.endpoint}: {failure.message}"
                     retry = retry or connection.retry(math.inf, repeatable=True)
@@ -152,7 +146,7 @@ class Renewer(Upkeep["Lease[Any]"]):
         try:
             lease = await stream.receive(timeout)
         except RpcFailure as failure:
-            if error := _denial(failure):
+            if error := self._denial(failure, stream.token):
                 self._note_denial(stream, error)
             raise
         self._answered(lease)
@@ -174,6 +168,12 @@ class Renewer(Upkeep["Lease[Any]"]):
         self._wake_at = min(self._wake_at, lease._renewed_period.renew_at)
         self._is_new = False
         self.trouble = ""
+
+    def _denial(self, failure: RpcFailure, token: str) -> EtcdError | None:
+        """Returns the error if the client's user may not renew a lease, which no login would change."""
+        error = from_status(failure.code, failure.message)
+        is_denial = isinstance(error, PermissionDeniedError) and is_permanent(failure.code, failure.message)
+        return error if is_denial and not self._connection.may_need_login(failure, token) else None
 
     def _note_denial(self, stream: RenewalStream, error: EtcdError) -> None:
         """One lease has a key that the user may not write. Renewing one at a time shows which."""

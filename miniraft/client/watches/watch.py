@@ -274,6 +274,10 @@ class ResumingFeed(Feed[Mode, Item]):
             raise RpcFailure(Code.UNAVAILABLE, "the server ended the stream")
         response = pb.WatchResponse.FromString(message)
         await check_token(connection, self._create, response)
+        if response.canceled and await connection.log_in_late(
+            cancellation(response.cancel_reason), self._token
+        ):
+            raise RpcFailure(errors.UserNameEmpty.code, errors.UserNameEmpty.message)
         self._created = True
         self._liveness.heard()
         return response
