@@ -98,6 +98,9 @@ class Grpcio(PoolingTransport):
         self._diagnoses: dict[str, tuple[float, asyncio.Task[_Reason]]] = {}  # with the time of each
         self._running: set[asyncio.Task[Any]] = set()
         self._closed = False
+        # grpcio stops its threads and closes its own descriptors when the last channel is freed. If it cannot
+        # get them again for the next one, it aborts the program. This channel, which never connects, stays.
+        self._spare_channel: grpc.aio.Channel | None = None
 
     async def call(
         self, endpoint: str, path: str, request: bytes, metadata: Metadata, timeout: float
@@ -150,6 +153,7 @@ class Grpcio(PoolingTransport):
             task.cancel()
         for channel, _ in channels.values():
             await channel.close()
+        self._spare_channel = None
 
     def start(
         self, work: Callable[..., Coroutine[Any, Any, Result]], *arguments: object
@@ -187,6 +191,7 @@ class Grpcio(PoolingTransport):
         credentials, proxy = self._tls.to(endpoint), proxy_in_use(endpoint)
         channel, its_route = self._channels.get(endpoint, (None, None))
         if channel is None or its_route != (credentials, proxy):
+            self._spare_channel = self._spare_channel or grpc.aio.insecure_channel("unix:never-connected")
             scheme, _, address = endpoint.partition("://")
             target = f"unix:{address}" if scheme.startswith("unix") else address
             if target.startswith("unix:@"):
