@@ -8,6 +8,8 @@ Modules:
     commands/    one module for each subject, with a function for each command, under `@command`
 
 The global flags, the connection and the output formats are in `miniraft.cli`.
+
+PYTEST_DONT_REWRITE is here for the same reason as in `miniraft`.
 """
 
 import miniraft  # noqa: F401 (first, because it takes the working directory off the search path of `python -m`)

@@ -1,4 +1,7 @@
-"""A real, networked etcd in Python. docs/internals/architecture.md describes the packages."""
+"""A real, networked etcd in Python. docs/internals/architecture.md describes the packages.
+
+PYTEST_DONT_REWRITE keeps pytest from warning if a program has imported us before it calls `pytest.main`.
+"""
 
 import os
 import sys

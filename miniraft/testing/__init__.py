@@ -9,33 +9,41 @@ Without pytest, or for a wider scope, use the classes as context managers. `simu
 virtual time.
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniraft.testing import plain_imports  # noqa: F401 (it must come before our other modules)
 
-# isort: split
-from miniraft.common.system import IS_WINDOWS, NOT_ON_WINDOWS
-from miniraft.testing.resources import ServerError
-
-if not IS_WINDOWS:  # pytest imports this package in every run, on Windows too
-    from miniraft.testing.cluster import EtcdCluster
-    from miniraft.testing.etcd import Etcd
-
 if TYPE_CHECKING:
     from miniraft.sim.programs.simulated_cluster import SimulatedCluster, SimulatedEtcd, simulate
+    from miniraft.testing.cluster import EtcdCluster
+    from miniraft.testing.etcd import Etcd
+    from miniraft.testing.resources import ServerError
 
-EtcdError = ServerError  # its earlier name; the errors of requests are `miniraft.client.EtcdError`
+    EtcdError = ServerError
 
 __all__ = ["Etcd", "EtcdCluster", "EtcdError", "ServerError", "SimulatedCluster", "SimulatedEtcd", "simulate"]
+
+_SERVER_MODULES = {"Etcd": "miniraft.testing.etcd", "EtcdCluster": "miniraft.testing.cluster"}
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
-        """Imports the simulator on first use."""
-        if name in ("Etcd", "EtcdCluster"):
-            raise ServerError(f"miniraft.testing.{name} {NOT_ON_WINDOWS}")
-        if name in __all__:
-            from miniraft.sim.programs import simulated_cluster
+        """Imports each name on first use, because pytest imports this package in every run."""
+        if name not in __all__:
+            raise AttributeError(f"module 'miniraft.testing' has no attribute {name!r}")
+        from miniraft.common.system import IS_WINDOWS, NOT_ON_WINDOWS
+        from miniraft.testing.resources import ServerError
 
-            return getattr(simulated_cluster, name)
-        raise AttributeError(f"module 'miniraft.testing' has no attribute {name!r}")
+        # EtcdError is its earlier name. The errors of requests are `miniraft.client.EtcdError`.
+        if name in ("ServerError", "EtcdError"):
+            return ServerError
+        if name in _SERVER_MODULES and IS_WINDOWS:
+            raise ServerError(f"miniraft.testing.{name} {NOT_ON_WINDOWS}")
+        return getattr(
+            import_module(_SERVER_MODULES.get(name, "miniraft.sim.programs.simulated_cluster")), name
+        )
+
+    def __dir__() -> list[str]:
+        """Includes the names that have not been imported yet."""
+        return sorted({*globals(), *__all__})

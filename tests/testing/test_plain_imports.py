@@ -1,4 +1,4 @@
-"""pytest rewrites the assertions of a user's tests, but does not compile miniraft again."""
+"""pytest rewrites the assertions of a user's tests, and having miniraft installed does not disturb it."""
 
 import os
 import subprocess
@@ -9,7 +9,7 @@ from tests.support.patience import PATIENCE_SECONDS
 # pytest does this by itself for an installed wheel, but not for every editable installation.
 PLUGIN = """
 import pytest
-pytest.register_assert_rewrite("miniraft")
+pytest.register_assert_rewrite("miniraft", "etcdctl_py")
 """
 TEST = """
 import sys
@@ -43,3 +43,36 @@ def test_pytest_compiles_the_users_tests_but_not_the_server(tmp_path):
         timeout=PATIENCE_SECONDS,
     )
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def run_beside_us(directory, test, *, before=""):
+    """Runs a test that uses none of our fixtures, with warnings as errors."""
+    (directory / "as_installed.py").write_text(PLUGIN)
+    (directory / "test_it.py").write_text(test)
+    words = ["-q", "-W", "error", "-p", "as_installed", "-p", "miniraft.testing.plugin", "test_it.py"]
+    done = subprocess.run(
+        [sys.executable, "-c", f"{before}\nimport pytest\nraise SystemExit(pytest.main({words}))"],
+        cwd=directory,
+        env={**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_SECONDS,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_program_may_import_us_before_it_starts_pytest(tmp_path):
+    run_beside_us(tmp_path, "def test_it(): ...", before="import miniraft, etcdctl_py")
+
+
+UNRELATED_TEST = """
+import sys
+
+def test_it():
+    ours = {name.removeprefix("miniraft.") for name in sys.modules if name.startswith("miniraft.")}
+    assert ours == {"moved", "testing", "testing.plain_imports", "testing.plugin"}
+"""
+
+
+def test_a_run_without_our_fixtures_imports_only_the_plugin(tmp_path):
+    run_beside_us(tmp_path, UNRELATED_TEST)
