@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 
     from miniraft.client.transport.certificates import File, Files
     from miniraft.client.transport.interfaces import Metadata
+    from miniraft.client.transport.proxies import Proxy
 
 Result = TypeVar("Result")
 _Reason = tuple[str, bool]  # why a channel does not connect, and whether that is permanent
@@ -176,19 +177,26 @@ class Grpcio(PoolingTransport):
         """Returns a channel that is connected. Raises RpcFailure with `sent=False`."""
         while True:
             channel = self._channel(endpoint)
-            state = channel.get_state(try_to_connect=True)
+            _, route = self._channels[endpoint]
+            while (state := channel.get_state(try_to_connect=True)) in (_STATE.IDLE, _STATE.CONNECTING):
+                await sleep(_STATE_POLL_SECONDS)
             if state is _STATE.READY:
                 return channel
-            if state is not _STATE.TRANSIENT_FAILURE:
-                await sleep(_STATE_POLL_SECONDS)
-                continue
             text, is_permanent = await asyncio.shield(self._diagnosis(endpoint, channel))
+            if channel.get_state() is _STATE.READY:
+                return channel
+            # A channel looks a missing name up again only after pauses that no option shortens.
+            if self._channels.get(endpoint) == (channel, route):
+                self.reconnect(endpoint)
             # The diagnosis may have found that the member can be reached through the proxy.
-            if self._channel(endpoint) is channel and channel.get_state() is not _STATE.READY:
+            if self._route(endpoint) == route:
                 raise ConnectionFailure(Code.UNAVAILABLE, text, sent=False, is_permanent=is_permanent)
 
+    def _route(self, endpoint: str) -> tuple[grpc.ChannelCredentials | None, Proxy | None]:
+        return self._tls.to(endpoint), proxy_in_use(endpoint)
+
     def _channel(self, endpoint: str) -> grpc.aio.Channel:
-        credentials, proxy = self._tls.to(endpoint), proxy_in_use(endpoint)
+        credentials, proxy = self._route(endpoint)
         channel, its_route = self._channels.get(endpoint, (None, None))
         if channel is None or its_route != (credentials, proxy):
             self._spare_channel = self._spare_channel or grpc.aio.insecure_channel("unix:never-connected")
