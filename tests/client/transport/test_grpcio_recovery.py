@@ -1,15 +1,18 @@
 """A client with `transport="grpcio"` works again after a shortage, a missing name or an interruption."""
 
 import asyncio
+import errno
 import subprocess
 import sys
+import threading
 from functools import partial
 
 import grpc.aio
 import pytest
 
-from miniraft.client import AsyncClient
+from miniraft.client import AsyncClient, Client
 from miniraft.client.rpcs import RANGE
+from miniraft.client.runtime import loop_thread
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
@@ -60,3 +63,47 @@ def test_each_attempt_after_a_failure_has_a_new_channel_which_looks_the_name_up_
     address, targets, insecure_channel = f"127.0.0.1:{free_port()}", [], grpc.aio.insecure_channel
     monkeypatch.setattr(grpc.aio, "insecure_channel", record)
     run_with_timeout(test())
+
+
+@pytest.mark.parametrize("call", ["get", "watch"])
+@pytest.mark.parametrize("lacking", ["a thread", "a descriptor"])
+def test_the_event_loop_is_started_again_after_a_shortage(etcd, monkeypatch, lacking, call):
+    def fail_once(*_):
+        shortage.undo()
+        raise RuntimeError("can't start new thread") if lacking == "a thread" else OSError(errno.EMFILE, "")
+
+    def use_client():
+        with Client(etcd.endpoint, transport="grpcio", timeout=PATIENCE_SECONDS) as client:
+            shortage.setattr(*failing_step, fail_once)
+            results.append(client.get("a") if call == "get" else client.watch("a", start=1).next())
+
+    etcd.client.put("a", "1")
+    results, loops, shortage = [], {}, pytest.MonkeyPatch()
+    failing_step = (threading.Thread, "start") if lacking == "a thread" else (asyncio, "new_event_loop")
+    monkeypatch.setattr(loop_thread, "_loops", loops)
+    caller = threading.Thread(target=use_client, daemon=True)
+    caller.start()
+    caller.join(PATIENCE_SECONDS)
+    assert [result.text for result in results] == ["1"]
+    (loop,) = loops.values()
+    loop.call_soon_threadsafe(loop.stop)
+
+
+def test_a_call_takes_no_lock_that_an_interruption_could_leave_held(etcd):
+    """The locks of `threading`'s classes are taken in Python code, which a signal can interrupt halfway."""
+
+    def note(frame, event, _argument):
+        if event == "call":
+            entered.add(frame.f_code.co_qualname)
+
+    entered = set()
+    with Client(etcd.endpoint, transport="grpcio", timeout=PATIENCE_SECONDS) as client:
+        client.put("a", "1")
+        earlier = sys.getprofile()
+        sys.setprofile(note)
+        try:
+            client.get("a")
+        finally:
+            sys.setprofile(earlier)
+    assert "LoopThread.run" in entered
+    assert "Condition.__enter__" not in entered
