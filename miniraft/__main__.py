@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.cli.overview import CLIENT, COMMANDS, near_miss, overview
 from miniraft.common.program import report_output_error
-from miniraft.common.system import exit_on_windows
+from miniraft.common.system import exit_on_windows, use_one_malloc_arena
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -88,13 +88,19 @@ def _run_command(command: Command, words: list[str]) -> int:
 
 def _run_member(words: list[str]) -> int:
     gc.disable()  # until the member has started: startup creates hardly any garbage
+    from miniraft.server.reporting.stacks import print_stacks_on_sigquit
+
+    print_stacks_on_sigquit()
     from miniraft.server.config.checks import ConfigError, InvalidValue, UsageError
     from miniraft.server.config.load import load
     from miniraft.server.reporting import log
+    from miniraft.server.reporting.slow_start import start_step
 
     log.configure()  # until the flags are known: checking them may wait for DNS
+    use_one_malloc_arena()  # before the first thread
     try:
-        loaded = load(words, os.environ)
+        with start_step("checking its flags, and the files and host names in them"):
+            loaded = load(words, os.environ)
     except UsageError as error:
         from miniraft.server.config.usage import USAGE
 
@@ -133,10 +139,12 @@ def _report(message: str, fix: str) -> None:
 def _start(loaded: Loaded, words: list[str]) -> int:
     from miniraft.common.redaction import without_secrets
     from miniraft.server.reporting import log
+    from miniraft.server.reporting.slow_start import start_step
 
     config = loaded.config
     try:
-        log.configure(config.log_format or "auto", config.log_level, config.log_outputs, config.name)
+        with start_step("opening the files in --log-outputs"):
+            log.configure(config.log_format or "auto", config.log_level, config.log_outputs, config.name)
     except OSError as error:
         file = error.filename or ",".join(config.log_outputs)
         fix = "let this user write to it, or " if isinstance(error, PermissionError) else ""
@@ -146,19 +154,22 @@ def _start(loaded: Loaded, words: list[str]) -> int:
     for warning in loaded.warnings:
         log.event(warning.level, warning.message, **warning.fields)
 
-    from pathlib import Path
+    with start_step(f"looking at the data directory {config.data_directory}"):
+        from pathlib import Path
 
-    from miniraft.datadir.layout import is_etcds_directory
+        from miniraft.datadir.layout import is_etcds_directory
 
-    if is_etcds_directory(Path(config.data_directory)):
+        needs_migration = is_etcds_directory(Path(config.data_directory))
+    if needs_migration:
         from miniraft.tools.migrate.in_place.start import migrate_at_start
 
         if not migrate_at_start(config):
             return 1
 
-    import uvloop
+    with start_step("importing its Python modules"):
+        import uvloop
 
-    from miniraft.server.server import run_server
+        from miniraft.server.server import run_server
 
     gc.freeze()  # or the collection before the first request would go through every imported object
     return int(uvloop.run(run_server(config)) or 0)

@@ -28,6 +28,7 @@ from miniraft.member.start.bootstrap import (
 from miniraft.raft.quorum import majority
 from miniraft.raft.state import NO_MEMBER, HardState
 from miniraft.server.reporting import log
+from miniraft.server.reporting.slow_start import start_step
 from miniraft.server.start.placement import Bootstrap
 from miniraft.server.start.presence import Presence, check_presence
 from miniraft.storage.log.records import WalMetadata
@@ -106,15 +107,17 @@ async def bootstrap(
             )
         )
     with contextlib.ExitStack() as opened:
-        store = await asyncio.to_thread(directory.open_keyspace)
+        with start_step("creating the keyspace"):
+            store = await asyncio.to_thread(directory.open_keyspace)
         opened.callback(store.close)
         _check_store_has_log(directory, store)
         opened.callback(directory.discard)
         place = await placement.place_empty(store)
-        if isinstance(place, Bootstrap):
-            started = await _bootstrap(directory, store, place)
-        else:
-            started = await _join(directory, store, place)
+        with start_step("writing its first files to the disk"):
+            if isinstance(place, Bootstrap):
+                started = await _bootstrap(directory, store, place)
+            else:
+                started = await _join(directory, store, place)
         opened.pop_all()
     return started
 
@@ -129,7 +132,8 @@ async def _restart(
     *,
     is_by_file: bool,
 ) -> BootstrapResult:
-    wal, recovered = await asyncio.to_thread(directory.open_log)
+    with start_step("reading the write-ahead log"):
+        wal, recovered = await asyncio.to_thread(directory.open_log)
     cluster_id, member_id = recovered.metadata
     message, brief = "restarting from the data directory", f"restarting from the data in {directory.root}"
     if placement.ignores_flags_at_restart:
@@ -147,11 +151,12 @@ async def _restart(
     )
     with contextlib.ExitStack() as opened:  # closed again if the start fails
         opened.callback(wal.close)
-        store = await asyncio.to_thread(directory.open_keyspace, recovered)
-        opened.callback(store.close)
-        await asyncio.to_thread(
-            directory.defragment_at_start, store, config.bootstrap_defrag_threshold_megabytes
-        )
+        with start_step("opening and checking the keyspace"):
+            store = await asyncio.to_thread(directory.open_keyspace, recovered)
+            opened.callback(store.close)
+            await asyncio.to_thread(
+                directory.defragment_at_start, store, config.bootstrap_defrag_threshold_megabytes
+            )
         identity = _identity_at_restart(config, directory)
         started = BootstrapResult(cluster_id, member_id, wal, recovered, store, identity, is_restart=True)
         if config.force_new_cluster:
