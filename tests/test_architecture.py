@@ -22,6 +22,7 @@ PROCESS_CALLS = re.compile(
     r"Popen|create_subprocess_\w+|fork(pty)?|exec[lv]p?e?|(posix_)?spawn[lvpe]*|killpg|send_signal|terminate"
 )
 IO_BUILTINS = {"open", "input", "print"}
+STARTS_A_TASK = {"create_task", "ensure_future", "run_coroutine_threadsafe", "Thread", "InlineTask"}
 
 
 def read_packages():
@@ -63,6 +64,7 @@ class Source(NamedTuple):
     io_calls: list  # (line, built-in function)
     asserts: list  # lines
     process_calls: list  # (line, function)
+    task_starters: list  # the functions that start a task or thread
 
 
 @functools.cache
@@ -75,7 +77,7 @@ def read(path):
         if isinstance(node, ast.If) and ast.unparse(node.test) in ("TYPE_CHECKING", "typing.TYPE_CHECKING")
         for inner in ast.walk(node)
     }
-    source = Source([], [], [], [])
+    source = Source([], [], [], [], [*task_starters(tree)])
     for node in nodes:
         if isinstance(node, ast.Call) and controls_a_process(node.func):
             source.process_calls.append((node.lineno, ast.unparse(node.func)))
@@ -87,6 +89,17 @@ def read(path):
         elif isinstance(node, ast.Call) and getattr(node.func, "id", "") in IO_BUILTINS:
             source.io_calls.append((node.lineno, node.func.id))
     return source
+
+
+def task_starters(node, function=""):
+    """Yields the name of the outermost function around each call that starts a task or thread."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.Call):
+            called = getattr(child.func, "attr", "") or getattr(child.func, "id", "")
+            if called in STARTS_A_TASK:
+                yield function
+        is_function = isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef)
+        yield from task_starters(child, function or (child.name if is_function else ""))
 
 
 def controls_a_process(function):
@@ -187,6 +200,53 @@ def test_only_local_starts_and_signals_processes():
         "local/detached.py",
         "server/keyspace/snapshot_stream.py",  # a member's own helper, with pipes
     }
+
+
+# The functions that start a task or thread without `common/background.py`
+SHORT_LIVED = {
+    # They serve a request or a stream, whose caller gets the error.
+    "api/application.py": ["body_received"],
+    "api/call/base.py": ["run_password_hash"],
+    "api/call/stream.py": ["run_in_background", "begin"],
+    "api/current_rules.py": ["add"],
+    "api/services/delayed_renewals.py": ["_tick", "_known_caller"],
+    "api/services/observer.py": ["observe"],
+    "api/services/renewals.py": ["_ask"],
+    "api/web/gateway.py": ["_convert"],
+    "learn/cluster/supervisor.py": ["change"],
+    "member/leases/questions.py": ["_start_calls"],
+    "member/service.py": ["_ask_for_times"],
+    "server/keyspace/snapshot_stream.py": ["__init__", "_read"],
+    "server/network/calls.py": ["__init__"],
+    "server/peers/pages.py": ["open_page"],
+    "view/terminal/screen.py": ["_do"],
+    "view/web/key_routes.py": ["__init__"],
+    "view/web/server.py": ["_once", "_write"],
+    # They make one attempt, and a failure leads to another.
+    "server/network/listener.py": ["_accept_one"],
+    "server/network/names.py": ["_start", "open_socket"],
+    "server/peers/finder.py": ["search", "_dial_by_name"],
+    "server/peers/handshake.py": ["_covers_source", "_covers_source"],
+    "server/peers/transport.py": ["send_snapshot"],
+    # Their starter gets the error.
+    "datadir/keyspace/store_committer.py": ["_read", "_begin"],
+    "datadir/syncs.py": ["__init__"],
+    "embed/etcd.py": ["__aenter__"],
+    "learn/lab/monitor.py": ["run", "run"],
+    "server/bridge.py": ["run", "run"],
+    "server/server.py": ["run_server", "_serve_until_stopped", "_done_before"],
+    "view/run.py": ["_show", "_show"],
+    # They only wait for something to end.
+    "learn/lab/drills/terminal/jobs.py": ["run_open"],
+    "server/reporting/slow_start.py": ["start_step"],
+}
+
+
+def test_long_lived_tasks_and_threads_have_an_owner():
+    """Start one with `common/background.py`. List above only what ends soon, or passes errors on."""
+    packages = ("api", "datadir", "embed", "learn/cluster", "learn/lab", "member", "server", "view")
+    paths = [path for package in packages for path in sources(package) if read(path).task_starters]
+    assert {str(path.relative_to(MINIRAFT)): read(path).task_starters for path in paths} == SHORT_LIVED
 
 
 def test_only_a_process_chooses_the_signals():

@@ -10,13 +10,13 @@ import os
 import signal
 import socket
 import sys
-import threading
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import uvloop
 
 from miniraft.common import system
+from miniraft.common.background import restarting_thread
 from miniraft.common.system import pause_thread
 from miniraft.embed.directory import SOCKET_NAME, TOOLS_SOCKET_NAME, MemberDirectory, Phase
 from miniraft.embed.locks import FileLock
@@ -58,7 +58,7 @@ def main() -> None:
         )
     watchdog = _Watchdog(directory, settings, FileLock(directory.member_lock, descriptor))
     watchdog.end_if_directory_is_lost()  # its thread's first check could come too late
-    threading.Thread(target=watchdog.run, daemon=True).start()
+    restarting_thread("watchdog", watchdog.run).start()
     for file, text in zip(directory.tls_files, settings.certificates, strict=False):
         directory.write(file, text)
     try:

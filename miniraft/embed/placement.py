@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.background import keep_running
 from miniraft.common.urls import parse_initial_cluster
 from miniraft.embed.directory import IS_STARTING, Phase, Status
 from miniraft.embed.members import agreed_list
@@ -180,7 +181,7 @@ class Embedded(SelfHeal):
     def _note_started(self) -> None:
         if self._reporting is None:
             self.report(Phase.STARTED, IS_STARTING)
-            self._reporting = asyncio.ensure_future(self._keep_reporting())
+            self._reporting = keep_running("the report of the member's status", self._keep_reporting)
 
     async def _keep_reporting(self) -> None:
         while True:

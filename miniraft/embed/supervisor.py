@@ -17,6 +17,7 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
+from miniraft.common.background import restarting_thread
 from miniraft.common.system import pause_thread
 from miniraft.common.version import RELEASE
 from miniraft.embed.directory import IS_STARTING, EmbedError, Phase, Status
@@ -60,7 +61,7 @@ class Supervisor:
         self._tried_to_replace = ""  # the member with this id of its settings
         self._tail: Tail | None = None
         self._leaving = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="etcd supervisor", daemon=True)
+        self._thread = restarting_thread("etcd supervisor", self._run, self._leaving.wait)
 
     def for_fork(self) -> Supervisor:
         """Returns a new supervisor for a forked child, which can call `supervise` without `enter`."""

@@ -6,6 +6,7 @@ import asyncio
 import signal
 from typing import TYPE_CHECKING
 
+from miniraft.common.background import run_once
 from miniraft.server.reporting import log
 
 if TYPE_CHECKING:
@@ -33,5 +34,5 @@ class StopSignals:
         if self._before_stop is None or self._delay is not None:
             self.requested.set()
         else:
-            self._delay = asyncio.ensure_future(self._before_stop())
+            self._delay = run_once("the preparation to stop", self._before_stop)
             self._delay.add_done_callback(lambda _: self.requested.set())

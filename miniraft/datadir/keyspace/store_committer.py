@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from miniraft.common.background import log_error
 from miniraft.datadir.keyspace.reclaiming import parts_owed
 from miniraft.datadir.keyspace.rewriting import rewrite
 from miniraft.datadir.space import OutOfSpaceError, require_disk
@@ -279,7 +280,10 @@ class StoreCommitter:
             await self.in_thread(lambda: self._write(commit))
             commit.finish()
         except Exception as error:  # noqa: BLE001 (a member cannot run without a store)
-            await self.in_thread(commit.abandon)
+            if not isinstance(error, OSError):
+                log_error("a commit of the keyspace has failed unexpectedly", error)
+            with suppress(RuntimeError):  # the thread cannot be started, so the commit has not been opened
+                await self.in_thread(commit.abandon)
             self.is_committing = False
             self._idle.set()
             if isinstance(error, OutOfSpaceError):

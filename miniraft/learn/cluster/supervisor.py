@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.certs import client_certificate
 from miniraft.client.transport.certificates import TlsFiles, make_context
+from miniraft.common.background import keep_running
 from miniraft.learn.cluster.changes import ProcessOwner
 from miniraft.local.layout import DEFAULT_DIRECTORY, as_typed
 from miniraft.local.logs import MemberLog
@@ -101,7 +102,7 @@ class Supervisor:
         for member in layout.members:
             self._processes[member.name].start()
             self.source.tracker.follow(layout.client_url(member))
-        self._reading = loop.create_task(self._read_logs_regularly())
+        self._reading = keep_running("reading the members' logs", self._read_logs_regularly)
         await self.source.start()
 
     async def start_extensions(self) -> None:

@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniraft.common.background import keep_running
 from miniraft.learn.cluster.extension import Running
 from miniraft.learn.cluster.supervisor import for_each
 from miniraft.learn.lab import state as states
@@ -58,7 +59,10 @@ class ControlPlane(Running):
         commands["topology"] = commands["kill"].replace(" kill ", " topology ", 1)
         if self._installation.programs.haproxy is None:
             host.source.say(BALANCER, "is miniraft gateway, which checks no health: haproxy was not found")
-        self._tasks = [asyncio.create_task(self._tick_regularly()), asyncio.create_task(self._monitor.run())]
+        self._tasks = [
+            keep_running("the supervision of the control plane", self._tick_regularly),
+            keep_running("the monitoring of the control plane", self._monitor.run),
+        ]
 
     async def shut_down(self) -> None:
         self.kill_all()  # components keep nothing, and an API server takes a minute to stop

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.common.background import restarting
 from miniraft.learn.lab.installation import OBSERVER
 from miniraft.learn.lab.probes import Probes
 from miniraft.learn.lab.settings import API_SERVER, ELECTED
@@ -40,9 +42,11 @@ class Monitor:
         try:
             async with asyncio.TaskGroup() as tasks:
                 for node in installation.nodes:
-                    tasks.create_task(self._ask_node(probes, node))
+                    ask_node = partial(self._ask_node, probes, node)
+                    tasks.create_task(restarting("the monitoring of an API server", ask_node))
                 if installation.statistics_url:
-                    tasks.create_task(self._ask_balancer(probes))
+                    ask_balancer = partial(self._ask_balancer, probes)
+                    tasks.create_task(restarting("the monitoring of the load balancer", ask_balancer))
         finally:
             await probes.close()
 

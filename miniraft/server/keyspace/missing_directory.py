@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix
+from miniraft.common.background import restarting
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
     from miniraft.datadir.directory import DataDirectory
 
+DIRECTORY_CHECK = "the check of the data directory"
 _CHECK_SECONDS = 10.0  # etcd notices it within 30 s
 # A member may run inside a user's test, which may fake the file system by replacing `os.stat`. pyfakefs also
 # replaces the function wherever a module has imported it, but does not look into a `partial`.
@@ -35,14 +37,19 @@ async def stop_when_missing(directory: DataDirectory, stop: Callable[[str], None
         watched = [
             (path, path.absolute(), _hold_open(path, opened)) for path in (directory.wal, directory.snapshots)
         ]
-        while True:
-            await sleep(_CHECK_SECONDS)
-            for given, absolute, descriptor in watched:
-                # Either form of the path is enough: a program that runs a member may change its working
-                # directory, or that may be renamed. The checks run in a thread, because a disk may hang.
-                if all([await to_thread(_is_missing, descriptor, path) for path in (given, absolute)]):
-                    stop(_reason(absolute))
-                    return
+        # The descriptors outlast an error: new ones might be those of a directory that has taken the place.
+        await restarting(DIRECTORY_CHECK, partial(_check_regularly, watched, stop))
+
+
+async def _check_regularly(watched: list[tuple[Path, Path, int | None]], stop: Callable[[str], None]) -> None:
+    while True:
+        await sleep(_CHECK_SECONDS)
+        for given, absolute, descriptor in watched:
+            # Either form of the path is enough: a program that runs a member may change its working
+            # directory, or that may be renamed. The checks run in a thread, because a disk may hang.
+            if all([await to_thread(_is_missing, descriptor, path) for path in (given, absolute)]):
+                stop(_reason(absolute))
+                return
 
 
 def _hold_open(path: Path, opened: ExitStack) -> int | None:

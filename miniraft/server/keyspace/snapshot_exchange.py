@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
+from miniraft.common.background import run_once
 from miniraft.member.start.bootstrap import NOTHING
 from miniraft.pb import peer_pb2
 from miniraft.raft.message import InstallSnapshot
@@ -17,9 +19,8 @@ from miniraft.storage.keyspace.keyspace import Keyspace
 from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Awaitable, Callable
     from pathlib import Path
-    from typing import Any
 
     from miniraft.datadir.directory import DataDirectory
     from miniraft.datadir.keyspace.lmdb_store import LmdbStore
@@ -70,7 +71,7 @@ class SnapshotExchange:
     def send(self, messages: list[InstallSnapshot]) -> None:
         """Copies the store and sends a copy with each message, in the background."""
         for message in messages:
-            self._start(self._send(message))
+            self._start(partial(self._send, message))
 
     async def _send(self, message: InstallSnapshot) -> None:
         if not await self._copy_and_send(message):
@@ -141,7 +142,7 @@ class SnapshotExchange:
             return
         self._installing = self._metrics.is_installing_snapshot = True
         log.event("info", "installing a snapshot from the leader", index=metadata.index, term=metadata.term)
-        self._start(self._install(path, metadata))
+        self._start(partial(self._install, path, metadata))
 
     def postpone(self, persist: Persist) -> bool:
         """Holds a log record back until the snapshot being installed is in place; returns whether it did.
@@ -210,15 +211,10 @@ class SnapshotExchange:
         self.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _start(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+    def _start(self, work: Callable[[], Awaitable[None]]) -> None:
+        task = run_once("handling a snapshot", work, self._fail)
         self._tasks.add(task)
-        task.add_done_callback(self._ended)
-
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
-            self._fail(f"handling a snapshot failed: {type(error).__name__}: {error}")
+        task.add_done_callback(self._tasks.discard)
 
     def _remove(self, path: Path) -> None:
-        self._start(asyncio.to_thread(path.unlink, missing_ok=True))
+        self._start(partial(asyncio.to_thread, path.unlink, missing_ok=True))

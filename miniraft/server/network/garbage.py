@@ -10,9 +10,9 @@ from __future__ import annotations
 
 import gc
 import sys
-import threading
 from typing import Final
 
+from miniraft.common.background import restarting_thread
 from miniraft.common.system import pause_thread, trim_heap
 
 CONNECTION_BYTES: Final = 64 * 1024  # about what a connection holds, with TLS
@@ -30,7 +30,7 @@ def keep_heap_trimmed() -> None:
             pause_thread(_TRIM_SECONDS)
             trim_heap()
 
-    threading.Thread(target=trim, name="heap", daemon=True).start()
+    restarting_thread("heap", trim).start()
 
 
 def tune_collection() -> None:

@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
+from miniraft.common.background import keep_running
 from miniraft.common.urls import parse_url
 from miniraft.errors import Code
 from miniraft.member.host import PeerUnreachableError
@@ -109,10 +110,11 @@ class PeerLink:
         self._is_loss_reported = False
         self._backoff_seconds = _INITIAL_BACKOFF_SECONDS
         self._connect_timeout_seconds = CONNECT_TIMEOUT_SECONDS
+        self._turn = 0  # selects the URL of the next attempt
         self._wake = asyncio.Event()
         self._dialled = asyncio.Event()
         self._reporter = LinkReporter(lambda: self.peer, self._local, tls)
-        self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-{peer.id:x}")
+        self._task = keep_running(f"the link to {self.name}", self._run)
 
     def close(self) -> asyncio.Task[None]:
         """Closes the connection and drops buffered messages. Returns the task that ends when this is done."""
@@ -240,13 +242,26 @@ class PeerLink:
 
     # The control connection -----------------------------------------------------------------
     async def _run(self) -> None:
-        turn = repeats = 0
+        try:
+            await self._keep_connecting()
+        except Exception as bug:
+            # The link waits until it is started again, as after any other failed attempt.
+            self._is_connecting = False
+            self._turn += 1
+            self._control.clear()
+            self._bulk.clear()
+            if self.connected_at:
+                self._handle_disconnect(None, bug)
+            raise
+
+    async def _keep_connecting(self) -> None:
+        repeats = 0
         while True:
             urls = self.urls
             if not urls:
                 await self._pause()
                 continue
-            url = urls[turn % len(urls)]
+            url = urls[self._turn % len(urls)]
             self._is_connecting = True
             self._is_loss_reported = False
             try:
@@ -266,7 +281,8 @@ class PeerLink:
             if connection is not None and _is_unconfirmed(failure) and repeats < _MAX_REPEATS:
                 repeats += 1
             else:
-                turn, repeats = turn + 1, 0
+                self._turn += 1
+                repeats = 0
             if was_connected:
                 self._handle_disconnect(connection, failure)
             if self._control.clear() + self._bulk.clear():
@@ -352,14 +368,19 @@ class PeerLink:
         self.flush()
         self._events.on_connected(self.peer.id)
         self._request_echo(stream)
-        tasks = [asyncio.create_task(self._request_echoes(stream, _ECHO_SECONDS))]
+        tasks = [self._start_echoes(stream, _ECHO_SECONDS)]
         if has_bulk_stream:
-            tasks.append(asyncio.create_task(self._keep_bulk_stream(route, stream)))
+            keep_bulk_stream = partial(self._keep_bulk_stream, route, stream)
+            tasks.append(keep_running(f"the connection for entries to {self.name}", keep_bulk_stream))
         try:
             await stream.call.read_into(self._on_reply)
         finally:
             for task in tasks:
                 task.cancel()
+
+    def _start_echoes(self, stream: OpenStream, interval_seconds: float) -> asyncio.Task[None]:
+        request_echoes = partial(self._request_echoes, stream, interval_seconds)
+        return keep_running(f"the measurement of round trips to {self.name}", request_echoes)
 
     async def _request_echoes(self, stream: OpenStream, interval_seconds: float) -> None:
         while True:
@@ -400,6 +421,11 @@ class PeerLink:
                 self.flush()
                 await sleep(_MAX_BACKOFF_SECONDS)  # if the peer is gone, the link ends meanwhile
                 self._reporter.bulk_failed(route.url, error)
+            except Exception:
+                self._bulk.attach(control)  # entries must not wait until this is started again
+                self.flush()
+                self._report_unreachable()
+                raise
             else:
                 self._bulk.stream = None
                 is_reopened = True
@@ -422,7 +448,7 @@ class PeerLink:
                 self._reporter.warn("peer-bulk-connection-broke", message)
             self._bulk.attach(stream)
             self.flush()
-            echoes = asyncio.create_task(self._request_echoes(stream, _BULK_ECHO_SECONDS))
+            echoes = self._start_echoes(stream, _BULK_ECHO_SECONDS)
             try:
                 await stream.call.read_into(lambda _reply: None)
             finally:

@@ -13,10 +13,12 @@ import time
 from asyncio.tasks import sleep
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
+from miniraft.common.background import keep_running
 from miniraft.common.deployment import FORCE_FILE, Deployment, kubectl
 from miniraft.common.procedures import words_in
 from miniraft.common.tasks import InlineFuture
@@ -116,7 +118,7 @@ class SelfHeal(Placement, Surroundings):
         self._config = config
         self._tls = tls
         if self._guard is not None and self._guarding is None:
-            self._guarding = asyncio.ensure_future(self._guard.watch())
+            self._guarding = keep_running("the check of rollouts", self._guard.watch)
         is_forced = _remove(Path(config.data_directory, FORCE_FILE))  # first, so that a refusal does not last
         self._config = replace(
             config,
@@ -186,13 +188,10 @@ class SelfHeal(Placement, Surroundings):
         }
 
     async def watch_over(self, node: Node) -> None:
-        keeping_disk_free = asyncio.ensure_future(self._keep_disk_free(node))
+        keeping_disk_free = keep_running("the check of disk space", partial(self._keep_disk_free, node))
         self._tell_guard(node.service)
         try:
             reason = await run(self._healer.run(node.service))
-        except Exception as bug:  # noqa: BLE001 (a member that no longer heals must not look well)
-            node.fail(f"self-heal has failed: {bug!r}")
-        else:
             node.fail(reason, StopCause.REPORTED_REMOVED)
         finally:
             keeping_disk_free.cancel()

@@ -7,6 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 from miniraft.client.transport.interfaces import RpcFailure
+from miniraft.common.background import keep_running
 from miniraft.local.state import ClusterError
 from miniraft.view.model.model import Model
 from miniraft.view.model.requests import refused_answer
@@ -14,7 +15,7 @@ from miniraft.view.model.state import refusal_words
 from miniraft.view.sources.caller import NEEDS_LOGIN, Caller
 from miniraft.view.sources.member_client import MemberClient
 from miniraft.view.sources.source import Source
-from miniraft.view.sources.tracker import Tracker, in_background
+from miniraft.view.sources.tracker import Tracker
 
 if TYPE_CHECKING:
     from miniraft.view.model.requests import KeyAnswer, KeyRequest
@@ -43,7 +44,7 @@ class LiveSource(Source):
 
     async def start(self) -> None:
         """Starts to advance the model regularly."""
-        self._advancing = in_background(self._advance_regularly())
+        self._advancing = keep_running("the update of the view", self._advance_regularly)
 
     async def shut_down(self) -> None:
         """Closes all connections."""

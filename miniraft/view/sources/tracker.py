@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -12,6 +13,7 @@ from miniraft import errors
 from miniraft.client import rpcs
 from miniraft.client.transport.endpoints import address, uses_tls
 from miniraft.client.transport.interfaces import ConnectionFailure, RpcFailure
+from miniraft.common.background import keep_running
 from miniraft.errors import Code
 from miniraft.pb import observer_pb2, rpc_pb2
 from miniraft.view.model.state import ANSWERS_AGAIN, FELL_SILENT
@@ -19,7 +21,7 @@ from miniraft.view.model.track import from_status
 from miniraft.view.sources.caller import NEEDS_LOGIN, LoginDelayed
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterator
+    from collections.abc import Awaitable, Callable, Iterator
 
     from miniraft.client.transport.interfaces import Stream
     from miniraft.view.model.roster import Listed
@@ -97,7 +99,7 @@ class Tracker:
         """
         self.unfollow(url)
         target = self.targets[url] = Target(url, member_id)
-        target.task = in_background(self._follow(target))
+        target.task = keep_running(f"the view of {url}", partial(self._follow, target))
 
     def unfollow(self, url: str) -> None:
         """Stops following a URL."""
@@ -276,22 +278,6 @@ class Tracker:
         if (name, key or text) not in self._said:
             self._said.add((name, key or text))
             self._source.say(name, text, kind)
-
-
-def in_background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    """Starts a task that runs until it is cancelled.
-
-    If the task fails, the error is printed at once, because the view would otherwise freeze silently.
-    """
-
-    def report(task: asyncio.Task[None]) -> None:
-        if not task.cancelled():
-            context = {"message": "a part of the view has failed", "exception": task.exception()}
-            task.get_loop().call_exception_handler(context)
-
-    task = asyncio.get_running_loop().create_task(work)
-    task.add_done_callback(report)
-    return task
 
 
 def explained(failure: RpcFailure, remedy: str) -> str:

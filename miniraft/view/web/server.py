@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import WSCloseCode, web
 
+from miniraft.common.background import keep_running
 from miniraft.local.state import ClusterError
 from miniraft.view.model.requests import BadRequest
 from miniraft.view.sources.counted_writes import PERIOD_SECONDS
@@ -133,7 +134,7 @@ class PageServer:
         stream = web.WebSocketResponse(heartbeat=20.0, max_msg_size=1024, compress=False)
         await stream.prepare(request)
         self._pages[stream] = asyncio.Event()
-        sender = asyncio.get_running_loop().create_task(self._send(stream))
+        sender = keep_running("the update of a browser tab", partial(self._send, stream))
         try:
             async for _message in stream:
                 pass  # pages send nothing here; the loop ends when the page disconnects
@@ -200,7 +201,7 @@ class PageServer:
         finally:
             self._waiting_requests -= asks_member
         if self._session.writes.is_on and (self._writing is None or self._writing.done()):
-            self._writing = asyncio.get_running_loop().create_task(self._write())
+            self._writing = keep_running("the web UI's stream of writes", self._write)
         self._wake()
         return web.json_response(answer)
 

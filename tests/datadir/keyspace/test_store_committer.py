@@ -638,3 +638,14 @@ def test_damage_that_a_copy_finds_is_reported_once(tmp_path):
             assert owner.failures == [raised.value]
 
     run_with_timeout(scenario())
+
+
+def test_a_commit_whose_thread_cannot_start_is_reported_as_a_failure(tmp_path):
+    async def scenario():
+        async with owning(tmp_path / "db", interval_ms=1) as owner:
+            with patch.object(threading.Thread, "start", side_effect=RuntimeError("can't start new thread")):
+                owner.write()
+                (failure,) = await eventually(lambda: owner.failures)
+            assert "can't start new thread" in str(failure)
+
+    run_with_timeout(scenario())

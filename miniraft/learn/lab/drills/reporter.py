@@ -12,12 +12,14 @@ import json
 import ssl
 import time
 import traceback
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 import aiohttp
 from aiohttp import web
 
+from miniraft.common.background import keep_running
 from miniraft.common.urls import parse_url
 from miniraft.learn.lab.drills import api_objects as objects
 from miniraft.learn.lab.drills.kubernetes import api_context
@@ -48,7 +50,7 @@ class Refused(Exception):
 @contextlib.asynccontextmanager
 async def reporting(site: Site, pods: Sequence[StaticPod]) -> AsyncIterator[None]:
     """Reports the nodes and static pods to the API server in the background, while the body runs."""
-    task = asyncio.create_task(_report(site, pods))
+    task = keep_running("the report of nodes and pods", partial(_report, site, pods))
     try:
         yield
     finally:
