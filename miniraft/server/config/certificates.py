@@ -53,6 +53,34 @@ class _Side(NamedTuple):
 
 def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
     """Checks the files of both listeners. Raises ConfigError for files that cannot work."""
+    for prefix, cert_file, key_file in (
+        ("client-", config.client_cert_file, config.client_key_file),
+        ("peer-client-", config.peer_client_cert_file, config.peer_client_key_file),
+    ):
+        _check_pair_complete(prefix, cert_file, key_file)
+        if cert_file:
+            _load_pair(prefix, cert_file, key_file)
+    for side in _sides(config):
+        _check_side(config, side, warnings)
+        _check_rules(side, warnings)
+    for prefix in ("", "peer-"):
+        _warn_of_exposed_keys(config, prefix, warnings)
+
+
+def check_reloaded(config: ServerConfig, prefix: str, warnings: Warnings) -> None:
+    """Repeats the start's checks of the certificates whose flags begin with `prefix`. Raises ConfigError.
+
+    The trial handshake is left out, because a reload makes its own.
+    """
+    (side,) = (side for side in _sides(config) if side.prefix == prefix)
+    if not side.is_self_signed:
+        certificate = _load_certificates(f"{prefix}cert-file", side.tls.cert_file)[0]
+        _check_certificate(side, certificate, warnings)
+        _check_usages(side, certificate, warnings)
+        _warn_of_exposed_keys(config, prefix, warnings)
+
+
+def _sides(config: ServerConfig) -> tuple[_Side, _Side]:
     clients = _Side(
         client_tls(config),
         "--listen-client-urls and --advertise-client-urls",
@@ -69,17 +97,7 @@ def check_certificates(config: ServerConfig, warnings: Warnings) -> None:
         config.peer_client_cert_auth,
         config.makes_peer_certificate,
     )
-    for prefix, cert_file, key_file in (
-        ("client-", config.client_cert_file, config.client_key_file),
-        ("peer-client-", config.peer_client_cert_file, config.peer_client_key_file),
-    ):
-        _check_pair_complete(prefix, cert_file, key_file)
-        if cert_file:
-            _load_pair(prefix, cert_file, key_file)
-    for side in (clients, peers):
-        _check_side(config, side, warnings)
-        _check_rules(side, warnings)
-    _warn_of_exposed_keys(config, warnings)
+    return clients, peers
 
 
 def _check_rules(side: _Side, warnings: Warnings) -> None:
@@ -283,13 +301,15 @@ def _subject(ca: x509.Certificate) -> str:
         return "a CA whose name cannot be read"
 
 
-def _warn_of_exposed_keys(config: ServerConfig, warnings: Warnings) -> None:
-    for flag, name in (
-        ("--key-file", config.key_file),
-        ("--client-key-file", config.client_key_file),
-        ("--peer-key-file", config.peer_key_file),
-        ("--peer-client-key-file", config.peer_client_key_file),
-    ):
+def _warn_of_exposed_keys(config: ServerConfig, prefix: str, warnings: Warnings) -> None:
+    keys = {
+        "": {"--key-file": config.key_file, "--client-key-file": config.client_key_file},
+        "peer-": {
+            "--peer-key-file": config.peer_key_file,
+            "--peer-client-key-file": config.peer_client_key_file,
+        },
+    }
+    for flag, name in keys[prefix].items():
         try:
             mode = stat.S_IMODE(Path(name).stat().st_mode) if name else 0
         except OSError:

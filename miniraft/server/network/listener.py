@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
+from miniraft.common.background import keep_running
 from miniraft.common.urls import parse_url
 from miniraft.http.http1 import Http1Connection
 from miniraft.http.http2 import Http2Settings
@@ -83,6 +84,7 @@ class ListenerOptions:
     http2: Http2Settings = field(default_factory=Http2Settings)
     sockets: SocketOptions = field(default_factory=SocketOptions)
     certificate_check_seconds: float = 1.0  # how often to check the files for changes
+    warn_of_certificates: Callable[[], None] = lambda: None  # see `ReloadingContext`
     handshake_turn_seconds: float = 0.01  # the time for TLS handshakes in each turn of the event loop
     flag: str = "--listen-client-urls"  # for error messages
     kind: str = "client"  # what connects here, for the log
@@ -114,7 +116,7 @@ class Listener:
         self._tls: ReloadingContext | None = None
         if tls is not None and any(address.is_secure for address in self._addresses):
             try:
-                self._tls = ReloadingContext(tls)
+                self._tls = ReloadingContext(tls, self.options.warn_of_certificates)
             except TlsError as error:
                 raise ListenError(str(error)) from None
         # Called with the time in seconds that a request blocked the event loop, and a description of it
@@ -162,7 +164,8 @@ class Listener:
         for address, listener in self._sockets:
             self._listen(address, listener)
         if self._tls is not None:
-            self._run(self._tls.follow_files(self.options.certificate_check_seconds))
+            follow_files = partial(self._tls.follow_files, self.options.certificate_check_seconds)
+            self._tasks.add(keep_running(f"the reload of the {self.options.kind} certificates", follow_files))
 
     def release(self) -> None:
         """Stops holding back clients other than viewers, and serves the connections that have waited."""
@@ -197,11 +200,6 @@ class Listener:
             for connection in list(self._connections):
                 connection.transport.abort()
         await asyncio.gather(*self._tasks, *self._arrivals, return_exceptions=True)
-
-    def _run(self, work: Any) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
 
     def _parse(self, url: str, *, has_tls: bool) -> Url:
         try:

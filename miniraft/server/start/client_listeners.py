@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from miniraft.api.admission.scheduler import Scheduler
@@ -19,6 +20,7 @@ from miniraft.server.network.descriptors import ClientSlots
 from miniraft.server.network.listener import Listener
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.reporting import log
+from miniraft.server.start.early_warnings import warn_of_reloaded_certificates
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -47,7 +49,12 @@ class ClientListeners:
     def _listener(self, urls: Sequence[str], flag: str) -> Listener:
         config = self._config
         tls = assembly.client_tls(config) if config.cert_file else None
-        return Listener(None, urls, tls, replace(assembly.listener_options(config, flag), slots=self._slots))
+        options = replace(
+            assembly.listener_options(config, flag),
+            slots=self._slots,
+            warn_of_certificates=partial(warn_of_reloaded_certificates, config, ""),
+        )
+        return Listener(None, urls, tls, options)
 
     def bind(self) -> None:
         """Binds all listeners. Raises ListenError."""

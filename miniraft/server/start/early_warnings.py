@@ -15,6 +15,7 @@ import google_crc32c
 from miniraft.api.metrics.families import gauge
 from miniraft.common.advice import Advice, Setting
 from miniraft.common.system import read_named_file
+from miniraft.server.config.checks import ConfigError, Warnings
 from miniraft.server.config.values import FEATURE_GROUPS
 from miniraft.server.reporting import log
 
@@ -136,6 +137,17 @@ class EarlyWarnings:
         if self._expiries:
             ends = [({"file": file}, end) for file, end in self._expiries.items()]
             yield gauge("miniraft_certificate_expiry_time_seconds", "Unix time of the expiry.", ends)
+
+
+def warn_of_reloaded_certificates(config: ServerConfig, prefix: str) -> None:
+    """Logs what a start would warn of in the certificate files whose flags begin with `prefix`."""
+    from miniraft.server.config.certificates import check_reloaded  # needed only with TLS
+
+    warnings = Warnings()
+    with suppress(ConfigError):  # the files have changed again, and the next reload reports that
+        check_reloaded(config, prefix, warnings)
+    for warning in warnings:
+        log.event(warning.level, warning.message, **warning.fields)
 
 
 def warn_of_slow_checksums() -> None:

@@ -7,6 +7,7 @@ client ports are only bound: their clients wait until the member serves.
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
@@ -17,6 +18,7 @@ from miniraft.server.peers.dialing import PEER_HTTP2
 from miniraft.server.peers.server import PeerServer
 from miniraft.server.reporting import log
 from miniraft.server.start.client_listeners import ClientListeners
+from miniraft.server.start.early_warnings import warn_of_reloaded_certificates
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -56,7 +58,7 @@ async def open_ports(
     clients.bind()
     resources.push_async_callback(clients.stop)
     peer_server = PeerServer(describe, tls, assembly.partition_key(config), on_early_call)
-    listener = _peer_listener(peer_server, config.listen_peer_urls, tls)
+    listener = _peer_listener(peer_server, config, tls)
     await listener.start()
     resources.push_async_callback(listener.stop, grace_seconds=1.0)
     for url in listener.urls:
@@ -78,16 +80,17 @@ def _with_certificates(flags: ServerConfig, data_directory: Path) -> ServerConfi
     return with_self_signed(flags, data_directory)
 
 
-def _peer_listener(server: PeerServer, urls: Sequence[str], tls: TlsOptions) -> Listener:
+def _peer_listener(server: PeerServer, config: ServerConfig, tls: TlsOptions) -> Listener:
     # PeerServer checks the names instead, so that the caller receives the reason for a refusal.
     for_any_name = replace(tls, allowed_hostnames=(), allowed_common_names=())
     options = ListenerOptions(
         PEER_HTTP2,
         flag="--listen-peer-urls",
         kind="peer",
+        warn_of_certificates=partial(warn_of_reloaded_certificates, config, "peer-"),
         max_unidentified_connections=Shares.of(descriptor_limit()).strangers,
     )
-    return Listener(server, urls, for_any_name, options)
+    return Listener(server, config.listen_peer_urls, for_any_name, options)
 
 
 def _with_real_ports(

@@ -13,6 +13,8 @@ from miniraft.server.tls.handshake import describe_tls_error
 from miniraft.server.tls.rehearsal import rehearse
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.server.tls.context import TlsOptions
     from miniraft.server.tls.handshake import ServerContext
 
@@ -24,32 +26,39 @@ _Signature = tuple[tuple[int, int, int], ...]
 class ReloadingContext:
     """Keeps `context` up to date with the certificate files. Open connections keep their old context."""
 
-    def __init__(self, options: TlsOptions) -> None:
-        """Loads the files. Raises TlsError."""
+    def __init__(self, options: TlsOptions, warn_of_files: Callable[[], None] = lambda: None) -> None:
+        """Loads the files. Raises TlsError.
+
+        `warn_of_files` is called in a thread after each reload, to log what a start would warn of.
+        """
         self._options = options
+        self._warn_of_files = warn_of_files
+        self._reported: tuple[_Signature, str] | None = None  # the last files that were not used, and why
         self._loaded = self._signature()
+        self._checked = self._loaded  # by the start
         self.context = server_context(options)
 
     async def follow_files(self, interval_seconds: float) -> None:
         """Periodically loads changed files, if they are valid. Runs until cancelled."""
-        rejected: _Signature = ()
-        rehearsed = self._loaded  # by the checks of the start
         while True:
             await sleep(interval_seconds)
             signature = self._signature()
             # One interval after the reload, so that a copy of several files has ended.
-            if signature == self._loaded and signature != rehearsed:
-                rehearsed = signature
+            if signature == self._loaded and signature != self._checked:
+                await asyncio.to_thread(self._warn_of_files)
                 await self._warn_if_refused()
-            if signature in ((), self._loaded, rejected):
+                self._checked = signature
+            if signature in ((), self._loaded):
                 continue
             try:
                 self.context = await asyncio.to_thread(self._load_changed)
             except TlsError as error:
-                rejected = signature
-                _log.warning(
-                    "changed certificate files are not used: %s", error, extra={"cause": "tls-files"}
-                )
+                # The next look tries again, because a remedy such as `chown` does not change the signature.
+                if self._reported != (signature, str(error)):
+                    self._reported = (signature, str(error))
+                    _log.warning(
+                        "changed certificate files are not used: %s", error, extra={"cause": "tls-files"}
+                    )
             else:
                 self._loaded = signature
                 _log.info("serving with the changed certificate files")
