@@ -53,7 +53,7 @@ def _start(ask: Callable[[str], Any], subject: str) -> Future[Any]:
     def run(lookup: _Lookup) -> None:
         try:
             answer = ask(subject)
-        except (OSError, ValueError) as error:
+        except Exception as error:  # noqa: BLE001 (or the lookup would count as running for ever)
             lookup.kept_until = began
             is_malformed = isinstance(error, ValueError)
             lookup.set_exception(socket.gaierror(socket.EAI_NONAME, str(error)) if is_malformed else error)

@@ -12,9 +12,11 @@ import asyncio
 import json
 import secrets
 import struct
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from miniraft.certs.hosts import is_address
+from miniraft.common.background import run_once
 from miniraft.common.urls import parse_url
 from miniraft.datadir.disk import replace_file
 from miniraft.server.reporting import log
@@ -117,7 +119,7 @@ class AddressBook:
         contacts.pop(member_id, None)
         if can_move(contact.url) and len(contact.public_key) == _KEY_BYTES:
             contacts[member_id] = contact
-        if contacts != self.contacts:
+        if contacts != self.contacts or self._is_changed:
             self.contacts = contacts
             self._save_soon()
 
@@ -147,7 +149,7 @@ class AddressBook:
     def _save_soon(self) -> None:
         self._is_changed = True
         if self._path is not None and (self._saving is None or self._saving.done()):
-            self._saving = asyncio.get_running_loop().create_task(self._save(self._path))
+            self._saving = run_once("saving the addresses of peers", partial(self._save, self._path))
 
     async def _save(self, path: Path) -> None:
         while self._is_changed:
@@ -167,3 +169,5 @@ class AddressBook:
                     file=str(path),
                     error=error.strerror,
                 )
+                self._is_changed = True  # `note` tries again when the next peer connects
+                return

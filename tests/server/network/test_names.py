@@ -4,6 +4,7 @@ import asyncio
 import socket
 import threading
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -138,3 +139,10 @@ def test_a_lookup_does_not_count_against_a_clients_timeout_for_connecting(resolv
     with Etcd() as etcd, Client(etcd.endpoint.replace("127.0.0.1", "a.test"), timeout=600) as client:
         client.within(600, wait_for_ready=False).put("a", "1")
     assert resolver.asked == ["a.test"]
+
+
+def test_a_lookup_is_repeated_after_an_unexpected_error():
+    ask = Mock(side_effect=[MemoryError, "an answer"])
+    with pytest.raises(MemoryError):
+        names._start(ask, "a.test").result(PATIENCE_SECONDS)
+    assert names._start(ask, "a.test").result(PATIENCE_SECONDS) == "an answer"

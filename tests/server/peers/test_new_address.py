@@ -14,7 +14,7 @@ from miniraft.raft.message import Heartbeat, InstallSnapshot
 from miniraft.raft.state import ConfigState, SnapshotMetadata
 from miniraft.server.network import names
 from miniraft.server.peers import finder, link
-from miniraft.server.peers.address_book import AddressBook, Claim
+from miniraft.server.peers.address_book import AddressBook, Claim, Contact
 from miniraft.server.peers.dialing import PROVE, SERVICE, dial
 from miniraft.server.peers.handshake import RefusalKind
 from miniraft.server.tls.context import TlsOptions
@@ -232,3 +232,17 @@ def test_entries_get_their_own_connection_at_the_new_address(tmp_path, resolver)
             assert bulk.http is not pods.one.transport._links[2]._stream.connection
 
     run_with_timeout(scenario())
+
+
+def test_addresses_that_could_not_be_saved_are_saved_when_the_next_peer_connects(tmp_path):
+    async def scenario():
+        book = AddressBook(path)
+        book.note(2, contact, {2})
+        await book.close()
+        path.parent.mkdir()
+        book.note(2, contact, {2})
+        await book.close()
+
+    path, contact = tmp_path / "missing" / "peers", Contact("http://two.test:2380", NEW, bytes(32))
+    asyncio.run(scenario())
+    assert AddressBook(path).contacts == {2: contact}
