@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import os
-import threading
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
 
 from miniraft.client.transport.endpoints import connect, host_and_port, uses_tls
@@ -58,7 +57,11 @@ def _path(file: File) -> Iterator[str | os.PathLike[str]]:
 
 
 class TlsFiles(Generic[Credentials]):
-    """Holds the TLS credentials loaded from certificate files, and reloads them when the files change."""
+    """Holds the TLS credentials loaded from certificate files, and reloads them when the files change.
+
+    It has no lock, because on Python 3.14 a KeyboardInterrupt at the start of a `with` statement leaves the
+    lock held. At worst, several threads load the same files.
+    """
 
     def __init__(
         self, files: Files, load: Callable[[File | None, File | None, File | None], Credentials]
@@ -69,32 +72,27 @@ class TlsFiles(Generic[Credentials]):
         """
         self.files = files
         self._load = load
-        # By process: a child has none of the threads that may hold it. Signal handlers may enter again.
-        self._locks: dict[int, threading.RLock] = {}
         self._checked_at = time.monotonic()
-        self._state = self._stat_files()
-        self._credentials = load(*files) if any(files) else None
+        # One attribute, so that credentials are never paired with the state of other files.
+        self._loaded = (self._stat_files(), load(*files)) if any(files) else None
+        self._without_files: dict[None, Credentials] = {}  # `setdefault` is an atomic test-and-set
 
     def to(self, endpoint: str) -> Credentials | None:
         """Returns the credentials for an endpoint, or None if it does not use TLS."""
         if not uses_tls(endpoint):
             return None
-        with self._locks.setdefault(os.getpid(), threading.RLock()):
-            if self._credentials is None:
-                self._credentials = self._load(*self.files)
-            if time.monotonic() >= self._checked_at + _CHECK_INTERVAL_SECONDS:
-                self._checked_at = time.monotonic()
-                self._refresh()
-            return self._credentials
-
-    def _refresh(self) -> None:
-        try:
-            state = self._stat_files()
-            if state != self._state:
-                self._credentials = self._load(*self.files)
-                self._state = state
-        except (OSError, ValueError):
-            return  # the files are being replaced: keep the old credentials until the new ones match
+        if self._loaded is None:
+            if not self._without_files:
+                self._without_files.setdefault(None, self._load(*self.files))
+            return self._without_files[None]
+        if time.monotonic() >= self._checked_at + _CHECK_INTERVAL_SECONDS:
+            self._checked_at = time.monotonic()
+            # The files may be being replaced: keep the old credentials until the new ones match.
+            with suppress(OSError, ValueError):
+                state = self._stat_files()
+                if state != self._loaded[0]:
+                    self._loaded = state, self._load(*self.files)
+        return self._loaded[1]
 
     def _stat_files(self) -> list[tuple[int, int, int]]:
         paths = [file for file in self.files if file and not isinstance(file, Pem)]

@@ -57,7 +57,7 @@ class SocketLink:
         _close_when_dropped(self, self._socket)
         self._unwritten = b""
         self._received = self._is_waiting = self.is_closed = False
-        self._users = 0
+        self._users: list[None] = []  # one item for each `with`; unlike a number, a list needs no lock
         self._error = "it does not speak gRPC"
         authority = endpoint.partition("://")[2] if endpoint.startswith("http") else "localhost"
         server = RemoteAddress("", 0, is_secure=context is not None)
@@ -69,17 +69,22 @@ class SocketLink:
             raise
 
     def __enter__(self) -> None:
-        with self.lock:
-            self._users += 1
+        self._users.append(None)
 
     def __exit__(self, kind: object, *_: object) -> None:
         if self._process_id != os.getpid():
             return
-        with self.lock:
-            self._users -= 1
-            # An interruption, such as KeyboardInterrupt, may have left a frame half read or half written.
-            if self.is_closed or (kind is not None and not self._is_waiting):
-                self.close()
+        if kind is not None:
+            self._unlock_after_interruption()
+        self._users.pop()
+        # An interruption, such as KeyboardInterrupt, may have left a frame half read or half written.
+        if self.is_closed or (kind is not None and not self._is_waiting):
+            self.close()
+
+    def _unlock_after_interruption(self) -> None:
+        """Python 3.14 can raise KeyboardInterrupt between taking a lock and its `with` block."""
+        with suppress(RuntimeError):  # as usual, this thread does not hold it
+            self.lock.release()
 
     @property
     def is_usable(self) -> bool:
@@ -175,13 +180,17 @@ class SocketLink:
         """Closes the connection, even while another thread is waiting for input."""
         if self._process_id != os.getpid():  # after a fork, the connection belongs to the parent
             return
-        with self.lock:
-            self.is_closed = True
-            if self._users:  # wakes them; the last one closes the socket
-                with suppress(OSError):  # reset by the server: they notice that, too
-                    _shut_down(self._socket)
-            else:
-                self._socket.close()
+        try:
+            with self.lock:
+                self.is_closed = True
+                if self._users:  # wakes them; the last one closes the socket
+                    with suppress(OSError):  # reset by the server: they notice that, too
+                        _shut_down(self._socket)
+                else:
+                    self._socket.close()
+        except BaseException:
+            self._unlock_after_interruption()
+            raise
 
 
 def _shut_down(connection: Any) -> None:
