@@ -91,3 +91,14 @@ async def test_a_cancelled_plan_sends_no_more_requests(client, tap, operator):
     planning.cancel()
     await asyncio.sleep(10)
     assert (len(tap.sent(LEASE_TIME_TO_LIVE)), background_tasks()) == (8, [])
+
+
+@tapped
+async def test_a_key_without_a_lease_is_restored_although_another_lease_ends_after_the_plan(client, operator):
+    lease = await operator.leases.grant(1000)
+    past = await operator.transaction(then=[put("k/leased", "1", lease=lease), put("k/plain", "1")])
+    await operator.delete(prefix("k/"))
+    plan = await client.plan_revert(prefix("k/"), past.revision)
+    await operator.leases.revoke(lease)
+    assert (await plan.apply()).expired == (b"k/leased",)
+    assert [pair.key for pair in await operator.get_range(prefix("k/"))] == [b"k/plain"]

@@ -185,3 +185,17 @@ async def test_a_permanent_refusal_is_raised_by_a_wait(client, tap):
         with pytest.raises(PermissionDeniedError):
             await asyncio.wait_for(waiting, 1)
         assert not tap.open_streams()
+
+
+@tapped
+async def test_the_pairs_of_a_revision_never_change(client, operator):
+    """Another thread may be reading them. With this many keys, changes are not merged at once."""
+    await operator.transaction(then=[put(f"m/{number}", "old") for number in range(50)])
+    async with client.mirror(prefix("m/")) as mirror:
+        earlier = mirror._pairs()
+        changed = await operator.transaction(then=[put("m/0", "new"), delete("m/1"), put("m/added", "new")])
+        await mirror.wait_for(changed.revision, 2)
+        assert mirror["m/0"].text == "new"
+        assert {key: pair.text for key, pair in earlier.merged().items()} == {
+            b"m/%d" % number: "old" for number in range(50)
+        }
