@@ -28,6 +28,9 @@ _COMPARE_SCHEMES = (
     "compare that URL with that member's --listen-peer-urls. If the URL is the wrong one, new flags do not "
     f"change it once it is stored, but 'member update' does: see {MOVE_RECIPE}"
 )
+_SWITCH_FROM_ETCD = (
+    "A member of etcd cannot talk to miniraft: stop it, and start miniraft on its data directory"
+)
 _NO_ROUTE = (errno.EHOSTUNREACH, errno.ENETUNREACH)
 
 
@@ -45,9 +48,7 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
             Cause("not-a-peer-url"),
             f"{url} is not the peer URL of a miniraft member",
             Fix(),
-            "correct it if it is a client URL. A member of "
-            "etcd cannot talk to miniraft: stop it, and start miniraft on its data directory "
-            f"({failure.message})",
+            f"correct it if it is a client URL. {_SWITCH_FROM_ETCD} ({failure.message})",
         )
     if isinstance(failure, EtcdError):
         return f"{url} answered with an error: {failure.message or failure.code.name}"
@@ -67,7 +68,7 @@ async def explain_failure(url: str, failure: Exception, tls: TlsOptions, *, has_
         )
     is_silent = isinstance(failure, TimeoutError) or getattr(failure, "errno", None) in _NO_ROUTE
     if url.startswith("https:") and not is_silent:
-        explained = await asyncio.to_thread(_explain_tls, url, host, port, tls)
+        explained = await asyncio.to_thread(_explain_tls, url, host, port, tls, has_worked=has_worked)
         if explained:
             return explained
     elif isinstance(failure, ConnectionError) and not has_worked:
@@ -96,7 +97,7 @@ def _explain_absence(url: str, host: str, failure: OSError, *, has_worked: bool)
     return f"{url} refuses connections: nothing listens there yet, or the URL has the wrong port"
 
 
-def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
+def _explain_tls(url: str, host: str, port: int, tls: TlsOptions, *, has_worked: bool) -> str:
     """Returns what is wrong with TLS at `url`, or an empty string."""
     try:
         names, chain_error = _fetch_certificate(host, port, tls)
@@ -148,6 +149,14 @@ def _explain_tls(url: str, host: str, port: int, tls: TlsOptions) -> str:
                 "--peer-trusted-ca-file", "; all members need the same CA in {}, and certificates from it"
             ),
         )
+    if not has_worked and _answers_http1(host, port, tls):
+        return Advice(
+            Cause("peer-runs-etcd"),
+            f"{url} accepts this member's certificate, but not its calls: unless it has just restarted, it "
+            "most likely runs etcd",
+            Fix(),
+            _SWITCH_FROM_ETCD,
+        )
     presented = tls.client_cert_file or "none, because --peer-cert-file is not set"
     return Advice(
         Cause("certificate-refused"),
@@ -191,6 +200,21 @@ def _fetch_certificate(
     from miniraft.certs.reading import from_der
 
     return CertificateNames(from_der(der)), chain_error
+
+
+def _answers_http1(host: str, port: int, tls: TlsOptions) -> bool:
+    """Whether the other end answers a request for its version, and so has accepted this member's certificate.
+
+    etcd's peer port closes a connection on HTTP/2 right after the handshake, which looks like a refusal.
+    """
+    try:
+        context = _context(tls, verify=True)
+        context.set_alpn_protocols(["http/1.1"])
+        with _connect(host, port, context) as connection:
+            connection.sendall(b"GET /version HTTP/1.1\r\nHost: peer\r\nConnection: close\r\n\r\n")
+            return connection.recv(1024).startswith(b"HTTP/1.1 200")
+    except OSError:
+        return False
 
 
 def _context(tls: TlsOptions, *, verify: bool) -> ssl.SSLContext:

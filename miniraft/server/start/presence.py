@@ -43,8 +43,14 @@ _FIRST_TIMEOUT_MS = 1000
 _LATER_TIMEOUT_MS = 4000
 _CONNECT_SECONDS = 1.0  # the kernel accepts a connection, however busy the process is
 _PAUSE_SECONDS = 0.1
-# After these, the certificate at the URL was for its host. So the member runs, but TLS is set up wrongly.
-_CERTIFICATE_CAUSES = ("certificate-expired", "certificate-refused", "certificate-usage", "unknown-ca")
+# After these, the certificate at the URL was for its host. So the member runs, but cannot be asked.
+_CERTIFICATE_CAUSES = (
+    "certificate-expired",
+    "certificate-refused",
+    "certificate-usage",
+    "peer-runs-etcd",
+    "unknown-ca",
+)
 
 
 class Presence(IntEnum):

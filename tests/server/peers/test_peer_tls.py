@@ -31,6 +31,7 @@ from miniraft.server.peers.questions import describe_peer
 from miniraft.server.start.self_signed import with_self_signed
 from miniraft.server.tls.context import TlsLimits, TlsOptions
 from tests.support.certificates import CertificateAuthority, Issued
+from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.peer_ends import End, connected, member
 from tests.support.server_under_test import running_etcd
@@ -179,6 +180,24 @@ def test_a_member_of_etcd_cannot_be_joined(tmp_path):
     refusal = "etcd cannot talk to miniraft: stop it, and start miniraft on its data directory"
     with running_etcd(tmp_path) as address, pytest.raises(PeerUnreachableError, match=refusal):
         asyncio.run(describe_peer(f"http://{address}", TlsOptions(), 3000))
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("is_trusted", [True, False])
+def test_a_member_of_etcd_with_tls_is_told_from_a_refused_certificate(tmp_path, is_trusted):
+    ca, other_ca = (CertificateAuthority(tmp_path / name, name) for name in ("ca", "other"))
+    issued, url = ca.issue("etcd"), f"https://127.0.0.1:{free_port()}"
+    flags = (
+        f"--listen-peer-urls={url}",
+        f"--peer-cert-file={issued.cert_file}",
+        f"--peer-key-file={issued.key_file}",
+        f"--peer-trusted-ca-file={(ca if is_trusted else other_ca).cert_file}",
+        "--peer-client-cert-auth",
+    )
+    with running_etcd(tmp_path, *flags), pytest.raises(PeerUnreachableError) as caught:
+        asyncio.run(describe_peer(url, mutual_tls(ca, "one"), 3000))
+    assert ("most likely runs etcd" in str(caught.value)) == is_trusted
+    assert ("does not accept this member's certificate" in str(caught.value)) != is_trusted
 
 
 def test_the_common_name_must_be_allowed(tmp_path):
