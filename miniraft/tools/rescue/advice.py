@@ -89,6 +89,11 @@ def _causes(outcome: Outcome) -> Iterator[Step]:
     if version := max((directory.version for directory in directories if directory.is_etcds), default=""):
         sentence = f"The cluster's version is {version}: no earlier etcd starts on these files."
         yield Step(f"{sentence} {PREREQUISITES.get(version, '')}".strip())
+    if not all(directory.is_etcds for directory in directories):
+        yield Step(
+            "etcd cannot read a directory in miniraft's format, and stops with 'invalid database'. Start "
+            "miniraft on it, or see docs/operating/from-etcd.md#rollback-to-etcd."
+        )
     for directory in directories:
         if directory.owner:
             yield Step(f"{directory.name} belongs to {directory.owner}; its member must run as that user.")

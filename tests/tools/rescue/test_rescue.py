@@ -100,6 +100,10 @@ def test_no_restore_is_printed_for_members_that_nothing_names(lives, tmp_path):
     assert "all members in --initial-cluster" in report["steps"][0]["sentence"]
 
 
+def test_intact_files_of_miniraft_are_named_as_unreadable_for_etcd(lives):
+    assert "etcd cannot read a directory in miniraft's format" in str(rescued(lives / "first")[1]["steps"])
+
+
 def test_intact_files_in_an_archive(lives, tmp_path):
     with tarfile.open(tmp_path / "all.tar", "w") as archive:
         archive.add(lives / "second", "var/lib/etcd")
@@ -225,6 +229,7 @@ def test_the_printed_commands_bring_three_members_of_etcd_back(tmp_path):
         for intact in (directories, directories[:1]):
             assert "do not restore" in str(rescued(*intact)[1]["steps"])
         assert "version is 3.5: no earlier etcd" in str(rescued(*directories)[1]["steps"])
+        assert "miniraft's format" not in str(rescued(*directories)[1]["steps"])
         overwrite(database_of(directories[0]), 0, bytes(8192))
         undeclared = rescued(*directories, "--output", tmp_path / "undeclared.db")[1]["steps"]
         assert [step["action"] for step in undeclared] == ["health", "doctor", "declare"]
