@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 from miniraft.common.advice import Advice, Cause, Fix, OperatorTask, Setting, Steps
 from miniraft.common.deployment import FORCE_FILE
-from miniraft.common.procedures import REPLACE_THIS
+from miniraft.common.procedures import REPLACE_THIS, RESTORE_RECIPE
 from miniraft.datadir.directory import DataDirectoryError
+from miniraft.datadir.layout import default_log_directory
 from miniraft.member.identity.ids import DirectoryIdentity, forced_identity, format_id, new_identity
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import (
@@ -149,6 +150,7 @@ async def _restart(
         commit_index=recovered.hard_state.commit,
         entries=len(recovered.entries),
     )
+    _warn_of_second_log(directory)
     with contextlib.ExitStack() as opened:  # closed again if the start fails
         opened.callback(wal.close)
         with start_step("opening and checking the keyspace"):
@@ -165,6 +167,24 @@ async def _restart(
             started.assumed_members = await placement.place_restarted(recovered, store, identity)
         opened.pop_all()
     return started
+
+
+def _warn_of_second_log(directory: DataDirectory) -> None:
+    """Warns if --wal-dir hides a log in the data directory, to which the keyspace may belong.
+
+    It is no reason to refuse the start, because the hidden log may be an old copy.
+    """
+    hidden = default_log_directory(directory.root)
+    if any(hidden.glob("*.wal")) and not hidden.samefile(directory.wal):
+        log.event(
+            "warn",
+            f"the member uses the log in --wal-dir={directory.wal}, but {hidden} holds a log too",
+            cause="doubtful-setting",
+            fix="if the data directory was restored without --wal-dir, the log in use is from before the "
+            "restore, and does not fit the restored data. In that case, stop the member, move both "
+            f"directories aside, and restore again with --wal-dir: see {RESTORE_RECIPE}. If the log was only "
+            f"copied to --wal-dir, {hidden} is no longer needed",
+        )
 
 
 def _identity_at_restart(config: ServerConfig, directory: DataDirectory) -> DirectoryIdentity:
