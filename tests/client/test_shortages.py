@@ -125,9 +125,10 @@ def test_a_waiter_rejoins_the_queue_and_leaves_no_lease_behind(etcd, client, lim
 
 
 def test_a_lease_cannot_be_opened_without_a_thread_but_the_next_one_can(client, limit):
-    limit.names = {"etcd lease renewals"}
+    limit.names = {"etcd lease renewals", "etcd clean-up"}
     with pytest.raises(UnavailableError, match="this program cannot start a thread"), client.lease(TTL):
         pass
+    assert not client.leases.list()
     limit.names = set()
     with client.lease(TTL) as lease:
         assert not lease.lost

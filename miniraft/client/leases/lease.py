@@ -13,6 +13,7 @@ from miniraft.client.leases.states import IN_USE, RENEWED, LeaseStates, Occurren
 from miniraft.client.leases.ttl import whole_seconds
 from miniraft.client.rpcs import LEASE_GRANT, LEASE_KEEP_ALIVE, LEASE_LEASES, LEASE_REVOKE, LEASE_TIME_TO_LIVE
 from miniraft.client.runtime.sync_or_async import Handle, Mode, Part, sync_or_async
+from miniraft.client.transport.interfaces import NoThreadError
 
 if TYPE_CHECKING:
     from miniraft.client.connection import Connection
@@ -153,6 +154,10 @@ class Lease(Handle[Mode]):
         try:
             await self._grant(self._connection.limited(self._connection.timeout))
             self._enter()
+        except NoThreadError:  # so nothing could revoke it in the background
+            self._states.report(Occurrence.REFUSAL)
+            await self._close()
+            raise
         except BaseException:
             self._states.report(Occurrence.REFUSAL)
             self._abandon()
