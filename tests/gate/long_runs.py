@@ -71,6 +71,7 @@ TESTERS = (
         ("-m tests.operations --mixed",),
         (needs.etcd, needs.oldest_etcd, *needs.programs("nginx")),
     ),
+    Tester("recovery", ("-m tests.operations.recovery --seed {seed}",)),
     Tester("bloat", ("-m benchmarks.bloat --only {seed}",), (needs.etcd,)),
     Tester("soak", ("-m benchmarks.soak --minutes 5 --scale 0.2 --seed {seed}",)),
 )
