@@ -26,7 +26,7 @@ def print_stacks_on_sigquit() -> None:
         return
     signal.signal(signal.SIGQUIT, _print_tasks_and_exit)
     faulthandler.register(signal.SIGQUIT, _STDERR, all_threads=True, chain=True)
-    # `faulthandler` lets a blocked system call go on, and Python would run our handler only after it.
+    # If a blocked system call went on after the signal, Python would run our handler only after that call.
     signal.siginterrupt(signal.SIGQUIT, True)
 
 
