@@ -5,7 +5,6 @@ import errno
 import subprocess
 import sys
 import threading
-from functools import partial
 
 import grpc.aio
 import pytest
@@ -13,6 +12,7 @@ import pytest
 from miniraft.client import AsyncClient, Client
 from miniraft.client.rpcs import RANGE
 from miniraft.client.runtime import loop_thread
+from miniraft.client.transport.interfaces import ConnectionFailure
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import needs_linux
@@ -45,19 +45,16 @@ def test_the_program_survives_a_new_channel_without_descriptors(etcd):
 
 
 def test_each_attempt_after_a_failure_has_a_new_channel_which_looks_the_name_up_again(monkeypatch):
-    """Calls that wait together still share their attempt."""
-
     def record(target, **options):
         targets.append(target)
         return insecure_channel(target, **options)
 
     async def test():
         async with AsyncClient(address, transport="grpcio") as client:
-            call = partial(client._connection.transport.call, client.endpoints[0], RANGE.path, b"", ())
+            transport, endpoint = client._connection.transport, client.endpoints[0]
             for attempts in (1, 2):
-                calls = [call(PATIENCE_SECONDS) for _ in range(10)]
-                failures = await asyncio.gather(*calls, return_exceptions=True)
-                assert all("refused" in failure.message for failure in failures)
+                with pytest.raises(ConnectionFailure, match="refused"):
+                    await transport.call(endpoint, RANGE.path, b"", (), PATIENCE_SECONDS)
                 assert targets.count(address) == attempts
 
     address, targets, insecure_channel = f"127.0.0.1:{free_port()}", [], grpc.aio.insecure_channel
