@@ -130,11 +130,21 @@ class Console:
                 sys.stderr.flush()
 
     def read_password(self, prompt: str) -> str:
-        """Prompts for a password: hidden on a terminal, otherwise as one line of standard input."""
+        """Prompts for a password: hidden on a terminal, otherwise as one line of standard input.
+
+        The end of the input is an empty password, as in etcdctl. Raises CommandError.
+        """
         if self.stdin.isatty() and self.uses_process_streams:
             from getpass import getpass
 
-            return getpass(prompt)
+            try:
+                return getpass(prompt)
+            except EOFError:
+                self.error_line("")  # ends the line of the prompt
+                return ""
+            except UnicodeDecodeError as error:
+                self.error_line("")
+                raise CommandError(f"a password must be {error.encoding.upper()}") from None
         self.write(to_bytes(prompt))
         answer = self.read_line()
         self.write(b"\n")

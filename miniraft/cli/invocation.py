@@ -90,6 +90,7 @@ class Invocation(Call):
 
     def notice_when_slow(self) -> AbstractContextManager[None]:
         """Tells the user how long the command will wait, if a response takes long."""
+        _ = self.cluster  # it may ask for a password, and the time for typing does not count
         timeout_seconds = self.options["command-timeout"]
         return self.console.notice_when_slow(f"No response yet; timeout after {timeout_seconds:g} s")
 
