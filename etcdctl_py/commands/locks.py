@@ -41,11 +41,12 @@ def lock(call: Invocation) -> None:
     if not call.arguments:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
     name, *words = call.arguments
-    show = call.output.formatter(show_pairs, show_range_fields)
+    output = call.output  # which refuses an unknown format; any other will do if only the command prints
+    show = None if words else output.formatter(show_pairs, show_range_fields)
     ttl_seconds = call.flags["ttl"] if call.flags["ttl"] > 0 else _DEFAULT_TTL_SECONDS
     place = call.cluster.client.lock(to_bytes(name), ttl=ttl_seconds)
     with _held(call, place) as answer:
-        if words:
+        if show is None:
             _run_command(call, answer, words)
             return
         show(answer)

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import time
 
 import pytest
@@ -271,3 +272,11 @@ def test_an_election(server, tmp_path):
             outs[real] = [re.sub(rb"[0-9a-f]{12,16}", b"N", run.out) for run in (leader, observer, waiting)]
             assert observer.interrupt() == 0 or real
     assert outs[False] == outs[True]
+
+
+def test_a_lock_for_a_command_shows_nothing_and_so_accepts_any_format(server):
+    words = ("--endpoints", server, "lock", "in-a-table")
+    table = {"ETCDCTL_WRITE_OUT": "table"}
+    ours = run_ours(*words, "--", sys.executable, "-c", "print('ran')", environment=table)
+    assert (ours.code, ours.out) == (0, b"ran\n")
+    assert run_ours(*words, environment=table).code == 4
