@@ -227,19 +227,16 @@ def _report(
     string("prefix", "prefix of the keys to write", "/etcdctl-check-datascale/"),
 )
 def datascale(call: Invocation) -> None:
-    """Write many keys, and show by how much the store grows."""
-    endpoints = call.options.endpoints
-    if len(endpoints) != 1:
-        raise CommandError(
-            f"too many endpoints [{' '.join(endpoints)}]",
-            ExitCode.BAD_ARGUMENTS,
-            ("The growth of a single member is measured: give only one endpoint.",),
-        )
+    """Write many keys, and show by how much the store grows.
+
+    If there are several endpoints, the store of the first one is measured.
+    """
     load = _SCALE[_load_name(call)]
     start = to_bytes(call.flags["prefix"])
     value = secrets.token_bytes(load.value_bytes)
     _must_be_unused(call, start)
-    before = call.send(rpcs.STATUS, pb.StatusRequest())
+    measured = call.cluster.at(call.cluster.urls[0])
+    before = measured.send(rpcs.STATUS, pb.StatusRequest())
     call.console.line(
         f"Start data scale check for work load [{load.keys} key-value pairs,"
         f" {load.value_bytes} bytes per key-value, {load.clients} concurrent clients]."
@@ -257,6 +254,6 @@ def datascale(call: Invocation) -> None:
 
     with _test_keys(call, start) as stopped, call.console.progress("Writing") as progress:
         in_parallel(put_share, range(load.clients))
-        after = call.cluster.send(rpcs.STATUS, pb.StatusRequest())
+        after = measured.send(rpcs.STATUS, pb.StatusRequest())
     grown = (after.dbSize - before.dbSize) / 1024 / 1024
     call.console.line(f"PASS: Approximate store size used : {grown:.2f} MB.")

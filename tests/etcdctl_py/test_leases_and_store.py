@@ -184,9 +184,10 @@ def test_check_perf_refuses_a_prefix_in_use(server):
     assert (ours.code, ours.last_error) == (real.code, real.last_error)
 
 
-def test_check_datascale(server, monkeypatch):
+@pytest.mark.parametrize("endpoints", ["{0}", "{0},http://{0}"])
+def test_check_datascale(server, monkeypatch, endpoints):
     monkeypatch.setitem(check._SCALE, "s", check.ScaleLoad(100, 1024, 10))
-    ours = run_ours("--endpoints", server, "check", "datascale")
+    ours = run_ours("--endpoints", endpoints.format(server), "check", "datascale")
     assert ours.out.decode().splitlines()[-1].startswith("PASS: Approximate")
 
 
