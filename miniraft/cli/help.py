@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import re
+import sys
 from typing import TYPE_CHECKING
 
 from miniraft.cli.command import Command, Group, command, find, unknown_command
@@ -177,13 +180,24 @@ Register-ArgumentCompleter -Native -CommandName 'etcdctl-py' -ScriptBlock {
 }
 
 
+def _called_name(console: Console) -> str:
+    """Returns the name by which a shell has run this program, such as that of a link; "" for `python -m`."""
+    name = os.path.basename(sys.argv[0])  # noqa: PTH119 (pathlib is slow to import)
+    return name if console.uses_process_streams and re.fullmatch(r"\w[\w-]*", name, re.ASCII) else ""
+
+
 def completion(program: str) -> Group:
-    """Returns the commands that print completion scripts for `program`, such as `etcdctl`, with its "-py"."""
+    """Returns the commands that print completion scripts for `program`, such as `etcdctl`.
+
+    A script is for the name by which the program was called, or else for `program` with its "-py".
+    """
     group = Group("completion", "print a completion script for a shell")
 
     def declare(shell: str) -> None:
         def write(call: Call) -> None:
-            call.console.write(_SCRIPTS[shell].replace("etcdctl", program).encode())
+            name = _called_name(call.console) or f"{program}-py"
+            script = _SCRIPTS[shell].replace("etcdctl_py", name.replace("-", "_"))
+            call.console.write(script.replace("etcdctl-py", name).encode())
 
         install = _HOW_TO_USE[shell].replace("etcdctl", program)
         write.__doc__ = (

@@ -204,6 +204,16 @@ def test_completion_scripts(shell):
     assert b"__complete" in run_ours("completion", shell).out
 
 
+@pytest.mark.parametrize(("file", "name"), [("etcdctl", "etcdctl"), ("__main__.py", "etcdctl-py")])
+def test_a_completion_script_is_for_the_name_by_which_the_program_was_called(tmp_path, file, name):
+    (tmp_path / file).write_text("from etcdctl_py.__main__ import main; main()")
+    done = subprocess.run(
+        [sys.executable, tmp_path / file, "completion", "bash"], capture_output=True, text=True
+    )
+    assert f"<({name} __complete " in done.stdout
+    assert done.stdout.endswith(f" -F _{name.replace('-', '_')} {name}\n")
+
+
 @pytest.mark.parametrize(
     ("words", "offered"),
     [
