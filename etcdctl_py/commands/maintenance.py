@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from miniraft.cli.cluster import in_parallel
+from miniraft.cli.cluster import UnreachableError, in_parallel
 from miniraft.cli.command import Group, command
 from miniraft.cli.failure import CommandError, bad_arguments, no_endpoints
 from miniraft.cli.flags import number, string, switch
@@ -33,6 +33,12 @@ _DISK_IS_FULL = (
     " dbSizeInUse.\n  Free that much on the disk, or enlarge it. Then run this again, and restart the member"
     " if it has exited."
 )
+_ADVERTISED = Advice(
+    "--cluster uses the client URLs that the members advertise. If this machine reaches them at other",
+    " addresses, leave out --cluster, and name the members in ",
+    Setting("--endpoints"),
+    ".",
+)
 
 
 def chosen_endpoints(call: Invocation) -> list[str]:
@@ -48,7 +54,26 @@ def chosen_endpoints(call: Invocation) -> list[str]:
     urls = [url for member in answer.members for url in member.clientURLs]
     if not urls:
         raise no_endpoints("No member has published a client URL yet. Leave out --cluster.")
+    for member in answer.members:
+        if not (member.clientURLs or member.isLearner):
+            call.console.error_line(
+                f"Warning: left out the voter {member.name or format(member.ID, 'x')} "
+                f"({','.join(member.peerURLs)}), which has no client URL in the member list. It has probably "
+                "not joined since it was added or restored: check that it runs, and read its log."
+            )
     return urls
+
+
+def _worded(call: Invocation, note: str) -> str:
+    """Words advice on one of the chosen endpoints. With --cluster, the URL is the member's own setting."""
+    renamed = {"--endpoints": "the member's --advertise-client-urls"} if call.flags["cluster"] else None
+    return call.options.words(renamed).render(note)
+
+
+def _are_advertised_urls_in_doubt(call: Invocation, endpoints: list[str], errors: list[CommandError]) -> bool:
+    """Whether --cluster has reached no member, although one has just given the member list."""
+    unreached = [error for error in errors if isinstance(error, UnreachableError) and not error.lacks_quorum]
+    return bool(call.flags["cluster"]) and len(unreached) == len(endpoints)
 
 
 def _send_to_each(
@@ -59,7 +84,9 @@ def _send_to_each(
     `failed` is the start of the error line, with `{}` for the endpoint.
     """
     previous_notes: tuple[str, ...] = ()
-    for endpoint in chosen_endpoints(call):
+    endpoints = chosen_endpoints(call)
+    errors: list[CommandError] = []
+    for endpoint in endpoints:
         try:
             yield endpoint, call.cluster.at(endpoint).send(rpc, request), None
         except CommandError as error:
@@ -67,9 +94,12 @@ def _send_to_each(
             call.console.error_line(f"{failed.format(endpoint)} ({summary})")
             if notes != previous_notes:
                 for note in notes:
-                    call.console.error_line(f"  {call.options.words().render(note)}")
+                    call.console.error_line(f"  {_worded(call, note)}")
             previous_notes = notes
+            errors.append(error)
             yield endpoint, None, error
+    if _are_advertised_urls_in_doubt(call, endpoints, errors):
+        call.console.error_line(f"  {call.options.words().render(_ADVERTISED)}")
 
 
 # endpoint health ---------------------------------------------------------------------------------------
@@ -80,7 +110,7 @@ class Health(NamedTuple):
     error: str
     took_ns: int
     notes: tuple[str, ...] = ()
-    lacks_quorum: bool = False
+    failure: CommandError | None = None  # of the request, unlike an alarm
 
     @property
     def took(self) -> str:
@@ -101,22 +131,25 @@ def health(call: Invocation) -> None:
     healths = list(each(lambda endpoint: _check_health(cluster, endpoint, request), endpoints))
     show(healths)
     if any(health.error for health in healths):
-        notes = [f"{health.endpoint}: " + note for health in healths for note in health.notes]
-        if any(health.lacks_quorum for health in healths) and (lost := cluster.lost_quorum()):
+        notes = [f"{health.endpoint}: {_worded(call, note)}" for health in healths for note in health.notes]
+        failures = [health.failure for health in healths if health.failure]
+        if any(failure.lacks_quorum for failure in failures) and (lost := cluster.lost_quorum()):
             notes = list(lost)
+        if _are_advertised_urls_in_doubt(call, endpoints, failures):
+            notes.append(_ADVERTISED)
         raise CommandError("unhealthy cluster", notes=tuple(notes))
 
 
 def _check_health(cluster: Cluster, endpoint: str, request: pb.RangeRequest) -> Health:
     start_seconds = cluster.now()
     notes: tuple[str, ...] = ()
-    lacks_quorum = False
+    failure = None
     try:
         error = _read_health_key(cluster.at(endpoint), request)
-    except CommandError as failure:
+    except CommandError as raised:
+        failure = raised
         error, notes = failure.briefly()
-        lacks_quorum = failure.lacks_quorum
-    return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes, lacks_quorum)
+    return Health(endpoint, error, round((cluster.now() - start_seconds) * 1e9), notes, failure)
 
 
 def _read_health_key(member: Cluster, request: pb.RangeRequest) -> str:
