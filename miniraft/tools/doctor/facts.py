@@ -124,6 +124,14 @@ class MemberState(Enum):
     DOWN = auto()
 
 
+def has_never_joined(member: pb.Member) -> bool:
+    """Whether a member of a restored or new cluster is listed without the client URLs that joining adds.
+
+    A member that was added later has no name until then either, and checks of its own.
+    """
+    return bool(member.name) and not member.clientURLs
+
+
 class Seen(NamedTuple):
     """A certificate, and where it was found."""
 
@@ -153,7 +161,7 @@ class Facts:
     lost: str = ""  # the value of --lost
     loss: Loss = field(default_factory=Loss)  # what that permits
     container: Deployment | None = None  # the one in which doctor runs
-    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked for --lost, or if silent
+    peer_answers: dict[int, str] = field(default_factory=dict)  # by member ID; asked only in case of doubt
     answering: list[Answering] = field(default_factory=list)
     failures: list[Failure] = field(default_factory=list)
     certificates: list[Seen] = field(default_factory=list)
@@ -233,8 +241,10 @@ class Facts:
             return MemberState.ANSWERING
         if any(failure.is_silent for failure in self.failures if failure.member_id == member.ID):
             return MemberState.WAITING if self.peer_answers.get(member.ID) else MemberState.SILENT
-        is_reached = any(peer.reaches(member.ID) for peer in self.answering)
-        return MemberState.HIDDEN if is_reached else MemberState.DOWN
+        if any(peer.reaches(member.ID) for peer in self.answering):
+            return MemberState.HIDDEN
+        is_waiting = has_never_joined(member) and self.peer_answers.get(member.ID)
+        return MemberState.WAITING if is_waiting else MemberState.DOWN
 
     def has_started(self, member: pb.Member) -> bool:
         """Whether a member has run. During an upgrade to etcd 3.6, a serving one can lack its name."""

@@ -27,6 +27,7 @@ from miniraft.tools.doctor.facts import (
     Look,
     MemberState,
     Seen,
+    has_never_joined,
 )
 from miniraft.tools.doctor.metrics import Metrics
 from miniraft.tools.doctor.report import Unchecked
@@ -249,7 +250,7 @@ class _Gatherer:
 
         facts, timeout_seconds = self._facts, self._settings.timeout_seconds
         state = facts.state_of(member)
-        if state is MemberState.SILENT:
+        if state is MemberState.SILENT or (state is MemberState.DOWN and has_never_joined(member)):
             # A member that waits on an empty directory serves no /members yet. So its peer URLs are asked
             # for /version, as client URLs are.
             facts.peer_answers[member.ID] = sign_of_life(member.peerURLs, (), timeout_seconds)

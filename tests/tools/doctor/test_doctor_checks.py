@@ -598,6 +598,33 @@ def test_short_lived_certificates_and_unused_cas_are_in_order():
     assert "without a restart" in judge(cluster(ours, count=1, certificates=[server, old])).findings[0].advice
 
 
+@pytest.mark.parametrize(
+    ("days_left", "evidence"),
+    [
+        ({}, []),
+        ({"peer-ca.crt": 1.5}, ["the file peer-ca.crt of n1 expires in 36 hours"]),
+        ({"ca.crt": -3}, ["the file ca.crt of n1 expired 3 days ago"]),
+        ({"server.crt": 2, "peer.crt": 2}, []),  # they have been renewed, and the metric does not show it yet
+        ({"ca.crt": 5}, []),  # it is short-lived, as --cacert shows
+    ],
+)
+def test_a_members_cas_are_judged_by_its_metrics(days_left, evidence):
+    files = dict.fromkeys(("server.crt", "peer.crt", "ca.crt", "peer-ca.crt"), 300) | days_left
+    metrics = "".join(
+        f'miniraft_certificate_expiry_time_seconds{{file="{file}"}} {NOW + days * DAY}\n'
+        for file, days in files.items()
+    )
+
+    def seen(role, days, name="n1"):
+        return Seen(
+            role, "place", Certificate(NOW - DAY, NOW + days * DAY, f"CN={role}", "CN=ca", "", bool), name
+        )
+
+    certificates = [seen("server", 300), seen("peer", 300), seen("authority", 5, name="")]
+    report = judge(cluster(member(1, now=metrics), count=1, certificates=certificates))
+    assert [line for finding in report.findings for line in finding.evidence] == evidence
+
+
 def reads(count, slow, sent_bytes, snapshot_pieces=0):
     return (
         f'grpc_server_msg_sent_total{{grpc_method="Range"}} {count}\n'

@@ -12,7 +12,7 @@ from miniraft.tools.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
     from miniraft.tools.doctor.checks.common import Results
-    from miniraft.tools.doctor.facts import Facts, Seen
+    from miniraft.tools.doctor.facts import Answering, Facts, Seen
 
 _SOON_SECONDS = 30 * DAY_SECONDS
 _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are renewed by a program
@@ -22,6 +22,10 @@ _NEW_CA = (
     "Renew the CA with its old key, so that its certificates stay valid. A new key must be trusted"
     ' everywhere before any certificate of it is used: see "Rotate the authority"'
     " (docs/operating/certificates.md)."
+)
+_OF_FILES = (
+    "The dates of the members' files come from their metrics, which show a new file within a minute. Such a"
+    " file usually holds a CA."
 )
 _RENEW_UNDER_COMPOSE = Shell("docker compose run --rm certs miniraft-compose certs --renew")
 _RENEWALS = {
@@ -76,9 +80,48 @@ def _advice_on_cas(facts: Facts, start: str) -> str:
     return f"{start} {_RELOADED if facts.is_miniraft else CAS_NEED_RESTART}"
 
 
+def _unseen_files(facts: Facts, member: Answering) -> dict[str, float]:
+    """Returns when those of a member's certificate files expire that no connection shows, such as its CAs.
+
+    The metric begins with the certificates that the member presents. They are left out, because it can be a
+    minute older than what doctor has seen of them. A self-signed one from --auto-tls is not in the metric.
+    """
+    presented = {
+        (seen.certificate.subject, seen.certificate.issuer, seen.certificate.ends_unix_seconds)
+        for seen in facts.certificates
+        if seen.member_name == member.name and seen.certificate.subject != seen.certificate.issuer
+    }
+    files = member.metrics.values_by("miniraft_certificate_expiry_time_seconds", "file")
+    return dict(list(files.items())[len(presented) :])
+
+
+def _ends_soon(seen: Seen, now: float) -> bool:
+    begins, ends = seen.certificate[:2]
+    return ends - now < min(_SOON_SECONDS, _SOON_SHARE * (ends - begins))
+
+
+def _expiring_files(facts: Facts) -> dict[str, float]:
+    """Returns the seconds left of each unseen file that expires soon, by its title.
+
+    The metric does not say how long a certificate is meant to last. So a file passes if it ends together with
+    a certificate that doctor has read itself, and that is merely short-lived.
+    """
+    now = facts.now_unix_seconds
+    passed = {seen.certificate.ends_unix_seconds for seen in facts.certificates if not _ends_soon(seen, now)}
+    return {
+        f"the file {file} of {member.name}": ends - now
+        for member in facts.answering
+        for file, ends in _unseen_files(facts, member).items()
+        if ends - now < _SOON_SECONDS and ends not in passed
+    }
+
+
 @check
 def expiry(facts: Facts) -> Results:
-    """Reports certificates that are expired, not yet valid, or expire soon. Unused CAs are left out."""
+    """Reports certificates that are expired, not yet valid, or expire soon.
+
+    Of the CAs in --cacert, the unused ones are left out.
+    """
     now = facts.now_unix_seconds
     issuers = {seen.certificate.issuer for seen in facts.certificates if seen.role != "authority"}
     ca_certificates = [seen for seen in facts.certificates if seen.role == "authority"]
@@ -95,23 +138,30 @@ def expiry(facts: Facts) -> Results:
             state = f"expired {duration(now - ends)} ago"
         elif now < begins:
             state = f"is valid only in {duration(begins - now)}, by this machine's clock"
-        elif ends - now < min(_SOON_SECONDS, _SOON_SHARE * (ends - begins)):
+        elif _ends_soon(seen, now):
             state = f"expires in {duration(ends - now)}"
         else:
             continue
         found.append(seen)
         evidence.append(f"{_title(seen)} {state}")
         is_invalid = is_invalid or not begins <= now <= ends
-    if found:
-        commands = _renewal(facts, found)
+    files = _expiring_files(facts)
+    for title, left in files.items():
+        evidence.append(
+            f"{title} expired {duration(-left)} ago" if left < 0 else f"{title} expires in {duration(left)}"
+        )
+        is_invalid = is_invalid or left < 0
+    if evidence:
+        commands = () if files else _renewal(facts, found)
         sentence = "Certificates expire soon, and new connections will then fail."
         if is_invalid:
             sentence = "Certificates are out of date, so new connections fail."
         advice = _advice(_RENEWALS.get(facts.deployment, "Renew them."), commands)
-        if any(seen.role == "authority" for seen in found):
+        if files or any(seen.role == "authority" for seen in found):
             has_others = any(seen.role != "authority" for seen in found)
             others = " Renew the other certificates too." if has_others else ""
             advice = _advice_on_cas(facts, _NEW_CA + others)
+            advice = f"{_OF_FILES} {advice}" if files else advice
         yield Finding("certificate-expiry", True, sentence, tuple(evidence), advice, commands)
 
 

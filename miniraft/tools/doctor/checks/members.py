@@ -21,7 +21,7 @@ from miniraft.tools.doctor.checks.common import (
     quorum_recipe,
     url_update,
 )
-from miniraft.tools.doctor.facts import MemberState
+from miniraft.tools.doctor.facts import MemberState, has_never_joined
 from miniraft.tools.doctor.report import Command, Finding, Unchecked
 from miniraft.tools.doctor.upgrades import PREREQUISITES
 
@@ -295,6 +295,10 @@ def unreachable_members(facts: Facts) -> Results:
             yield Unchecked(f"Member {facts.name_of(member.ID)}", f"{why}. {advice}".removesuffix("."))
             continue
         sentence, evidence = f"Member {member.name} does not answer.", _causes(failures)
+        if has_never_joined(member):
+            evidence += (
+                "it has no client URL, so it has not joined since the cluster was restored or created",
+            )
         if forwarded := _forwarded_failures(facts):
             evidence += (f"nothing answers at {listed(failure.url for failure in forwarded)} either",)
         if not any(member.metrics for member in facts.answering):
