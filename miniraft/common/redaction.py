@@ -12,15 +12,24 @@ if TYPE_CHECKING:
 _REDACTED = "<redacted>"
 # A URL's password runs from the colon after the user to the last @ before the next URL or word. It may
 # contain slashes, as a user would type it, but the digits are a port in `host:2379/@name`, and in
-# `a=http://a:2380,etcd@b=…`, where the next member's name has an @.
-_URL_LOGIN = r'(://[^\s"/:@\[]*:)(?!\d+[/,])(?:(?!://)[^\s"])+@'
+# `a=http://a:2380,etcd@b=…`, where the next member's name has an @. The user may be an e-mail address.
+_URL_LOGIN = r'(://[^\s"/:@\[]*(?:@[^\s"/:@\[=,]*)?:)(?!\d+[/,])(?:(?!://)[^\s"])+@'
+# An endpoint needs no scheme. Then only its port tells `root:secret@host:2379` from `mailto:ann@host`. The
+# limits on the lengths keep the search linear.
+_ENDPOINT_LOGIN = (
+    r"""(?<![^\s"'=,(\[])([\w.@-]{1,64}:)"""  # the user, at the start of a word or of a list's item
+    r'(?!/|\d+[/,])[^\s",]{1,256}@'
+    r"(?=[\w.:\[\]-]{1,256}:\d{1,5}\b)"
+)
 # The URLs of v2 discovery, which are accepted without effect, may contain a token or a password.
 _SECRET_FLAGS = ("discovery-password", "discovery-token", "discovery", "discovery-proxy")
 
 
 def without_url_passwords(text: str) -> str:
     """Returns `text` with `http://ann:<redacted>@host` in the place of each URL that has a password."""
-    return re.sub(_URL_LOGIN, rf"\1{_REDACTED}@", text) if "@" in text else text
+    for login in (_URL_LOGIN, _ENDPOINT_LOGIN) if "@" in text else ():
+        text = re.sub(login, rf"\1{_REDACTED}@", text)
+    return text
 
 
 def without_secrets(words: Iterable[str]) -> list[str]:

@@ -34,6 +34,34 @@ def test_a_url_without_a_password_is_unchanged(text):
     assert without_url_passwords(text) == text
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "http://ann@example.test:{0}@h:1",
+        "root:{0}@host:2379",
+        "--endpoints=a:1,ann@example.test:{0}@[::1]:2,root:{0}@b:3",
+        "endpoint 'root:{0}@host:2379': wrong",
+    ],
+)
+@pytest.mark.parametrize("password", ["plain", "12345", "with@sign", "with/slash:colon"])
+def test_a_password_is_also_found_after_an_e_mail_address_and_without_a_scheme(text, password):
+    assert without_url_passwords(text.format(password)) == text.format("<redacted>")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "email:ann@example.test",
+        "a:2380,etcd@b:2380",
+        "a=http://a,etcd@b=http://b:2380,etcd@c=http://c:2380",
+        "image:tag@sha256:0123456789abcdef",
+        '{"user":"ann@a:1"}',
+    ],
+)
+def test_what_only_resembles_a_login_is_unchanged(text):
+    assert without_url_passwords(text) == text
+
+
 def test_a_members_name_with_an_at_sign_does_not_turn_the_port_before_it_into_a_password():
     members = "etcd@a=http://a:2380,etcd@b=http://b:2380"
     assert without_url_passwords(members) == members
@@ -100,8 +128,9 @@ def test_no_line_of_the_log_has_the_password_of_a_url():
 
 
 @pytest.mark.parametrize("command", ["get a", "endpoint health", f"member add a --peer-urls={URL}"])
-def test_the_errors_of_a_command_lack_the_password_of_a_url(command):
-    endpoint = f"http://ann:{PASSWORD}@127.0.0.1:{free_port()}"
+@pytest.mark.parametrize("scheme", ["http://", ""])
+def test_the_errors_of_a_command_lack_the_password_of_a_url(command, scheme):
+    endpoint = f"{scheme}ann:{PASSWORD}@127.0.0.1:{free_port()}"
     ours = run_ours(*command.split(), "--debug", "--command-timeout=50ms", f"--endpoints={endpoint}")
     assert "ann:<redacted>@" in ours.error_text
     assert PASSWORD not in ours.error_text
