@@ -1,6 +1,6 @@
 // Finds room for the picture's labels: each beside a member, and over no member and no other label.
 
-import { along, distance, middleOf, pairsOf, RIM, rifts, SUM } from "./ring.js";
+import { along, crosses, distance, middleOf, pairsOf, RIM, rifts, SUM } from "./ring.js";
 
 /** @import { Place, Places, Point } from "./ring.js" */
 /** @import { Side } from "./types.js" */
@@ -8,6 +8,7 @@ import { along, distance, middleOf, pairsOf, RIM, rifts, SUM } from "./ring.js";
 /** @typedef {Point & Size} Box by its centre */
 
 const GAP = 3;
+const SUM_DISTANCES = [0, 15, 30, 45]; // a sum speaks of a whole side, so it may lie behind a member's card
 const HEAL_BUTTON = { y: 14, width: 48, height: 28 }; // in the upper right corner
 // Where a label may lie: the direction from its member, and how far it is moved sideways, in halves of its width.
 const SPOTS = [
@@ -34,6 +35,10 @@ export const overlap = (one, other) =>
     ),
   );
 
+/** @type {(box: Box) => Point[]} */
+const cornersOf = ({ x, y, width, height }) =>
+  [-1, 1].flatMap((right) => [-1, 1].map((down) => ({ x: x + (right * width) / 2, y: y + (down * height) / 2 })));
+
 /** @type {(value: number, length: number, most: number) => number} */
 const inside = (value, length, most) => Math.max(length / 2 + 1, Math.min(most - length / 2 - 1, value));
 
@@ -57,26 +62,32 @@ export class Labels {
       ...groups.flatMap(pairsOf).flatMap(([from, to]) => [0.35, 0.5, 0.65].map((part) => along(from, to, part))),
       ...rifts(places, sides).flatMap(([from, to]) => [0, 0.25, 0.5, 0.75].map((part) => along(from, to, part))),
     ];
+    // The sides are also apart beyond the ends of the lines that are drawn.
+    this.borders = rifts(places, sides).map(([from, to]) => [from, along(from, to, 10)]);
   }
 
   /**
    * Returns a box beside one of these members: straight above or below, away from the middle, if there is room.
-   * @type {(names: string[], size: Size) => Box}
+   * @param {string[]} names
+   * @param {Size} size
+   * @param {number[]} [distances] from the member's rim, of the places to try
+   * @param {(box: Box) => number} [costOf] what else speaks against a place
+   * @returns {Box}
    */
-  place(names, { width, height }) {
+  place(names, { width, height }, distances = [0], costOf = () => 0) {
     const [own, { frame }] = [this.#of(names), this];
     const [middle, centre] = [middleOf(own), { x: frame.width / 2, y: frame.height / 2 }];
     let best = { box: { ...centre, width, height }, cost: Infinity };
-    for (const { x, y, size } of own) {
+    for (const { x, y, size, away } of distances.flatMap((away) => own.map((place) => ({ ...place, away })))) {
       for (const { right, down, shift } of SPOTS) {
         const box = {
-          x: inside(x + right * (size + RIM) + (shift * width) / 2, width, frame.width),
-          y: inside(y + down * (size + RIM) + (Math.sign(down) * height) / 2, height, frame.height),
+          x: inside(x + right * (size + RIM + away) + (shift * width) / 2, width, frame.width),
+          y: inside(y + down * (size + RIM + away) + (Math.sign(down) * height) / 2, height, frame.height),
           width,
           height,
         };
-        const liked = Math.abs(shift) * 400 + distance(box, middle) - 2.5 * distance(box, centre);
-        const cost = liked < best.cost ? liked + this.#covers(box) : Infinity;
+        const liked = Math.abs(shift) * 400 + 30 * away + distance(box, middle) - 2.5 * distance(box, centre);
+        const cost = liked < best.cost ? liked + this.#covers(box) + costOf(box) : Infinity;
         if (cost < best.cost) best = { box, cost };
       }
     }
@@ -84,9 +95,15 @@ export class Labels {
     return best.box;
   }
 
-  /** @param {Side} side */
+  /**
+   * A sum that reaches across the partition's line would seem to be of the other side.
+   * @param {Side} side
+   */
   sum({ members }) {
-    return this.place(members, SUM);
+    const [member] = this.#of(members);
+    /** @type {(point: Point) => boolean} */
+    const isBeyond = (point) => this.borders.some(([from, to]) => crosses([member, point], [from, to]));
+    return this.place(members, SUM, SUM_DISTANCES, (box) => (cornersOf(box).some(isBeyond) ? 6000 : 0));
   }
 
   /** @type {(names: string[]) => Place[]} */

@@ -76,12 +76,18 @@ export function layOut(names, sides, width, height, free = sides.length ? SUM.he
   ]);
   const margin = size + RIM + 8;
   const wide = (width - 2 * margin) / Math.max(right - left, 1);
-  const high = (height - 2 * margin - 2 * free) / Math.max(bottom - top, 1);
+  // A narrow picture with many members has no room for a side's sum beside them, so it gets some below.
+  const below = sides.length && count > 3 && width < 500 ? SUM.height + 6 : 0;
+  const high = (height - 2 * margin - 2 * free - below) / Math.max(bottom - top, 1);
   const [scaleX, scaleY] = [Math.min(wide, 1.6 * high, width / 3.2), Math.min(high, 1.2 * wide)];
   return new Map(
     points.map(({ x, y }, index) => [
       order[index],
-      { x: width / 2 + (x - (left + right) / 2) * scaleX, y: height / 2 + (y - (top + bottom) / 2) * scaleY, size },
+      {
+        x: width / 2 + (x - (left + right) / 2) * scaleX,
+        y: (height - below) / 2 + (y - (top + bottom) / 2) * scaleY,
+        size,
+      },
     ]),
   );
 }
@@ -120,6 +126,13 @@ export function rifts(places, sides) {
   return openings.map((opening) => [centre, along(centre, opening, 1 + 110 / (distance(centre, opening) || 1))]);
 }
 
+/** @type {(from: Point, to: Point, point: Point) => boolean} */
+const isLeft = (from, to, point) => (to.x - from.x) * (point.y - from.y) > (to.y - from.y) * (point.x - from.x);
+
+/** @type {(one: [Point, Point], other: [Point, Point]) => boolean} */
+export const crosses = ([a, b], [from, to]) =>
+  isLeft(a, b, from) !== isLeft(a, b, to) && isLeft(from, to, a) !== isLeft(from, to, b);
+
 /**
  * Returns the links that a drawn line crosses.
  * @param {Point[]} line
@@ -127,14 +140,9 @@ export function rifts(places, sides) {
  * @returns {[string, string][]}
  */
 export function crossedLinks(line, places) {
-  /** @type {(from: Point, to: Point, point: Point) => boolean} */
-  const isLeft = (from, to, point) => (to.x - from.x) * (point.y - from.y) > (to.y - from.y) * (point.x - from.x);
   return pairsOf([...places])
     .filter(([[, a], [, b]]) => {
-      const crossings = line.slice(1).filter((to, index) => {
-        const from = line[index];
-        return isLeft(a, b, from) !== isLeft(a, b, to) && isLeft(from, to, a) !== isLeft(from, to, b);
-      });
+      const crossings = line.slice(1).filter((to, index) => crosses([a, b], [line[index], to]));
       return crossings.length % 2 === 1; // a loop around two members does not cut the link between them
     })
     .map(([[one], [other]]) => [one, other]);
