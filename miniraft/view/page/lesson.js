@@ -9,8 +9,8 @@ import { byId, html } from "./dom.js";
 
 /**
  * @typedef {object} Lesson
- * @property {string[]} marks all that the picture draws besides the members, and all that its legend has: the legend's
- *   `data-mark`s, and "way", "index" and "seats", which have their own words
+ * @property {string[]} marks all that the picture draws besides the members, and all that its legend may have: the
+ *   legend's `data-mark`s, and "way", "index" and "seats", which have their own words
  * @property {number} since nothing earlier is shown
  * @property {Card[]} cards
  * @property {Write[]} writes
@@ -25,9 +25,6 @@ export const draws = (lesson, mark) => !lesson || lesson.marks.includes(mark);
 /** @type {(lesson: Lesson | null, moment: Moment) => void} */
 export function drawLesson(lesson, moment) {
   document.body.classList.toggle("taught", Boolean(lesson));
-  for (const item of document.querySelectorAll("li[data-mark]")) {
-    item.toggleAttribute("hidden", !draws(lesson, item.getAttribute("data-mark") ?? ""));
-  }
   const hasSeats = Boolean(lesson?.marks.includes("seats"));
   byId("majority")?.toggleAttribute("hidden", !hasSeats);
   fill("majority", hasSeats ? [seats(moment)] : []);

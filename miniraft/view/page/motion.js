@@ -3,6 +3,7 @@
 import { setAttributes, svg, syncChildren } from "./dom.js";
 import { stands, timerOf } from "./election.js";
 import { flightOf, LEG_MS, Replay } from "./flights.js";
+import { drawLegend } from "./legend.js";
 import { draws } from "./lesson.js";
 import { along, between, pathThrough, RIM } from "./ring.js";
 import { isCurrent, isMisleading, WayLine, wayOf } from "./way.js";
@@ -108,6 +109,7 @@ export class Motion {
     }
     this.#parts = parts;
     syncChildren(this.layer, [...parts.values()]);
+    drawLegend(lesson, Boolean(moment.leader));
 
     const written = history.latest("written", moment.time);
     const way = written && written.time >= since && draws(lesson, "way") ? wayOf(written.entry, moment, history) : null;
