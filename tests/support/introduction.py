@@ -145,7 +145,7 @@ def _rows(shown, row):
 
 def _check_copies(before, after):
     three = list(before[1]["roles"])
-    assert _rows(before[1], 0) == dict.fromkeys(three, ("no city", "unset"))
+    assert _rows(before[1], 0) == dict.fromkeys(three, ("city: not set", "unset"))
     assert _rows(after[1], 0) == dict.fromkeys(three, ("city = Oslo", "changed"))
     index = re.search(r"appends entry (\d+)", after[2]["below"])[1]
     assert _rows(after[2], 1) == dict.fromkeys(three, (f"#{index} drink = tea", "changed"))

@@ -148,5 +148,4 @@ def test_under_compose_a_member_that_was_to_be_paused_is_unpaused(page):
     viewer.loses(3)
     viewer.waits()
     show(page, hello | {"records": viewer.model.history.all()}, START_MS + 1)
-    page.get_by_role("button", name="start all members").click()
-    assert page.locator("#result code").all_inner_texts() == ["resume n3", "restart n3"]
+    assert page.locator(".repair code").all_inner_texts() == ["resume n3", "restart n3"]

@@ -53,6 +53,7 @@ export class Ask {
       const leads = member === moment.leader ? " (leader)" : member.status === "running" ? "" : ` (${member.state})`;
       setText(option, member.name + leads);
     }
+    this.#drawLines();
   }
 
   write(on, byScenario = false) {

@@ -145,7 +145,7 @@ export class Copies {
     const [, short] = labelOf({ operation: "", key });
     if (!copy) return { words: `${short}: ?`, state: "unset" };
     const isBehind = marks.includes("behind") && copy.revision !== this.newest(key)?.revision;
-    if (!copy.revision) return { words: `no ${short}`, state: isBehind ? "behind" : "unset" };
+    if (!copy.revision) return { words: `${short}: not set`, state: isBehind ? "behind" : "unset" };
     const before = marks.includes("changed") && this.#before;
     const isChanged = before && before.get(name)?.get(key)?.revision !== copy.revision;
     const entry =

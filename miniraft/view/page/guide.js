@@ -1,24 +1,30 @@
 // Guides through a scenario: the next step, the equivalent shell commands, and whether the expected result has
-// been observed.
+// been observed. If the cluster is not in the state that the step needs (situation.js), it shows the way back instead.
 
 import { actionLine, scenarios as ofSource } from "./shell.js";
 import { hasHappened, isPossible, preparation } from "./preparation.js";
 import { byId, html, setClass, setText } from "./dom.js";
 import { Introduction } from "./introduction.js";
-import { commandOf } from "./command.js";
+import { Instructions, forButton, labelFor, linesOf } from "./instructions.js";
 import { explained, setExplained } from "./glossary.js";
-import { openPanel } from "./panels.js";
+import { openPanel, recallProgress, rememberProgress } from "./panels.js";
 import { majorities } from "./majorities.js";
 import { now } from "./connection.js";
 import { of, scenarios } from "./scenarios.js";
+import { changesNetwork, expecting, followed, lastingChange, settling, situationOf, wayBack } from "./situation.js";
 import { baselineOf, hasEffect, outcomeOf } from "./typed.js";
 
 const INTRODUCTION = "introduction"; // its value in the list of scenarios
+const OVERDUE_MS = 60_000; // for the result of a step
+const DOUBT_MS = 2000; // the members' reports of one change may arrive so far apart
 
 export class Guide {
   since = 0; // when the scenario was chosen; the picture leaves out what happened before
   typedKeys = new Set(); // those that the user has put in a terminal, as a step asked
   #typed = null; // the command that the user has to type, and what to call when it has had its effect
+  #kept = null; // the progress from before a reload, until its scenario is offered
+  #astrayAt = 0; // when the cluster was last not in the state that the step needs
+  #spoiledAt = null; // since when the scenario seems to have to begin again
 
   constructor(place, chooser, cluster, { carryOut, ask, changed, hasModules, isWriting }) {
     Object.assign(this, { place, cluster, carryOut, ask, changed, chooser, hasModules });
@@ -36,17 +42,25 @@ export class Guide {
     this.list = html("ol", { class: "steps" });
     // A scenario starts with all members up, because its steps depend on which member is the leader.
     this.lacks = html("p");
-    this.lines = html("div", { class: "line" });
+    this.instructions = new Instructions();
     this.count = html("span", { class: "note" });
     this.prepare = html("button", { type: "button", class: "do", onclick: () => this.#prepare() });
     this.prepareError = html("p", { class: "bad", role: "status" });
-    this.repair = html("div", { class: "repair" }, this.lacks, this.lines, this.prepare, this.prepareError);
-    this.again = html("button", { type: "button", class: "quiet right", onclick: () => {
-      this.#choose(this.scenario, now());
-      bringIntoView(chooser);
-    } }, "restart scenario");
-    place.replaceChildren(this.about, this.repair, this.list, html("div", { class: "buttons" }, this.count, this.again));
+    const { lines, otherwise } = this.instructions;
+    this.repair = html("div", { class: "repair", role: "status" }, this.lacks, lines, otherwise, this.prepare, this.prepareError);
+    this.again = html("button", { type: "button", class: "quiet right", onclick: () => this.#restart() }, "restart scenario");
+    place.replaceChildren(this.about, this.list, this.repair, html("div", { class: "buttons" }, this.count, this.again));
+    this.#kept = JSON.parse(recallProgress("scenario", cluster) || "null");
     this.offer([]);
+  }
+
+  // Whether a scenario has begun and has steps left. Then only the guide may advise a command.
+  get isUnderWay() {
+    return Boolean(this.known && this.#next);
+  }
+
+  get #next() {
+    return this.steps?.find((step) => step.state !== "seen");
   }
 
   // Offers the page's scenarios, after those of modules.
@@ -58,11 +72,12 @@ export class Guide {
     const { isPossible: hasIntroduction, isNew, isUnderWay, place, obstacle } = this.introduction;
     this.obstacle = obstacle;
     setText(byId("no-introduction"), obstacle);
-    byId("no-introduction").hidden = !obstacle;
     chooser.replaceChildren(...(hasIntroduction ? [html("option", { value: INTRODUCTION }, "Introduction from zero")] : []),
       ...fitting.map((scenario, index) => html("option", { value: index }, scenario.title)));
     // A run that has gone back keeps its later actions only as long as the page makes no new one.
     chooser.onchange = ({ detail }) => this.#choose(fitting[chooser.value], now(), detail === "gone back");
+    const kept = fitting.find(({ title }) => title === this.#kept?.title);
+    if (kept) this.#restore(kept, this.#kept);
     if ((this.known || this.since) && fitting.includes(this.scenario)) chooser.value = fitting.indexOf(this.scenario);
     else if (hasIntroduction && (!place.hidden || isUnderWay || (isNew && !this.hasModules))) {
       if (place.hidden) this.#choose(undefined, 0);
@@ -74,7 +89,15 @@ export class Guide {
 
   // Without a scenario, it shows the introduction.
   #choose(scenario, since, hasGoneBack = false) {
+    const undo = (this.known && !hasGoneBack && this.scenario.undo) || [];
+    for (const action of undo) this.carryOut(action);
     Object.assign(this, { scenario, since });
+    if (since) {
+      this.#kept = null;
+      rememberProgress("scenario", this.cluster, "");
+    }
+    this.#spoiledAt = null;
+    this.situation = null; // what the next step needs; created with `known`
     this.known = null; // the scenario's state; created when its first step is run
     this.shownRoles = null; // until then, the roles with which the first step was last shown
     this.steps = (scenario?.steps ?? []).map((step, index) =>
@@ -88,6 +111,26 @@ export class Guide {
     setText(this.prepareError, "");
     this.list.replaceChildren(...this.steps.map((step) => step.root));
     this.#redraw();
+  }
+
+  #restart() {
+    this.#choose(this.scenario, now());
+    bringIntoView(this.chooser);
+  }
+
+  #keep() {
+    const { scenario, since, known, situation } = this;
+    if (!since && !known) return; // the user has not chosen it
+    const steps = this.steps.map((step) => step.progress);
+    const progress = { title: scenario.title, since, known, situation, steps, typedKeys: [...this.typedKeys] };
+    rememberProgress("scenario", this.cluster, JSON.stringify(progress));
+  }
+
+  #restore(scenario, { since, known, situation, steps, typedKeys }) {
+    this.#choose(scenario, since || 1);
+    if (steps.length !== this.steps.length) return; // another release has kept it
+    Object.assign(this, { known, situation, typedKeys: new Set(typedKeys) });
+    if (known) this.steps.forEach((step, index) => step.restore(steps[index]));
   }
 
   #clear(since) {
@@ -106,7 +149,35 @@ export class Guide {
   #lacking() {
     const { scenario, present, history } = this;
     const words = scenario.ready?.(present, history);
-    return preparation(scenario, present, this.cluster) ?? (words ? { words, label: "prepare", actions: scenario.repair ?? [] } : null);
+    return preparation(scenario, present, this.cluster) ?? (words ? { words, actions: scenario.repair ?? [] } : null);
+  }
+
+  // Returns how the cluster differs from what the next step needs, or null. `isFinal`: only a restart leads back.
+  #difference() {
+    const { present, cluster, situation } = this;
+    const step = this.#next;
+    if (!step) return null;
+    const known = this.#allKnown();
+    const isAhead = step.state === "to do" && !step.left;
+    const hasLostTerms = present.leader && present.members.every(({ answers, term }) => answers && term < known.term);
+    const final = lastingChange(situation, present, cluster)
+      || (hasLostTerms && "This is not the cluster on which the scenario began.")
+      || (isAhead ? step.step.spoiled : step.step.missed)?.(known);
+    // The consequences of the step's own command may be reported before the command's effect, and then look like a slip.
+    this.#spoiledAt = final ? this.#spoiledAt ?? performance.now() : null;
+    if (final) return performance.now() - this.#spoiledAt < DOUBT_MS ? IN_DOUBT : finalWayBack(final);
+    // The user may begin these before the step notices: a typed partition shows link by link, and the writer has its own button.
+    const early = isAhead ? step.step.run(known).filter((action) => changesNetwork(action) || action.write === false) : [];
+    const tolerant = followed(expecting(situation, early), present, this.ask.writer.on);
+    return wayBack(tolerant, present, cluster, this.ask.writer.on) ?? (isAhead ? settling(situation, present) : null);
+  }
+
+  // Returns the way back for a step that has had the right cluster, but not its result; or null.
+  #lackOfResult() {
+    const step = this.#next;
+    if (step?.state === "failed" && step.isFinal) return finalWayBack("");
+    const isOverdue = step?.state === "done" && now() - Math.max(this.known.doneAt, this.#astrayAt) > OVERDUE_MS;
+    return isOverdue ? { words: "This result is overdue. Wait longer, or begin again.", actions: [], isFinal: true } : null;
   }
 
   update(present, history, usable) {
@@ -114,36 +185,60 @@ export class Guide {
     if (this.obstacle !== this.introduction.obstacle) this.offer(); // the cluster has grown or shrunk
     if (this.#typed && hasHappened(this.#typed.action, present)) this.#typed.settle(true);
     if (!this.introduction.place.hidden) this.introduction.update(present, history, usable, this.#typed?.action);
-    if (!this.scenario) return;
+    if (this.scenario) {
+      this.#updateScenario();
+      this.#keep();
+    }
+    // The note advises another size, which would end a scenario that has begun or has its own size.
+    byId("no-introduction").hidden = !this.obstacle || this.isUnderWay || Boolean(this.scenario?.size);
+  }
+
+  #updateScenario() {
+    const { present } = this;
     this.#noticeTyped();
-    this.again.hidden = !this.known;
-    setText(this.count, `${this.steps.filter((step) => step.state === "seen").length} of ${this.steps.length} steps done`);
     const lacking = this.known ? null : this.#lacking();
-    this.repair.hidden = !lacking && !this.preparing;
-    this.list.hidden = !this.repair.hidden;
-    const typed = this.preparing && this.#typed?.action;
-    if (typed) setText(this.lacks, "In a terminal, type the command that is shown below the diagram.");
-    else if (lacking) setText(this.lacks, lacking.words);
-    drawLines(this.lines, lacking?.lines ?? linesOf(lacking?.actions ?? [], present, this.cluster));
-    setText(this.prepare, typed ? "waiting for you …" : this.preparing ? "working …" : lacking?.label);
-    this.prepare.hidden = !this.preparing && !lacking?.actions.length;
-    this.prepare.disabled = !usable || Boolean(this.preparing);
+    this.list.hidden = Boolean(lacking) || (!this.known && Boolean(this.preparing));
     if (this.list.hidden) {
       // The first step may fail the leader. After any other failure, it can no longer have its expected result.
       if (this.shownRoles?.others.some((name) => !of(present, name)?.answers)) this.shownRoles = null;
-      return;
+      return this.#drawWayBack(lacking);
     }
     // Until the scenario has changed a member, another one may still become the leader.
     if (!this.known) this.shownRoles = this.#assignRoles();
     else if (!this.known.acted && present.leader && !this.#isOldLeaderInDoubt()) {
       Object.assign(this.known, this.#assignRoles(), { begun: this.known.begun });
     }
+    if (this.known) this.situation = followed(this.situation, present, this.ask.writer.on);
     const known = this.#allKnown();
-    const next = () => this.steps.find((step) => step.state !== "seen");
-    const first = next();
-    first?.check(known);
-    this.steps.forEach((step) => step.update(known, this.cluster, step === next(), usable, this.#typed?.action));
-    if (first !== next()) bringIntoView((next() ?? first).root);
+    const first = this.#next;
+    let difference = this.known && this.#difference();
+    if (!difference) first?.check(known);
+    else if (difference.actions.length) first.forgetRefusal(known);
+    if (first !== this.#next) difference = this.#difference();
+    if (difference) this.#astrayAt = now();
+    const typed = this.#typed?.action;
+    this.steps.forEach((step) => step.update(known, this.cluster, step === this.#next, this.usable, typed, Boolean(difference)));
+    this.#drawWayBack(difference ?? this.#lackOfResult());
+    if (first !== this.#next) bringIntoView((this.#next ?? first).root);
+  }
+
+  #drawWayBack(way) {
+    const { present, cluster } = this;
+    const { words, actions = [], lines = linesOf(actions, present, cluster), isFinal, isPassing } = way ?? {};
+    const isNew = this.known && way && !isPassing && words !== this.lacks.textContent;
+    const own = forButton(actions, cluster);
+    this.way = way;
+    this.repair.hidden = !way && !this.preparing;
+    this.repair.classList.toggle("slip", Boolean(this.known && way && !isPassing));
+    setText(this.lacks, words);
+    this.instructions.update(lines, actions, present, cluster);
+    setText(this.prepare, this.preparing ? "working …" : isFinal ? "restart scenario" : labelFor(own));
+    this.prepare.hidden = !this.prepare.textContent;
+    this.prepare.disabled = !this.usable || Boolean(this.preparing);
+    if (!way) setText(this.prepareError, "");
+    this.again.hidden = !this.known || Boolean(isFinal);
+    setText(this.count, `${this.steps.filter((step) => step.state === "seen").length} of ${this.steps.length} steps done`);
+    if (isNew) bringIntoView(this.repair);
   }
 
   // The new leader may be reported before the failure of the old one, which the user may just have caused.
@@ -154,8 +249,8 @@ export class Guide {
 
   // The commands of the next step also count if the user types them without pressing "do it".
   #noticeTyped() {
-    const step = this.steps.find(({ state }) => state !== "seen");
-    if (step?.state !== "to do" || !step.baseline || this.preparing || !(this.known ?? this.shownRoles)) return;
+    const step = this.#next;
+    if (step?.state !== "to do" || !step.baseline || !(this.known ?? (!this.preparing && this.shownRoles))) return;
     const { actions, baseline } = step;
     const current = this.#allKnown();
     const left = actions.filter((action) => !hasEffect(action, step.step, current, baseline));
@@ -185,6 +280,7 @@ export class Guide {
 
   #begin(step, actions) {
     this.known ??= this.shownRoles;
+    this.situation = expecting(this.situation ?? situationOf(this.known.all), actions);
     openPanel(step.step.shows);
     this.known.answer = undefined;
     this.known.doneAt = now();
@@ -213,7 +309,8 @@ export class Guide {
     this.known ??= this.#assignRoles();
     const { known } = this;
     const step = this.steps[index];
-    let actions = step.left ?? step.step.run(this.#allKnown());
+    const isMissing = (action) => !action.command || !hasEffect(action, step.step, this.#allKnown(), step.baseline);
+    let actions = step.left?.filter(isMissing) ?? step.step.run(this.#allKnown());
     this.#begin(step, actions);
     if (step.step.tooLate && !step.left) actions = [{ ...actions.at(-1), before: actions.slice(0, -1) }];
     step.state = "running";
@@ -225,14 +322,15 @@ export class Guide {
   }
 
   async #prepare() {
-    const { steps } = this;
+    const { steps, way } = this;
+    if (way?.isFinal) return this.#restart();
     this.preparing = true;
     setText(this.prepareError, "");
     this.#redraw();
-    const { answer, left } = await this.#carryOutAll(this.#lacking()?.actions ?? [], () => steps === this.steps);
+    const { answer, left } = await this.#carryOutAll(forButton(way?.actions ?? [], this.cluster), () => steps === this.steps);
     if (left && steps === this.steps) setText(this.prepareError, `✗ ${answer.message}`);
     // The records come after the answers. Until then, the button would offer the same change again.
-    for (let tries = left ? 0 : 50; tries && this.#lacking()?.actions.length; tries -= 1) {
+    for (let tries = left ? 0 : 50; tries && forButton(this.way?.actions ?? [], this.cluster).length; tries -= 1) {
       await new Promise((done) => setTimeout(done, 100));
     }
     this.preparing = false;
@@ -263,6 +361,9 @@ export class Guide {
   }
 }
 
+const IN_DOUBT = { words: "Waiting for the members' reports …", actions: [], isPassing: true };
+const finalWayBack = (cause) => ({ words: `${cause} The scenario has to begin again.`.trim(), actions: [], isFinal: true });
+
 // Scrolls the panel, or the page if the panel does not scroll; does nothing if the element is visible.
 const bringIntoView = (element) => element.scrollIntoView({ block: "nearest" });
 
@@ -272,7 +373,8 @@ class StepView {
     this.state = "to do"; // then running, then done or failed, then seen
     this.expected = html("span");
     this.say = html("span");
-    this.lines = html("div", { class: "line" });
+    this.instructions = new Instructions();
+    this.lines = this.instructions.lines;
     this.button = html("button", { type: "button", class: "do", onclick: run }, "do it");
     this.seen = html("p", { class: "seen", role: "status" });
     this.typedIt = html("p", { class: "note typed-it" }, "The page cannot see this in your terminal. ",
@@ -281,19 +383,41 @@ class StepView {
       html("div", { class: "bar" }, html("b", { class: "number" }, String(number)), this.say, this.button),
       html("div", { class: "more" },
         this.lines,
+        this.instructions.otherwise,
         html("p", {}, html("b", {}, "Expected: "), this.expected),
         this.typedIt,
         this.seen,
         step.why ? html("p", { class: "why" }, html("b", {}, "Why: "), ...explained(step.why)) : null));
   }
 
+  // What is kept for a reload.
+  get progress() {
+    const { state, actions, left, baseline, found, failure, isFinal } = this;
+    const words = { said: this.say.textContent, expected: this.expected.textContent };
+    // A reload ends a run. The effects of its actions then show which of them are left.
+    if (state === "running") return { state: "to do", actions, left: actions, baseline, ...words };
+    return { state, actions, left, baseline, found, failure, isFinal, ...words };
+  }
+
+  restore({ said, expected, ...progress }) {
+    Object.assign(this, progress);
+    setText(this.say, said);
+    setExplained(this.expected, expected);
+  }
+
   // A step has failed if a command was refused, or if a put or get has not had the expected answer.
   finish(actions, answer, left) {
     this.left = left;
     this.state = left || actions.at(-1)?.operation ? "failed" : "done";
-    this.isFinal = !left && !answer?.ok && Boolean(this.step.tooLate);
-    this.failure = this.isFinal ? `${this.step.tooLate} Restart the scenario.`
-      : `${left ? "" : "not as expected: "}${answer?.text ?? answer?.message}`;
+    const isTooLate = !left && !answer?.ok && Boolean(this.step.tooLate);
+    // To ask again helps against a timeout, but not against an answer.
+    this.isFinal = isTooLate || (!left && Boolean(answer?.ok) && !this.step.again);
+    this.failure = isTooLate ? this.step.tooLate : `${left ? "" : "not as expected: "}${answer?.text ?? answer?.message}`;
+  }
+
+  // A put or get that has failed in another state of the cluster than the step needs shows nothing.
+  forgetRefusal({ answer }) {
+    if (this.state === "failed" && !this.left && !answer?.ok && !this.step.tooLate) this.state = "to do";
   }
 
   check(known) {
@@ -303,23 +427,24 @@ class StepView {
     if (this.found) this.state = "seen";
   }
 
-  update(known, cluster, next, usable, typed) {
+  // While the cluster is `astray`, the next step shows neither its commands nor what it expects.
+  update(known, cluster, next, usable, typed, astray) {
     const { step, state } = this;
     if (state === "to do" && !this.left) {
       setText(this.say, step.say(known));
       setExplained(this.expected, typeof step.expect === "function" ? step.expect(known) : step.expect);
       this.actions = step.run(known);
-      this.#drawLines(this.actions, known, cluster);
       if (next) this.baseline ??= baselineOf(known);
     }
+    if (next) this.#drawLines(this.actions, known, cluster);
     this.typedIt.hidden = !(next && state === "to do" && this.#leavesNoTrace(known));
     const awaited = state === "to do" ? this.left?.[0] : typed;
     const waiting = awaited ? `… waiting for you to type: ${awaited.line ?? actionLine(awaited, known.now, cluster)}` : "";
     setText(this.seen, { "to do": waiting, running: waiting, done: "… not observed yet", failed: `✗ ${this.failure}`, seen: `✓ ${this.found}` }[state]);
     const again = (state === "failed" && !this.isFinal) || (state === "done" && Boolean(step.again));
-    this.button.disabled = !usable || !(again || (next && state === "to do"));
+    this.button.disabled = !usable || astray || !(again || (next && state === "to do"));
     setText(this.button, again ? "again" : { "to do": "do it", failed: "failed" }[state] ?? "…");
-    setClass(this.root, `${state.replace(" ", "-")}${next ? " next" : ""}`);
+    setClass(this.root, `${state.replace(" ", "-")}${next ? " next" : ""}${next && astray ? " astray" : ""}`);
   }
 
   // Whether it shows a command whose effect the page cannot recognise. The playground has no terminal but its own.
@@ -333,12 +458,6 @@ class StepView {
     const lines = linesOf(actions, known.now, cluster);
     // Nobody types a second command before the leader steps down. The playground has no &&, but can stop time.
     const isOneLine = this.step.tooLate && cluster.source !== "playground";
-    drawLines(this.lines, isOneLine ? [lines.join(" && ")] : lines);
+    this.instructions.update(isOneLine ? [lines.join(" && ")] : lines, actions, known.now, cluster);
   }
-}
-
-const linesOf = (actions, now, cluster) => actions.map((what) => what.line ?? actionLine(what, now, cluster)).filter(Boolean);
-
-function drawLines(place, lines) {
-  if (place.textContent !== lines.join("")) place.replaceChildren(...lines.map(commandOf));
 }

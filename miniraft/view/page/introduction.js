@@ -1,19 +1,20 @@
 // Offers the introduction, and leads through its screens (screens.js) on the running members.
 
-import { commandOf } from "./command.js";
 import { now as clock, post } from "./connection.js";
 import { Copies } from "./copies.js";
 import { byId, html, setAttributes, setText } from "./dom.js";
 import { setExplained } from "./glossary.js";
-import { closePanel, openPanel, recall, remember } from "./panels.js";
-import { alternatives, isPossible, offers, preparation, repairs } from "./preparation.js";
-import { down, followers, kill, SCREENS, USES } from "./screens.js";
-import { actionLine } from "./shell.js";
+import { forButton, Instructions, labelFor, linesOf } from "./instructions.js";
+import { closePanel, openPanel, recall, recallProgress, remember, rememberProgress } from "./panels.js";
+import { isPossible, offers, preparation, repairs } from "./preparation.js";
+import { SCREENS, USES } from "./screens.js";
+import { expecting, followed, lastingChange, situationAt, wayBack } from "./situation.js";
 import { SlowElection } from "./slow-election.js";
 
 /** @import { History } from "./history.js" */
 /** @import { Lesson, Write } from "./lesson.js" */
 /** @import { Screen } from "./screens.js" */
+/** @import { Situation } from "./situation.js" */
 /** @import { Action, Answer, Cluster, Moment } from "./types.js" */
 
 /**
@@ -31,6 +32,7 @@ import { SlowElection } from "./slow-election.js";
  * @property {"to do" | "running" | "done" | "seen"} state
  * @property {Moment} [before] the cluster when the screen's own action began
  * @property {number} [since] the time of that
+ * @property {Situation} [situation] what the screen needs from then on
  * @property {Write[]} [writes]
  * @property {SlowElection} [election]
  * @property {string} [seen]
@@ -64,7 +66,8 @@ export class Introduction {
     this.title = html("h3");
     this.idea = html("p", { class: "idea" });
     this.lacks = html("p", { class: "note" });
-    this.typed = html("div", { class: "line" });
+    this.instructions = new Instructions();
+    const { lines, otherwise } = this.instructions;
     this.seen = html("p", { class: "result" });
     this.failure = html("p", { class: "bad" });
     this.button = html("button", { type: "button", class: "do", onclick: () => this.#press() });
@@ -74,7 +77,7 @@ export class Introduction {
     place.replaceChildren(
       this.progress,
       html("div", { class: "words", "aria-live": "polite" }, this.title, this.idea, this.seen),
-      html("div", { class: "words", role: "status" }, this.lacks, this.typed, this.failure),
+      html("div", { class: "words", role: "status" }, this.lacks, lines, otherwise, this.failure),
       html("div", { class: "buttons" }, this.button, html("span", { class: "right" }, this.back, this.skip)),
     );
   }
@@ -103,19 +106,13 @@ export class Introduction {
   }
 
   get #keptIndex() {
-    const kept = recall(this.#keptName, "sessionStorage");
+    const kept = recallProgress("step", this.cluster);
     return this.#screens.findIndex(({ title }) => title === kept);
-  }
-
-  // Another cluster may be served at the same address later.
-  get #keptName() {
-    return `step ${this.cluster.source} ${this.cluster.arguments}`;
   }
 
   /** @param {Screen} [screen] */
   #keep(screen) {
-    // The playground's cluster does not outlive a reload.
-    if (this.cluster.source !== "playground") remember(this.#keptName, screen?.title ?? "", "sessionStorage");
+    rememberProgress("step", this.cluster, screen?.title ?? "");
   }
 
   get #screens() {
@@ -168,10 +165,12 @@ export class Introduction {
    * @param {Action} [typed] the command that the user has to type
    */
   update(now, history, usable, typed) {
+    if (this.#hasSlipped(now)) return this.#go(this.#index); // which updates again
     const [screen, visit] = [this.#screens[this.#index], this.#visit];
-    const lacking = screen?.begins && visit.state === "to do" ? this.#lacking(screen.begins, now) : null;
     const { copies, cluster } = this;
-    const actions = lacking?.actions ?? screen?.run?.(now, cluster) ?? [];
+    const begins = visit.state === "to do" && screen?.begins;
+    const lacking = begins ? preparation({ needs: 1, ...begins }, now, cluster) : null;
+    const actions = lacking ? forButton(lacking.actions, cluster) : (screen?.run?.(now, cluster) ?? []);
     const isIdle = !lacking && !actions.length && !screen?.writes;
     this.lesson = screen ? this.#lessonOf(screen, now, history) : null;
     if (screen && !this.lesson?.time && (visit.state === "done" || (visit.state === "to do" && isIdle))) {
@@ -185,11 +184,12 @@ export class Introduction {
     // In a microtask, because the picture's caption is drawn later in this frame.
     if (isNewResult) queueMicrotask(() => this.seen.scrollIntoView({ block: "nearest" }));
     setText(this.failure, visit.failure);
+    const isNewSlip = lacking?.actions.length && !this.lacks.textContent;
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
-    const line = typed ? actionLine(typed, now, this.cluster) : "";
-    const lines = html("div", {}, line ? commandOf(line) : null);
-    for (const [words, other] of typed ? alternatives(cluster, typed) : []) lines.append(words, commandOf(other));
-    if (this.typed.textContent !== lines.textContent) this.typed.replaceChildren(...lines.childNodes);
+    this.lacks.classList.toggle("slip", Boolean(lacking?.actions.length));
+    const asked = typed ? [typed] : (lacking?.actions ?? []);
+    this.instructions.update(linesOf(asked, now, cluster), asked, now, cluster);
+    if (isNewSlip) queueMicrotask(() => this.instructions.lines.scrollIntoView({ block: "nearest" }));
     this.skip.hidden = visit.state === "seen";
     if (screen?.leavesAllUp && visit.state === "seen") {
       this.#offer("Next, with all members", () => {
@@ -201,12 +201,26 @@ export class Introduction {
       this.#offer(screen ? next : "Start the introduction", () => this.#go(this.#index + 1));
     } else if (this.lesson?.time) this.#offer("slow motion …", null);
     else if (visit.state !== "to do" || (lacking && !actions.length)) {
-      this.#offer(typed ? "waiting for you …" : "waiting …", null);
+      this.#offer(asked.length ? "waiting for you …" : "waiting …", null);
     } else {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
       const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
-      this.#offer(lacking?.label ?? screen.label(now, copies), isReady ? press : null);
+      this.#offer(lacking ? capitalised(labelFor(actions)) : screen.label(now, copies), isReady ? press : null);
     }
+  }
+
+  /**
+   * Whether anything but the screen's own action has changed the cluster since that began. Its result would then have
+   * another cause than the screen says, or never come. So the screen begins again, which shows the way back.
+   * @param {Moment} now
+   */
+  #hasSlipped(now) {
+    const visit = this.#visit;
+    if (!visit.situation || visit.state === "to do" || visit.state === "seen") return false;
+    visit.situation = followed(visit.situation, now);
+    // To the introduction, a member that is killed instead of paused has failed just as well.
+    const hasOtherMembers = lastingChange({ ...visit.situation, away: {} }, now, this.cluster);
+    return Boolean(hasOtherMembers || wayBack(visit.situation, now, this.cluster));
   }
 
   /** @type {(screen: Screen, now: Moment, history: History) => Lesson} */
@@ -270,15 +284,6 @@ export class Introduction {
     };
   }
 
-  /** @type {(begins: {size?: number, down: number}, now: Moment) => ReturnType<typeof preparation>} */
-  #lacking(begins, now) {
-    const whole = preparation({ needs: begins.size ?? 1, size: begins.size }, now, this.cluster);
-    if (!begins.down) return whole;
-    if (now.members.length === begins.size && down(now).length === 1 && !now.cuts.links.length) return null;
-    const [name] = followers(now);
-    return whole ?? { words: "This step begins with one member down.", label: `Kill ${name}`, actions: [kill(name)] };
-  }
-
   /**
    * Without a screen, the actions only prepare one.
    * @type {(actions: Action[], screen: Screen | null, before: Moment, history: History) => Promise<void>}
@@ -288,6 +293,7 @@ export class Introduction {
     const visit = { state: "running", before };
     this.#visit = visit;
     if (screen) {
+      visit.situation = expecting(situationAt(before), actions);
       const isElection = screen.marks.includes("vote");
       // The page's clock may be ahead of the source's, and would then hide the screen's own write.
       visit.since = isElection ? clock() : (history.latest("written")?.time ?? 0) + 1;
@@ -304,6 +310,9 @@ export class Introduction {
     this.host.changed();
   }
 }
+
+/** @param {string} words */
+const capitalised = (words) => words.charAt(0).toUpperCase() + words.slice(1);
 
 /** @param {Answer} [answer] */
 const failureWords = (answer) => `That did not work: ${answer?.text ?? answer?.message}`;

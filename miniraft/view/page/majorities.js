@@ -1,7 +1,19 @@
 // The scenarios about majorities: partitions, and a cluster that grows. See scenarios.js for their form.
 
 import { HEAL, partition } from "./network.js";
-import { acknowledged, answers, everybodyFollows, get, leads, leftUncommitted, of, put, refused } from "./scenarios.js";
+import {
+  acknowledged,
+  answers,
+  everybodyFollows,
+  get,
+  leads,
+  leftUncommitted,
+  of,
+  put,
+  refused,
+  unlessOnlyLeaderHas,
+  unlessValueIs,
+} from "./scenarios.js";
 import { entryAt } from "./way.js";
 import { list } from "./words.js";
 
@@ -74,15 +86,16 @@ export const majorities = [
       WRITE_FIRST,
       {
         say: (c) => `Cut ${list(minorityAndMajority(c)[0])} off, and immediately write through ${c.leader}.`,
-        run: (c) => [partition(minorityAndMajority(c)), put("lost", "yes", c.leader)],
-        expect: "No OK. The entry “lost” is in its log with a dashed border: not committed.",
+        run: (c) => [partition(minorityAndMajority(c)), put("fruit", "plum", c.leader)],
+        expect: "No OK. The entry for “fruit” is in its log with a dashed border: not committed.",
         why: "It leads for another election timeout, and appends the entry. No majority confirms it.",
         tooLate: "The leader had stepped down before the write reached it.",
-        seen: leftUncommitted("lost"),
+        seen: leftUncommitted("fruit"),
       },
       {
         say: () => "Compare the logs.",
         run: () => [],
+        spoiled: unlessOnlyLeaderHas("fruit"),
         expect: "The majority has a new leader, and another entry at the same index.",
         why: "A new leader begins its term with an empty entry.",
         seen: logsConflict,
@@ -96,10 +109,11 @@ export const majorities = [
       {
         say: () => "Heal the network.",
         run: () => [HEAL],
-        expect: "The entry “lost” is overwritten with the new leader's.",
+        spoiled: unlessOnlyLeaderHas("fruit"),
+        expect: "The entry for “fruit” is overwritten with the new leader's.",
         why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
         seen: (moment, c) =>
-          !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "lost" && term === c.term)) &&
+          !moment.members.some(({ log }) => log?.entries.some(({ key, term }) => key === "fruit" && term === c.term)) &&
           logsAgree(moment),
       },
     ],
@@ -127,7 +141,7 @@ export const majorities = [
       },
       {
         say: (c) => `Write through ${c.leader}, one of the two.`,
-        run: (c) => [put("other", "red", c.leader)],
+        run: (c) => [put("fruit", "pear", c.leader)],
         expect: "No OK: this side has no leader.",
         why: "The two keep asking for pre-votes and get two of the three that they need, so their term does not rise.",
         seen: refused,
@@ -141,6 +155,7 @@ export const majorities = [
       {
         say: (c) => `Read from ${c.leader}.`,
         run: (c) => [get("colour", c.leader)],
+        spoiled: unlessValueIs("colour", "green"),
         expect: "green: what the majority wrote.",
         seen: answers("green"),
       },
@@ -219,6 +234,7 @@ export const majorities = [
       {
         say: () => "Read.",
         run: () => [get("colour")],
+        spoiled: unlessValueIs("colour", "blue"),
         expect: "blue, from members that did not exist when it was written.",
         seen: answers("blue"),
       },

@@ -1,5 +1,6 @@
 // The panels that open when they are wanted, and what the browser remembers between visits.
 
+/** @import { Cluster } from "./types.js" */
 /** @typedef {"localStorage" | "sessionStorage"} Store */
 
 /** @type {(name: string, store?: Store) => string | null} */
@@ -18,6 +19,24 @@ export function remember(name, value, store = "localStorage") {
   } catch {
     // The page works without.
   }
+}
+
+/**
+ * Another cluster may be served at the same address later.
+ * @type {(lesson: string, cluster: Cluster) => string}
+ */
+const progressName = (lesson, cluster) => `${lesson} ${cluster.source} ${cluster.arguments}`;
+
+/**
+ * Returns how far this tab had come in a lesson before it was reloaded.
+ * @type {(lesson: string, cluster: Cluster) => string | null}
+ */
+export const recallProgress = (lesson, cluster) => recall(progressName(lesson, cluster), "sessionStorage");
+
+/** @type {(lesson: string, cluster: Cluster, progress: string) => void} */
+export function rememberProgress(lesson, cluster, progress) {
+  // The playground's cluster does not outlive a reload.
+  if (cluster.source !== "playground") remember(progressName(lesson, cluster), progress, "sessionStorage");
 }
 
 /** @type {(name: string) => HTMLDetailsElement} */

@@ -1,9 +1,10 @@
 // What a source can do, which scenarios that allows, and what brings the cluster to the start of one.
 
-import { HEAL } from "./network.js";
-import { list, quote, refusalWords } from "./words.js";
+import { namesOf, settling, situationOf, wayBack } from "./situation.js";
+import { quote } from "./words.js";
 
-/** @import { Action, Cluster, Member, Moment, Scenario } from "./types.js" */
+/** @import { WayBack } from "./situation.js" */
+/** @import { Action, Cluster, Moment, Scenario } from "./types.js" */
 
 /** @type {Record<number, string[]>} by size: a sentence, and the lines to type */
 const COMPOSE_SIZES = {
@@ -12,10 +13,7 @@ const COMPOSE_SIZES = {
     "docker compose down",
     "make cluster",
   ],
-  5: [
-    "Grow it, which keeps the keys, and choose this scenario again:",
-    "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait",
-  ],
+  5: ["Grow it, which keeps the keys:", "docker compose -f docker-compose.yml -f docker-compose.five.yml up -d --wait"],
 };
 
 /** @type {(cluster: Cluster, command: string) => boolean} */
@@ -40,7 +38,7 @@ export function alternatives(cluster, { command, member = "" }) {
   if (command !== "restart" && command !== "resume") return [];
   const [state, other] = command === "restart" ? ["paused", "resume"] : ["stopped", "restart"];
   return [
-    [`or, if it is ${state}: `, lineOfSource(cluster, other, member)],
+    [`Or, if ${member} is ${state}: `, lineOfSource(cluster, other, member)],
     ["If it stays unreachable: ", lineOfSource(cluster, "doctor", "")],
   ].filter(([, line]) => line);
 }
@@ -59,50 +57,46 @@ export function hasHappened({ command, member }, { members }) {
 export const isPossible = ({ uses = [], hurried }, cluster) =>
   uses.every((command) => (hurried ? cluster.can.includes(command) : offers(cluster, command)));
 
-/** @type {(member: Member, cluster: Cluster) => Action[]} */
-function start({ name, status }, { paused }) {
-  if (status === "running") return [];
-  return [{ command: status === "paused" || paused.has(name) ? "resume" : "restart", member: name }];
-}
-
 /**
  * Returns what heals the network and starts every member.
  * @type {(moment: Moment, cluster: Cluster) => Action[]}
  */
-export const repairs = ({ members, cuts }, cluster) => [
-  ...(cuts.links.length ? [HEAL] : []),
-  ...members.flatMap((member) => start(member, cluster)),
-];
+export const repairs = (moment, cluster) => wayBack(situationOf(namesOf(moment)), moment, cluster)?.actions ?? [];
 
 /**
- * Returns what is missing for a scenario, and the next actions towards it; null if it can start.
- * @param {Pick<Scenario, "needs" | "size">} scenario
+ * Returns what is missing for a lesson to begin, and the next actions towards it; null if it can begin.
+ * @param {Pick<Scenario, "needs" | "size"> & {down?: number}} begins `down` members must not run
  * @param {Moment} moment
  * @param {Cluster} cluster
- * @returns {{words: string, lines?: string[], label: string, actions: Action[]} | null}
+ * @returns {WayBack | null}
  */
-export function preparation({ needs, size }, moment, cluster) {
-  if (moment.refusing.length) return { words: refusalWords(moment), label: "", actions: [] };
-  const { members, leader, cuts } = moment;
+export function preparation({ needs, size, down = 0 }, moment, cluster) {
+  const { members } = moment;
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;
-  const first = repairs(moment, cluster);
-  const starts = first.filter(({ command }) => command);
-  const settled = !first.length && leader && members.every((one) => one.answers && one.leader === leader.name);
-  if (!more) {
-    const label = cuts.links.length ? `heal${starts.length ? " and start all" : ""}` : "start all members";
-    const words = "This needs all members to be up and connected, and a leader.";
-    return settled ? null : { words, label, actions: first };
-  }
+  // The size can change only while all members run.
+  const away = likeliestDown(moment).slice(0, more ? 0 : down);
+  const situation = situationOf(namesOf(moment), Object.fromEntries(away.map((name) => [name, "kill"])));
+  const lacking = wayBack(situation, moment, cluster) ?? settling(situation, moment);
+  if (lacking || !more) return lacking;
   const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
   if (!cluster.can.includes(more > 0 ? "add" : "remove")) {
     const [how = "", ...lines] = (cluster.source === "compose" && COMPOSE_SIZES[wanted]) || [];
-    return { words: `${words} ${how}`.trim(), lines, label: "", actions: [] };
+    return { words: `${words} ${how}`.trim(), lines, actions: [] };
   }
   const leaving = members.slice(wanted).map((member) => member.name);
-  const label = more > 0 ? `add ${more} member${more > 1 ? "s" : ""}` : `remove ${list(leaving)}`;
-  const changes = Array.from({ length: Math.abs(more) }, (_, index) =>
+  const actions = Array.from({ length: Math.abs(more) }, (_, index) =>
     more > 0 ? { command: "add", member: "" } : { command: "remove", member: leaving.at(-1 - index) },
   );
-  return { words, label, actions: [...first, ...changes] };
+  return { words, actions };
 }
+
+/**
+ * Returns the members that are down already, and then the followers.
+ * @type {(moment: Moment) => string[]}
+ */
+const likeliestDown = ({ members, leader }) =>
+  [
+    ...members.filter(({ status }) => status !== "running"),
+    ...members.filter(({ status, name }) => status === "running" && name !== leader?.name),
+  ].map(({ name }) => name);

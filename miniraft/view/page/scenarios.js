@@ -35,6 +35,25 @@ export const leftUncommitted = (key) => (moment, c) => {
   return entry && refused(moment, c) && `no OK, and entry ${entry.index} of term ${entry.term} is not committed`;
 };
 
+// Slips that no command takes back. Each returns what has happened, for a step's `spoiled` or `missed`.
+export const unlessValueIs = (key, value) => ({ now, history }) => {
+  const logs = now.members.filter((member) => member.answers && member.log).map(({ log }) => log);
+  const committed = logs.flatMap((log) => log.entries.filter((entry) => entry.key === key && entry.index <= log.commit));
+  const last = committed.sort((one, other) => one.index - other.index).at(-1);
+  const found = last && history.values.of(last);
+  return found !== undefined && found !== value && `The key ${key} is ${found} here, but this step needs it to be ${value}.`;
+};
+export const unlessOnlyLeaderHas = (key) => (c) => {
+  const entriesOf = (name) => of(c.now, name).log?.entries ?? [];
+  const own = entriesOf(c.leader).findLast((entry) => entry.key === key && entry.term === c.term);
+  const isShared = c.others.some((name) => entriesOf(name).some(({ index, term }) => index === own?.index && term === c.term));
+  return (!own || isShared) && `${c.leader} has been in touch with the others, so the entry is no longer in its log alone.`;
+};
+const unlessStillLeader = (c) => of(c.now, c.leader).term > c.term && `${c.leader} has run meanwhile, and knows of the new term.`;
+// Under Compose, only the way in which the others have noticed tells a kill from a pause.
+const ifKilled = (c) => anotherLeader(c.now, c) && c.now.leader.why === "disconnected"
+  && `The connections of ${c.leader} have closed, so it was stopped, not paused.`;
+
 export const scenarios = [
   {
     title: "Kill the leader",
@@ -104,6 +123,7 @@ export const scenarios = [
       {
         say: (c) => `Read from ${c.leader} with a serializable read.`,
         run: (c) => [get("colour", c.leader, true)],
+        spoiled: unlessValueIs("colour", "blue"),
         expect: "blue.",
         why: "A serializable read uses only the member's local data. So it works without a quorum, but may be stale.",
         seen: answers("blue"),
@@ -137,6 +157,7 @@ export const scenarios = [
       {
         say: (c) => `Pause the leader, ${c.leader}.`,
         run: (c) => [pause(c.leader)],
+        missed: ifKilled,
         expect: "The heartbeats stop, and the timers run down. The member whose timer ends first stands for election.",
         why: "No connection was closed, so the members only notice missing heartbeats. Each has a random timeout, so "
           + "that usually one of them starts an election before the others. This is plain Raft, as in etcd.",
@@ -144,7 +165,8 @@ export const scenarios = [
       },
       {
         say: (c) => `Write through the paused ${c.leader}.`,
-        run: (c) => [put("colour", "ice", c.leader)],
+        run: (c) => [put("colour", "white", c.leader)],
+        spoiled: unlessStillLeader,
         expect: (c) => (c.cluster.can.includes("pause") ? "No answer. The picture shows it as paused, still leader of the old term."
           : "No answer. The picture shows it as unreachable: from outside, a paused member looks like a dead one."),
         why: "A paused process neither answers nor refuses. Only its own timeout tells a client to try another member.",
@@ -153,6 +175,7 @@ export const scenarios = [
       {
         say: (c) => `Resume ${c.leader}.`,
         run: (c) => [resume(c.leader)],
+        spoiled: unlessStillLeader,
         expect: "It still acts as leader of the old term, until it learns of the higher term and steps down.",
         why: "Every message has its sender's term. Two members may both act as leader, but never in the same term, and "
           + "only the one with the higher term can commit new writes.",
@@ -176,7 +199,7 @@ export const scenarios = [
       },
       {
         say: (c) => `Pause ${list(c.others)}, and immediately write through the leader, ${c.leader}.`,
-        run: (c) => [...c.others.map(pause), put("colour", "lost", c.leader)],
+        run: (c) => [...c.others.map(pause), put("colour", "pink", c.leader)],
         shows: "logs",
         expect: "No OK. The entry is in one log only, with a dashed border: not committed.",
         why: "A timeout does not mean failure: if the others had resumed in time, the write would have been committed.",
@@ -186,12 +209,14 @@ export const scenarios = [
       {
         say: () => "Kill all members. The paused ones lose the messages that they have not read.",
         run: (c) => [...c.others, c.leader].map(kill),
+        spoiled: unlessOnlyLeaderHas("colour"),
         expect: "No member is running.",
         seen: (moment) => moment.alive === 0 && "none alive",
       },
       {
         say: (c) => `Start ${list(c.others)}, but not ${c.leader}.`,
         run: (c) => c.others.map(restart),
+        spoiled: unlessOnlyLeaderHas("colour"),
         expect: "They elect one of them as leader.",
         why: "None of them has the entry, and together they are a majority.",
         seen: anotherLeader,
@@ -199,6 +224,7 @@ export const scenarios = [
       {
         say: () => "Read.",
         run: () => [get("colour")],
+        spoiled: unlessValueIs("colour", "blue"),
         expect: "blue: the unanswered write was not applied.",
         seen: answers("blue"),
       },
@@ -206,6 +232,7 @@ export const scenarios = [
         say: (c) => `Start ${c.leader} again.`,
         run: (c) => [restart(c.leader)],
         shows: "events",
+        spoiled: unlessOnlyLeaderHas("colour"),
         expect: "The events show that it dropped an uncommitted entry, which conflicted with the leader's log.",
         why: "If logs differ, the leader's log is right. Only uncommitted entries can conflict with it.",
         seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entr"))?.text,
@@ -216,7 +243,7 @@ export const scenarios = [
     title: "A stale serializable read",
     needs: 3,
     uses: ["pause", "resume", "kill", "restart", "key"],
-    about: "A partitioned member answers serializable reads from its local data, which may be stale.",
+    about: "A member that has missed a write still answers serializable reads, from its own stale data.",
     steps: [
       {
         say: () => "Write a key to all members.",
@@ -227,6 +254,7 @@ export const scenarios = [
       {
         say: (c) => `Pause the leader, ${c.leader}.`,
         run: (c) => [pause(c.leader)],
+        missed: ifKilled,
         expect: "After an election timeout, another member is leader.",
         seen: anotherLeader,
       },
@@ -248,6 +276,7 @@ export const scenarios = [
       {
         say: (c) => `Read from ${c.leader} with a serializable read.`,
         run: (c) => [get("colour", c.leader, true)],
+        spoiled: unlessValueIs("colour", "old"),
         expect: "old, though “new” was acknowledged: a stale read.",
         why: "A serializable read returns the member's local data, without checking whether it is current.",
         seen: answers("old"),
@@ -262,12 +291,14 @@ export const scenarios = [
       {
         say: (c) => `Start ${list(c.others)} again.`,
         run: (c) => c.others.map(restart),
+        spoiled: unlessValueIs("colour", "old"),
         expect: "They elect one of them. The member that was alone cannot get their votes, because its log is behind.",
         seen: caughtUp,
       },
       {
         say: (c) => `Repeat the serializable read from ${c.leader}.`,
         run: (c) => [get("colour", c.leader, true)],
+        spoiled: unlessValueIs("colour", "new"),
         expect: "new: it has caught up.",
         seen: answers("new"),
       },
@@ -301,6 +332,7 @@ export const scenarios = [
       {
         say: () => "Read.",
         run: () => [get("kept")],
+        spoiled: unlessValueIs("kept", "yes"),
         expect: "yes.",
         seen: answers("yes"),
       },

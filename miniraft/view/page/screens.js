@@ -29,15 +29,15 @@ import { list } from "./words.js";
 export const USES = ["kill", "restart", "pause", "resume", "partition", "key"];
 
 /** @type {(member: string) => Action} */
-export const kill = (member) => ({ command: "kill", member });
+const kill = (member) => ({ command: "kill", member });
 /** @type {(moment: Moment) => string[]} */
 export const running = ({ members }) => members.filter(({ status }) => status === "running").map(({ name }) => name);
 /** @type {(moment: Moment) => string[]} */
-export const down = ({ members }) => members.filter(({ status }) => status !== "running").map(({ name }) => name);
+const down = ({ members }) => members.filter(({ status }) => status !== "running").map(({ name }) => name);
 /** @type {(moment: Moment) => string} */
 const leaderOf = (moment) => moment.leader?.name ?? running(moment)[0];
 /** @type {(moment: Moment) => string[]} */
-export const followers = (moment) => running(moment).filter((name) => name !== leaderOf(moment));
+const followers = (moment) => running(moment).filter((name) => name !== leaderOf(moment));
 
 /** @type {Record<string, string[]>} */
 const VALUES = { city: ["Oslo", "Lima", "Rome", "Kyiv"], drink: ["tea", "milk", "juice"] };

@@ -30,11 +30,17 @@ function networkLine({ post, body }, cluster) {
   return line.replace("{groups}", () => groups);
 }
 
+// Ctrl-C does not always end a loop around `docker compose exec`, so under Compose the loop runs in the container.
+function loopLine({ source, etcdctl }) {
+  const loop = (program) => `while sleep 1; do ${program} put counter $((n+=1)); done`;
+  return source === "compose" ? etcdctl.replace(/\S+$/, (program) => `sh -c ${quote(loop(program))}`) : loop(etcdctl);
+}
+
 // Returns the shell command for an action of a scenario.
 export function actionLine(what, _moment, cluster) {
   if (what.operation) return etcdctlLine(what, cluster);
   if (what.post) return networkLine(what, cluster);
-  if (!what.command) return what.write ? `while sleep 1; do ${cluster.etcdctl} put counter $((n+=1)); done` : "";
+  if (!what.command) return what.write ? loopLine(cluster) : "";
   return clusterLine(what.command, what.member, cluster);
 }
 

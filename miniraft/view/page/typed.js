@@ -63,7 +63,7 @@ export function outcomeOf(action, known, baseline) {
 function hasChangedMember({ command = "", member: name }, { now, cluster }) {
   const member = now.members.find((each) => each.name === name);
   if (!member) return null;
-  if (command === "restart" || command === "resume") return Boolean(member.answers);
+  if (command === "restart" || command === "resume") return member.status === "running";
   if (cluster.can.includes(command)) return member.status === (command === "pause" ? "paused" : "down");
   // A viewer that does not run the processes cannot tell a paused member from a dead one.
   return !member.answers && !member.heard;

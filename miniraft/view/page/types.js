@@ -91,6 +91,7 @@
  * @property {Map<string, {name: string, url: string, start?: string}>} members also removed ones
  * @property {number} size the number of members now
  * @property {Set<string>} paused the unreachable members that the page has asked the user to pause
+ * @property {Set<string>} answering the members that answer now
  * @property {string} source
  * @property {string[]} can
  * @property {Record<string, string>} commands
@@ -151,6 +152,9 @@
  * @property {string | ((known: Known) => string)} expect
  * @property {string} [tooLate] for a step whose last action, a put, races the cluster: what to say if it loses
  * @property {boolean} [again] whether it may be repeated until its result is seen
+ * @property {(known: Known) => string | false | undefined} [spoiled] before it is run: what has happened that makes its
+ *   expected result false for good. Which members must run, and which links be cut, follows from the earlier steps.
+ * @property {(known: Known) => string | false | undefined} [missed] the same, after it has been run
  * @property {string} [why]
  * @property {string} [shows] the panel that opens when it is run
  * @property {(moment: Moment, known: Known) => string | false | null | undefined} [seen] a text, once it has happened
@@ -166,6 +170,7 @@
  * @property {boolean} [hurried] the source must do it itself, as there is no time to type a command
  * @property {(moment: Moment, history: import("./history.js").History) => string} [ready] why it cannot start yet, or ""
  * @property {Action[]} [repair] what makes it ready
+ * @property {Action[]} [undo] what takes back its changes when it is left, beyond those of members and links
  * @property {Step[]} steps
  */
 

@@ -80,8 +80,7 @@ function stations({ entry, leader, holders, state }, { members, total, quorum })
   // A member may have failed before it reported the entry, and the voters may have changed since.
   const commitment = voters >= quorum ? `${count}: committed` : "committed";
   const majority = committed ? commitment : `${count}, needs ${quorum}`;
-  const open = state === "waiting" ? "still waiting" : "no OK";
-  const answer = state === "answered" ? `${entry.origin} answers` : committed ? "applied" : open;
+  const answer = state === "answered" ? `${entry.origin} answers` : committed ? "applied" : "no OK";
   return [
     [`${entry.origin || "a member"} receives it`, true],
     [`${leader || "the leader"} appends entry ${entry.index}`, true],

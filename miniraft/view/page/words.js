@@ -81,7 +81,10 @@ export function etcdctlLine({ operation, key, value, member, serializable }, clu
   const words = [cluster.etcdctl, operation];
   // Not --endpoints: etcdctl refuses it if the variable is also set, as `miniraft cluster env` does.
   const variable = url && `ETCDCTL_ENDPOINTS=${quote(url)}`;
-  if (url && cluster.source === "compose") words[0] = words[0].replace(" exec ", () => ` exec -e ${variable} `);
+  const isCompose = url && cluster.source === "compose";
+  // In a member's own container, etcdctl-py uses that member. Docker runs nothing in a paused or stopped container.
+  if (isCompose && cluster.answering.has(member)) words[0] = words[0].replace(" exec view ", () => ` exec ${quote(member)} `);
+  else if (isCompose) words[0] = words[0].replace(" exec ", () => ` exec -e ${variable} `);
   else if (url) words.unshift(variable);
   if (serializable) words.push("--consistency=s");
   if (key.startsWith("-") || value?.startsWith("-")) words.push("--");

@@ -151,11 +151,20 @@ def test_a_write_is_followed_from_a_follower_into_every_log(page):
     page.locator("#lanes .written").first.wait_for(state="attached")
 
 
-def test_a_write_without_a_majority_is_shown_as_still_waiting(page):
+def test_a_write_without_a_majority_is_shown_without_an_ok(page):
     prepare_scenario(page, "A leader is cut off")
     for index in range(2):
         run_step(page, index)
-    wait_for_text(page, "#way", re.compile("put lost.*needs 2still waiting"))
+    wait_for_text(page, "#way", re.compile("put fruit.*needs 2no OK"))
+
+
+def test_the_legend_has_only_what_the_picture_uses(cluster, page):
+    follows = page.locator(".picture .legend li", has_text="follows")
+    follows.wait_for()
+    miniraft(cluster.directory, "kill", "all")
+    wait_for_text(page, "#quorum-words", "alive 0/3")
+    follows.wait_for(state="hidden")
+    assert not re.search("timer|votes so far", page.locator(".picture .legend").inner_text())
 
 
 def test_a_put_that_fails_does_not_take_the_place_of_a_key_on_the_cards(cluster, page):
@@ -319,9 +328,8 @@ def test_a_scenario_waits_for_a_command_that_has_to_be_typed(cluster, browser):
         wait_for_text(page, "#writer", "write once a second")
 
         page.get_by_role("button", name="restart scenario").click()
-        page.get_by_role("button", name="start all members").click()
-        wait_for_text(page, ".repair button", "waiting for you")
-        assert page.locator("#result code").inner_text() == f"start it {name}"
+        assert wait_for_text(page, ".repair code", "start it") == f"start it {name}"
+        assert page.locator(".repair button").is_hidden()
         miniraft(cluster.directory, "start", name)
         page.locator(".steps > li.next").wait_for()
 
@@ -354,7 +362,7 @@ def test_the_introduction_follows_what_is_typed_in_a_terminal(cluster, browser):
         with Client(urls[living[0]], timeout=PATIENCE_MS / 1000) as client:
             client.delete(prefix("city"))
         for other in living:
-            page.locator(f"[data-copy={other}]", has_text="no city").wait_for()
+            page.locator(f"[data-copy={other}]", has_text="city: not set").wait_for()
         assert page.locator("[data-copy] .behind").all_text_contents() == ["city = Oslo"]
         open_panels(page)
         cell = page.locator(f"[data-log={living[0]}] .write", has_text=re.compile("^del"))
@@ -397,10 +405,28 @@ def test_an_open_page_follows_a_shrink_under_compose(cluster, browser, tmp_path)
             page.goto(viewer.wait_for("^web url=").partition("=")[2])
             wait_for_text(page, "#no-introduction", "this cluster has 4")
             page.locator("[data-copy=n1]", has_text="greeting = hello").wait_for()
+            page.locator("#scenario").select_option(label="Split five members 3 + 2")
+            wait_for_text(page, ".repair", "This needs 5 members")
+            assert page.locator("#no-introduction").is_hidden(), "it advises shrinking the cluster"
+            page.locator("#scenario").select_option(label="Kill the leader")
             miniraft(cluster.directory, "remove", "n4")
             wait_for_text(page, "#quorum-words", "alive 3/3")
             assert page.locator("#no-introduction").is_hidden()
             assert page.locator("#scenario option[value=introduction]").count() == 1
+
+
+def test_under_compose_a_command_runs_in_the_container_that_it_is_for(cluster, browser, tmp_path):
+    endpoint = status(cluster.directory)["members"][0]["client_url"]
+    words = ("--compose", f"--endpoints={endpoint}", "--listen=0")
+    with opened(cluster, browser) as page, running(tmp_path, *words, command="view") as viewer:
+        page.goto(viewer.wait_for("^web url=").partition("=")[2])
+        open_panels(page)
+        prepare_scenario(page, "Kill the leader")
+        wait_for_text(page, ".steps > li.next code", "docker compose exec view sh -c 'while ")
+        page.locator("#target").select_option("n3")
+        wait_for_text(page, "#ask-put", "docker compose exec n3 etcdctl-py put greeting hello")
+        miniraft(cluster.directory, "kill", "n3")
+        wait_for_text(page, "#ask-put", re.compile("exec -e ETCDCTL_ENDPOINTS=.* view etcdctl-py put"))
 
 
 def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
@@ -413,8 +439,7 @@ def test_the_advice_under_compose_has_its_commands(cluster, browser, tmp_path):
         miniraft(cluster.directory, "pause", "n3")
         try:
             wait_for_text(page, "#picture-words", re.compile(r"alive.2/3.*n3 is unreachable"))
-            page.get_by_role("button", name="start all members").click()
-            wait_for_text(page, "#result", "if it is paused: docker compose -f my.yml unpause n3")
+            wait_for_text(page, ".repair", "Or, if n3 is paused: docker compose -f my.yml unpause n3")
         finally:
             miniraft(cluster.directory, "resume", "n3")
 

@@ -1,35 +1,18 @@
 """A scenario follows the commands that it shows when they are typed, and "do it" is never pressed."""
 
 import contextlib
-import os
 import re
-import signal
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
+from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
 from tests.support.browser import running_browser, wait_for_text
-from tests.support.free_ports import free_ports
-from tests.support.local_cluster import ENVIRONMENT, miniraft, running, status
+from tests.support.local_cluster import miniraft
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.scenarios import prepare_scenario, type_step
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(600)]
 
-# Makes Compose's command lines act on the local cluster.
-_SHELL = """
-docker() {
-    case "$2 $3" in
-        "exec -e") env "$4" "${@:6}";;
-        "exec view") "${@:4}";;
-        unpause*) miniraft cluster resume "$3";;
-        *) miniraft cluster "$2" "$3";;
-    esac
-}
-eval "$(miniraft cluster env)"
-"""
 TYPED, COMMITTED = "typed in a terminal", r"entry \d+ is committed"
 LEADS, FOLLOWS = r"n\d leads in term", r"follows? n\d"
 SCENARIOS = {
@@ -41,44 +24,10 @@ SCENARIOS = {
 }
 
 
-class Terminal:
-    def __init__(self, directory):
-        self._options = {
-            "cwd": directory,
-            "env": ENVIRONMENT | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
-        }
-        self._loop = None
-
-    def type(self, line):
-        """A loop runs until "Ctrl-C". Any other line may fail, as some steps expect."""
-        command = ["bash", "-c", _SHELL + line]
-        if line.startswith("while "):
-            self._loop = subprocess.Popen(command, start_new_session=True, **self._options)
-        elif line == "Ctrl-C":
-            self.close()
-        else:
-            subprocess.run(command, timeout=PATIENCE_SECONDS, **self._options)
-
-    def close(self):
-        if self._loop:
-            os.killpg(self._loop.pid, signal.SIGKILL)
-            self._loop.wait()
-            self._loop = None
-
-
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """A cluster with two web UIs: its own, and one that takes it for a cluster of Compose."""
-    directory = tmp_path_factory.mktemp("typed")
-    with running(directory, "--nodes=3", "--no-tls", f"--base-port={free_ports(11)[0] + 1}") as cluster:
-        cluster.urls = {"local": cluster.wait_for("^web url=").partition("=")[2]}
-        cluster.wait_for("^ready ")
-        endpoints = ",".join(member["client_url"] for member in status(directory)["members"])
-        words = ("--compose", f"--endpoints={endpoints}", "--listen=0")
-        with running(directory, *words, command="view") as viewer:
-            cluster.urls["compose"] = viewer.wait_for("^web url=").partition("=")[2]
-            yield cluster
-        assert cluster.stop() == 0
+    with cluster_with_two_pages(tmp_path_factory.mktemp("typed")) as cluster:
+        yield cluster
 
 
 @pytest.fixture

@@ -25,6 +25,7 @@ export const splitVote = {
   size: 3,
   uses: ["pause", "hold"],
   about: "Two members stand for election at the same moment. Who wins? Slow time down to follow the third step.",
+  undo: [hold(false)],
   steps: [
     {
       say: () => "Let the network hold all requests for votes.",

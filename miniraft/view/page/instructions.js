@@ -1,0 +1,68 @@
+// Shows what carries out a lesson's actions: the lines to type, and the label of a button.
+
+import { commandOf } from "./command.js";
+import { html } from "./dom.js";
+import { alternatives } from "./preparation.js";
+import { actionLine } from "./shell.js";
+import { list } from "./words.js";
+
+/** @import { Action, Cluster, Moment } from "./types.js" */
+
+/** @type {(actions: Action[], now: Moment, cluster: Cluster) => string[]} */
+export const linesOf = (actions, now, cluster) =>
+  actions.map((action) => action.line ?? actionLine(action, now, cluster)).filter(Boolean);
+
+/**
+ * Returns the actions that a button can carry out. The user has to type the others.
+ * @type {(actions: Action[], cluster: Cluster) => Action[]}
+ */
+export const forButton = (actions, { can }) => actions.filter(({ command }) => !command || can.includes(command));
+
+/** @type {(action: Action) => string} */
+function verbOf({ command, post, write }) {
+  if (command) return command === "restart" ? "start" : command;
+  if (write) return "write again";
+  if (post === "/heal") return "heal the network";
+  return post === "/partition" ? "cut the network again" : "prepare";
+}
+
+/**
+ * Returns a label such as "heal the network, start n1 and n2".
+ * @type {(actions: Action[]) => string}
+ */
+export function labelFor(actions) {
+  const phrases = [...new Set(actions.map(verbOf))].map((verb) => {
+    const names = actions.filter((action) => verbOf(action) === verb).map(({ member }) => member ?? "");
+    if (verb === "add") return names.length > 1 ? `add ${names.length} members` : "add a member";
+    return `${verb} ${list(names.filter(Boolean))}`.trim();
+  });
+  return phrases.join(", ");
+}
+
+export class Instructions {
+  lines = html("div", { class: "line" });
+  otherwise = html("div", { class: "otherwise" });
+
+  /**
+   * Shows the lines, and what else may bring back the first member that `actions` start and the viewer does not reach.
+   * @type {(lines: string[], actions: Action[], now: Moment, cluster: Cluster) => void}
+   */
+  update(lines, actions, { members }, cluster) {
+    const unreachable = members.filter(({ state }) => state === "unreachable").map(({ name }) => name);
+    const doubtful = actions.filter(({ member }) => unreachable.includes(member ?? ""));
+    const others = doubtful.map((action) => alternatives(cluster, action)).find((found) => found.length) ?? [];
+    fill(this.lines, lines.map(commandOf));
+    fill(
+      this.otherwise,
+      others.map(([words, line]) => html("p", {}, words, commandOf(line))),
+    );
+  }
+}
+
+/**
+ * Changes the place only if its text differs, to preserve a selection.
+ * @type {(place: Element, children: Element[]) => void}
+ */
+function fill(place, children) {
+  if (place.textContent !== children.map((child) => child.textContent).join("")) place.replaceChildren(...children);
+}

@@ -1,0 +1,112 @@
+"""A learner who slips finds the way back in every lesson of the web UI.
+
+MINIRAFT_SLIP_SEED chooses other slips. A failure prints what the learner did, and what the page said last.
+"""
+
+import contextlib
+import os
+
+import pytest
+
+from tests.learn.cluster.careless_learner import CarelessLearner
+from tests.learn.cluster.test_web_scenarios import SCENARIOS
+from tests.learn.cluster.typing_terminal import Terminal, cluster_with_two_pages
+from tests.support.browser import running_browser, wait_for_text
+from tests.support.local_cluster import miniraft
+from tests.support.patience import PATIENCE_SECONDS
+from tests.support.scenarios import prepare_scenario, run_step, type_step
+
+pytestmark = [pytest.mark.programs, pytest.mark.timeout(1200)]
+
+SEED = os.environ.get("MINIRAFT_SLIP_SEED", "1")
+INTRODUCTION = "Introduction from zero"
+NOT_UNDER_COMPOSE = ("Grow from one to three", "A write that reached a minority", "Split four members 2 + 2")
+LESSONS = [
+    *(("local", title) for title in (INTRODUCTION, *SCENARIOS)),
+    *(("compose", title) for title in (INTRODUCTION, *SCENARIOS) if title not in NOT_UNDER_COMPOSE),
+]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with cluster_with_two_pages(tmp_path_factory.mktemp("slips")) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with running_browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def terminal(cluster):
+    with contextlib.closing(Terminal(cluster.directory)) as terminal:
+        yield terminal
+
+
+@pytest.fixture
+def page(cluster, browser, terminal):
+    """The cluster's own web UI, with three members that are up and connected."""
+    with contextlib.closing(browser.new_page()) as page:
+        page.set_default_timeout(1000 * PATIENCE_SECONDS)
+        page.goto(cluster.urls["local"])
+        prepare_scenario(page, "Kill the leader")
+        for name in list(terminal.states())[3:]:
+            miniraft(cluster.directory, "remove", name)
+        wait_for_text(page, "#quorum-words", "alive 3/3")
+        yield page
+
+
+def test_a_member_that_is_killed_by_mistake_is_started_and_the_scenario_goes_on(page, terminal):
+    prepare_scenario(page, "Lose the quorum")
+    run_step(page, 0)
+    run_step(page, 1)
+    (survivor,) = (name for name, state in terminal.states().items() if state == "running")
+    terminal.type(f"miniraft cluster kill {survivor}")
+    wait_for_text(page, ".repair", f"{survivor} is killed, but this step needs it running.")
+    assert "Expected" not in page.locator("#guide").inner_text()
+    page.reload()
+    terminal.type(wait_for_text(page, ".repair code", f"restart {survivor}"))
+    wait_for_text(page, ".steps > li.next:not(.astray)", f"Write through {survivor}.")
+    assert page.locator(".steps > li.seen").count() == 2
+
+
+def test_a_leader_that_was_resumed_too_early_is_not_said_to_lead_still(page, terminal):
+    prepare_scenario(page, "A paused leader")
+    leader = page.locator(".steps > li.next .line code").text_content().split()[3]
+    type_step(page, 0, terminal.type)
+    terminal.type(f"miniraft cluster resume {leader}")
+    wait_for_text(page, ".repair", "knows of the new term. The scenario has to begin again.")
+    assert "Expected" not in page.locator("#guide").inner_text()
+    page.get_by_role("button", name="restart scenario").click()
+    wait_for_text(page, ".steps > li.next", "Pause the leader")
+
+
+def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cluster, page, terminal):
+    page.goto(cluster.urls["compose"])
+    for label in ("Start the introduction", "skip", "skip"):
+        page.locator("#introduction").get_by_role("button", name=label).click()
+    page.get_by_role("button", name="Pause the leader").click()
+    leader = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+    follower = "n2" if leader == "n1" else "n1"
+    terminal.type(f"docker compose pause {follower}")
+    shown = wait_for_text(
+        page, "#introduction", f"{follower} is unreachable, but this step needs it running."
+    )
+    assert f"docker compose start {follower}" in shown
+    assert f"Or, if {follower} is paused" in shown
+    assert f"pause {leader}" not in page.locator("body").inner_text()
+    terminal.type(page.locator("#introduction .otherwise code").first.text_content())
+    wait_for_text(page, "#introduction .do", "Pause the leader")
+
+
+@pytest.mark.parametrize(("source", "title"), LESSONS)
+def test_a_careless_learner_reaches_the_end(source, title, cluster, page, terminal):
+    if source == "compose" and "five" in title:
+        prepare_scenario(page, title)  # in place of `docker compose up` with the second file
+    page.goto(cluster.urls[source])
+    learner = CarelessLearner(page, terminal, f"{SEED} {source} {title}", types=source == "compose")
+    slipped = learner.follow(title)
+    steps = page.locator("#introduction .dots i" if title == INTRODUCTION else ".steps > li").count()
+    assert 2 * len(slipped) >= steps, "a slip can finish the next step, but no more than that"
