@@ -57,7 +57,6 @@ nav:
       - TLS certificates: operating/certificates.md
       - Monitoring: operating/monitoring.md
       - Upgrading miniraft: operating/upgrade.md
-      - Upgrading from 0.8.0 or earlier: operating/upgrade-old-releases.md
   - Reference:
       - Glossary: reference/glossary.md
       - Error messages: reference/errors.md
@@ -73,6 +72,7 @@ nav:
       - How rescue and open read files: reference/rescue-and-open.md
       - HAProxy: reference/haproxy.md
       - The client with older etcd: reference/client-compatibility.md
+      - Upgrade notes: reference/upgrade-notes.md
       - Performance benchmarks: reference/measurements.md
       - Client API: reference/client.md
       - Commands: reference/commands/index.md
