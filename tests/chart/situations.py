@@ -22,8 +22,7 @@ from tests.chart.node import Node
 from tests.chart.release import Release
 from tests.chart.s3 import S3
 from tests.documentation.pages import procedure, recipe
-from tests.promises.releases import export
-from tests.promises.test_rolling_upgrade import LAST_RELEASE
+from tests.promises.releases import LAST_RELEASE, export
 from tests.support.requirements import require
 
 pytestmark = [pytest.mark.programs, pytest.mark.timeout(3600)]

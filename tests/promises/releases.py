@@ -11,6 +11,9 @@ from tests.support.requirements import require
 from tests.support.waiting import until
 
 ROOT = Path(__file__).parents[2]
+_LINES = Path(__file__).with_name("releases.txt").read_text().splitlines()
+RELEASES = [tuple(line.split()[:2]) for line in _LINES if not line.startswith("#")]  # (version, commit)
+LAST_VERSION, LAST_RELEASE = RELEASES[-1]
 
 
 def export(commit, directory):

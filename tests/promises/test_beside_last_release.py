@@ -4,13 +4,13 @@ import grpc
 import pytest
 
 from miniraft.pb import rpc_pb2 as rpc
-from tests.promises.releases import export, launcher
+from tests.promises.releases import LAST_RELEASE, export, launcher
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASES = ("ddc585ad", "9aec3d92", "1686f583")
+LAST_RELEASES = ("ddc585ad", "9aec3d92", LAST_RELEASE)
 COMMITS_PAST_A_CHANGE = "1239db88"  # 0.11.4, the last release whose commit index does not stop at a change
 
 

@@ -7,9 +7,13 @@ import tomllib
 import urllib.request
 from pathlib import Path
 
+import pytest
+
 from miniraft.common.version import RELEASE, SERVER_VERSION
+from tests.promises.releases import LAST_RELEASE, LAST_VERSION, RELEASES
 from tests.support.etcdctl import run_ours
 from tests.support.processes import MINIRAFT
+from tests.support.requirements import require
 from tests.support.server_under_test import running_server
 
 ROOT = Path(__file__).parents[2]
@@ -21,6 +25,23 @@ def test_the_package_has_the_version_and_it_is_higher_than_those_in_the_upgrade_
     assert f"This one is {RELEASE}." in page
     earlier = re.findall(r"^ *\| (\d+)\.(\d+)\.(\d+) ", page, re.MULTILINE)
     assert max(tuple(map(int, version)) for version in earlier) < tuple(map(int, RELEASE.split(".")))
+
+
+def test_the_manual_rolls_back_to_the_last_release():
+    page = (ROOT / "docs" / "operating" / "upgrade.md").read_text()
+    assert f"| {LAST_VERSION} back to" in page
+    assert f"`{LAST_RELEASE}` is {LAST_VERSION}." in page
+    assert f"git checkout {LAST_RELEASE}\n" in page
+
+
+@pytest.mark.programs
+def test_each_earlier_release_has_the_version_that_the_list_gives():
+    for version, commit in RELEASES:
+        shown = subprocess.run(["git", "show", f"{commit}:pyproject.toml"], cwd=ROOT, capture_output=True)
+        require(
+            shown.returncode == 0, f"the release {commit}", "run the tests in a git clone with its history"
+        )
+        assert tomllib.loads(shown.stdout.decode())["project"]["version"] == version, commit
 
 
 def test_the_programs_name_the_release():

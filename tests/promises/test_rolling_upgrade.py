@@ -6,7 +6,7 @@ import pytest
 
 from miniraft.datadir.layout import FORMAT
 from miniraft.pb.rpc_pb2 import HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse
-from tests.promises.releases import assert_local_cluster_continues, export, launcher
+from tests.promises.releases import LAST_RELEASE, assert_local_cluster_continues, export, launcher
 from tests.support.member_processes import Processes, Writer, initial_cluster, wait_for_leader
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.values import incompressible
@@ -14,7 +14,6 @@ from tests.support.waiting import retry_until, until
 
 pytestmark = pytest.mark.programs
 
-LAST_RELEASE = "1686f583"
 SAME_FORMAT = "ddc585ad"  # the first release with today's directory format
 PREVIOUS_RELEASE = "b5d33a54"  # format 4, the last that does not compress values
 RELEASE_BEFORE = "8ce5d93"
