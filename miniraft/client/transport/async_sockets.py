@@ -31,7 +31,6 @@ from miniraft.client.transport.interfaces import (
     RpcFailure,
     closed_failure,
 )
-from miniraft.client.transport.lazy_diagnosis import try_to_diagnose
 from miniraft.client.transport.socket_link import keep_from_children
 from miniraft.errors import Code
 from miniraft.http.exchange import RemoteAddress
@@ -214,7 +213,9 @@ async def diagnose_in_thread(
 ) -> Diagnosis | None:
     """Returns why an endpoint cannot be used, or None if that is not known."""
     with suppress(NoThreadError):
-        return await in_thread(lambda: try_to_diagnose(endpoint, files, CONNECT_TIMEOUT_SECONDS, context))
+        return await in_thread(
+            lambda: sockets.try_to_diagnose(endpoint, files, CONNECT_TIMEOUT_SECONDS, context)
+        )
     return None
 
 

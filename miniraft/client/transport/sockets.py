@@ -32,7 +32,6 @@ from miniraft.client.transport.interfaces import (
     RpcFailure,
     closed_failure,
 )
-from miniraft.client.transport.lazy_diagnosis import try_to_diagnose
 from miniraft.client.transport.socket_link import MIN_STEP_TIMEOUT_SECONDS, SocketLink
 from miniraft.errors import Code
 from miniraft.http.grpc import GrpcClientCall
@@ -42,7 +41,7 @@ if TYPE_CHECKING:
     import socket
     import ssl
 
-    from miniraft.client.transport.certificates import TlsFiles
+    from miniraft.client.transport.certificates import Files, TlsFiles
     from miniraft.client.transport.diagnosis import Diagnosis
     from miniraft.client.transport.interfaces import Metadata, Stream
     from miniraft.http.grpc import GrpcStatus
@@ -464,3 +463,20 @@ class _Call(GrpcClientCall):
 
 def _to_bytes(value: str | bytes) -> bytes:
     return value.encode() if isinstance(value, str) else value
+
+
+def try_to_diagnose(
+    endpoint: str, files: Files, timeout: float, context: ssl.SSLContext | None = None
+) -> Diagnosis | None:
+    """Returns what `diagnose` does, or None if a module that it needs cannot be loaded at the moment.
+
+    The module is slow to import, so that waits until a connection fails. But it may have failed because
+    the program has no free descriptor. An import then fails too: with OSError for a module in Python, and
+    with ImportError for a compiled one.
+    """
+    try:
+        from miniraft.client.transport.diagnosis import diagnose
+
+        return diagnose(endpoint, files, timeout, context)
+    except (OSError, ImportError):
+        return None
