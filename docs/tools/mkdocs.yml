@@ -87,5 +87,4 @@ nav:
       - Beyond the Raft paper: internals/beyond-the-paper.md
       - How it is tested: internals/how-it-is-tested.md
       - Notes for auditors: internals/for-auditors.md
-      - Hosting the playground: internals/hosting-the-playground.md
       - Contributing: contributing.md
