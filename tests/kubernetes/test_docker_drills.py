@@ -75,10 +75,10 @@ def environment(tmp_path_factory) -> Iterator[dict[str, str]]:
         "COMPOSE_FILE": f"docker-compose.yml:{override}",
     }
     with serving_a_release(directory / "release") as url:
-        build = {"network": "host", "args": {"KUBERNETES_RELEASES": url, "no_proxy": "127.0.0.1"}}
+        build = {"network": "host", "args": {"no_proxy": "127.0.0.1"}}
         services = {"kubernetes-drills": {"image": _IMAGE, "build": build}}
         override.write_text(json.dumps({"services": services}))
-        yield variables
+        yield variables | {"KUBERNETES_RELEASES": url}
     for command in ("compose --profile kubernetes-drills down --remove-orphans", f"image rm {_IMAGE}"):
         subprocess.run(
             ["docker", *command.split()], cwd=ROOT, env=variables, capture_output=True, timeout=300
