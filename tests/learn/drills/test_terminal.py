@@ -50,6 +50,8 @@ SESSION = (
     ("sh -c 'sudo echo /var/log'", "ROOT/cp1/var/log"),
     ("sudo -i", "A drill needs no root: go on in this shell. For the real sudo, open another terminal."),
     ("ssh cp2 cat /etc/kubernetes/drill-test/a.yaml", "cp2 has /etc/kubernetes/pki"),
+    ("ssh cp2 cat /root/etcd.yaml; ssh cp2 ls /root", "a template\netcd.yaml"),
+    ("sudo echo /root/etcd.yaml; ssh cp2 sudo echo /rooted", "/root/etcd.yaml\n/rooted"),
     ("cd /etc/kubernetes/drill-test; pwd", "ROOT/cp1/etc/kubernetes/drill-test"),
     ("ssh cp2 > /dev/null; sudo echo /var/log", "ROOT/cp2/var/log"),
 )
@@ -66,6 +68,8 @@ def test_the_paths_of_a_node_lead_into_its_directory(tmp_path, shell):
     for node in site.nodes:
         (directory := node.root / "etc/kubernetes/drill-test").mkdir(parents=True)
         (directory / "a.yaml").write_text(f"{node.name} has /etc/kubernetes/pki\n")
+    (site.nodes[1].root / "root").mkdir()
+    (site.nodes[1].root / "root/etcd.yaml").write_text("a template\n")
     (site.stand_ins / "etcdctl").write_text('#!/bin/sh\necho "[$ETCDCTL_ENDPOINTS]"\n')
     (site.stand_ins / "etcdctl").chmod(0o700)
     functions = shlex.quote(str(site.stand_ins / FUNCTIONS_FILE))
@@ -76,5 +80,5 @@ def test_the_paths_of_a_node_lead_into_its_directory(tmp_path, shell):
     done = subprocess.run([shell, "-eu"], input=script, env=environment, capture_output=True, text=True)
     assert done.stderr == ""
     assert done.stdout.replace(str(site.directory), "ROOT").splitlines() == [
-        printed for _, printed in SESSION
+        line for _, printed in SESSION for line in printed.splitlines()
     ]

@@ -8,6 +8,9 @@ function _drill_translate {
     if [ -n "${ZSH_VERSION-}" ]; then emulate -L ksh; fi
     local IFS= word flag found last= pattern=
     local root="$MINIRAFT_DRILL/${MINIRAFT_DRILL_NODE:-cp1}"
+    # This machine's /root may be the user's home, so it is hidden only on a node that has files there.
+    local home="$root/root"
+    if [ -d "$home" ]; then home=/root; fi
     case $1 in *grep | sed | awk) pattern=due ;; esac
     shift
     _drill_words=()
@@ -22,7 +25,7 @@ function _drill_translate {
                 case $word in -*=/*) flag="${word%%=*}=" word="${word#*=}" ;; esac
                 case $word/ in
                     "$MINIRAFT_DRILL"/*) ;;
-                    /etc/kubernetes/* | /var/lib/* | /var/log/* | /opt/backup/* | /opt/*.db/)
+                    /etc/kubernetes/* | /var/lib/* | /var/log/* | /opt/backup/* | /opt/*.db/ | "$home"/*)
                         # The shell has found nothing for a wildcard, and has left it in.
                         for found in "$root"$word; do _drill_words+=("$flag$found"); done
                         last=
