@@ -176,6 +176,7 @@ def test_external_etcd(tmp_path, cause):
     with started("external-etcd", tmp_path, cause=cause) as learner:
         hosts = learner.site.nodes[1:]
         learner.told("etcd does not run on etcd1")
+        assert "--name=etcd1" in learner.shell("ssh etcd1; cat /root/etcd.yaml")
         for host in hosts:  # without the data
             shutil.copy(host.root / "root/etcd.yaml", host.manifest)
         learner.told("lacks the cluster's objects")
@@ -193,6 +194,10 @@ def test_external_etcd(tmp_path, cause):
 
         solution = learner.drill("solution")
         urls = ",".join(host.client_url for host in hosts)
+        # The snapshot is saved while the API server still takes writes.
+        create = "kubectl create configmap late"
+        stop = re.search(r"(?m)^mv \S+/kube-apiserver.yaml .*\n", solution)[0]
+        solution = solution.replace(stop, "").replace("save etcd.db\n", f"save etcd.db\n{create}\n{stop}")
         # Only the first host, and the old certificates
         learner.shell(
             re.sub(r"(?m)^(cp etcd1/etc|until ).*", "", solution).replace(
@@ -205,6 +210,8 @@ def test_external_etcd(tmp_path, cause):
         if cause == "own-authority":
             learner.told("the API server cannot use them")
             learner.shell("\n".join(re.findall(r"(?m)^cp etcd1/etc.*", solution)))
+        learner.told("lack 1 of the objects that cp1 had: /registry/configmaps/default/late.")
+        learner.shell(create)
         learner.solved()
         assert "Opaque" in learner.shell(solution.splitlines()[-1])
         eventually_shows(learner, "kubectl get pods -n kube-system", r"(?s)\ANAME(?!.*etcd-cp1)")
@@ -235,7 +242,7 @@ def test_join_nodes(tmp_path, cause):
             assert "cp3/var/lib/etcd is not empty" in refused("cp3")
             learner.shell("rm -r cp3/var/lib/etcd/member")
             assert "ca.crt is not this cluster's" in refused("cp3")
-        assert learner.drill("check", code=1).endswith("Not solved.\ncp2 has not joined.\n")
+        learner.told_only("cp2 has not joined. Run: miniraft drill join cp2")
 
         joins, servers, restart = re.split(
             r"(?m)(?<=^done\n)|^(?=miniraft drill restart)", learner.drill("solution")

@@ -35,6 +35,20 @@ def test_deployment(tmp_path, monkeypatch):
     assert list(home.iterdir()) == []
 
 
+@pytest.mark.timeout(1200)
+def test_following_the_check_solves_it(tmp_path):
+    require_kubernetes()
+    with started("deployment", tmp_path) as learner:
+        learner.shell("etcdutl snapshot restore cp1/opt/backup/etcd.db --data-dir cp1/var/lib/etcd-plain")
+        learner.set_the_advised_host_path()
+        learner.shell(
+            "miniraft drill status; until kubectl scale deployment web --replicas=3; do sleep 1; done"
+        )
+        learner.drill("restart", "kube-controller-manager")  # it reads the API server's old cache again
+        learner.run_what_is_advised("miniraft drill restart kube-apiserver; .*")
+        learner.solved()
+
+
 if IS_MATRIX:
 
     @pytest.mark.timeout(1200)

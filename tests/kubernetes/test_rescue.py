@@ -70,7 +70,8 @@ def test_kubectl_shows_the_same_objects(tmp_path):
         page = (ROOT / "docs" / "operating" / "does-not-start.md").read_text()
         assert "database-damaged" in problems(member.log().encode())
         typed = "".join(block.text for block in blocks(page) if block.kind == "shell")
-        said = shell(typed.replace("/var/lib/etcd", "cp1"), tmp_path)
+        for_one_member = typed.replace(" n2-copy n3-copy", "").replace("/root/", "")
+        said = shell(for_one_member.replace("/var/lib/etcd", "cp1"), tmp_path)
         assert "\nCOMPLETE: " in said
         shell(re.search(r"^For cp1, .*\n((?:  .*\n)+)", said, re.MULTILINE)[1], member.data)
         start_etcd(member, "3.5", initial_cluster(member))

@@ -68,11 +68,27 @@ class Learner:
         said = self.drill("check", code=1).partition("Not solved.")[2]
         assert [text for text in texts if text not in said] == [], said
 
+    def run_what_is_advised(self, pattern):
+        """Expects that the check fails, and types the command in its verdict that matches `pattern`."""
+        said = self.drill("check", code=1).partition("Not solved.")[2]
+        advised = re.search(pattern, said)
+        assert advised, said
+        self.shell(advised[0])
+
+    def set_the_advised_host_path(self):
+        """Expects that the check names a hostPath for etcd's data, and writes it into the manifest."""
+        said = self.drill("check", code=1)
+        advised = re.search("hostPath .*: set it to (.*)", said)
+        assert advised, said
+        manifest = self.directory / MANIFEST
+        before, label, rest = manifest.read_text().rpartition(" path: ")
+        manifest.write_text(before + label + advised[1] + rest[rest.index("\n") :])
+
     def told_only(self, symptom, changed=""):
         """Expects that the check fails, and says nothing but this and which file the learner has changed."""
         own = changed and f" Your changes to {changed} have not removed the cause."
         said = self.drill("check", code=1)
-        assert said.endswith(f"Not solved.\n{symptom}{own} For a hint: miniraft drill hint\n"), said
+        assert said.endswith(f"Not solved.\n{symptom}{own}\nFor a hint: miniraft drill hint\n"), said
         assert not re.search("scheduler|controller", said.partition("Not solved.")[0]), said
 
     def shell(self, script, *, refused=""):

@@ -40,6 +40,9 @@ def test_backup(tmp_path):
 
         learner.follow_the_solution()
         learner.solved()
+        learner.etcdctl("del /registry/secrets --prefix")
+        learner.etcdctl(f"snapshot save {SNAPSHOT}")
+        learner.told("cp1 lacks 2 of the cluster's keys", "begin again")
         learner.shell(f"head -c 20000 {SNAPSHOT} > part; mv part {SNAPSHOT}")
         learner.told("not a whole snapshot")
 
@@ -59,13 +62,13 @@ def test_restore(tmp_path, tools):
     directory = real_binary("etcdutl").parent if tools == "etcd's" else None
     with started("restore", tmp_path, directory) as learner:
         assert learner.shell("sh -c 'command -v etcdutl'") == f"{directory or learner.site.tools}/etcdutl\n"
-        learner.told("no restored data directory")
+        learner.told("no other directory has that data")
         learner.shell(
             f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd", refused="not empty|in use"
         )
         with learner.edited(*moved(learner, HOST, to="too-early")):
-            learner.told("Nothing was restored into cp1/var/lib/too-early")
-        shutil.rmtree(learner.directory / "cp1/var/lib/too-early")
+            learner.told("not restored into cp1/var/lib/too-early")
+        learner.told("no other directory has that data")  # the one that etcd has made is no restored one
 
         learner.shell(f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd-restored")
         learner.told("etcd uses cp1/var/lib/etcd, not cp1/var/lib/etcd-restored")
@@ -95,12 +98,22 @@ def test_restore_by_hand_and_in_place(tmp_path):
     with started("restore", tmp_path) as learner:
         for key in ("secrets/shop/database", "secrets/shop/tls", "configmaps/shop/settings"):
             learner.etcdctl(f"put /registry/{key} '{learner.site.facts['keys'][f'/registry/{key}']}'")
-        learner.told("written anew")
+        learner.told("written anew", f"Restore {SNAPSHOT} into a new directory")
         learner.etcdctl("del /registry/secrets --prefix")
         learner.shell(f"etcdutl snapshot restore {SNAPSHOT} --data-dir new")
         learner.shell("mv cp1/var/lib/etcd/member old; mv new/member cp1/var/lib/etcd/")
         learner.told("was replaced while etcd was running", "miniraft drill restart cp1")
         learner.drill("restart", "cp1")
+        learner.solved()
+
+
+def test_restore_without_a_data_directory_by_following_the_check(tmp_path):
+    with started("restore", tmp_path) as learner:
+        learner.drill("restart", "cp1")  # so that the accident is in the database, and not only in the log
+        learner.shell("cp -R cp1/var/lib/etcd cp1/var/lib/copy")
+        learner.told("no other directory has that data", "For a hint: miniraft drill hint")
+        learner.shell(f"etcdutl snapshot restore {SNAPSHOT}")
+        learner.set_the_advised_host_path()
         learner.solved()
 
 
@@ -164,7 +177,7 @@ def test_maintenance(tmp_path):
         voter = next(node for name, node in learner.nodes.items() if name not in ("cp1", lost, the_learner))
         learner.told("stop one of them")
         voter.manifest.rename(voter.root / "etcd.yaml")
-        learner.told("no majority", "of 4 voting members it needs 3, but has only 2 running")
+        learner.told("no majority", "of 4 voting members it needs 3, but has only 2 running", "Put back")
         (voter.root / "etcd.yaml").rename(voter.manifest)
         learner.follow_the_solution()
         learner.solved()
@@ -270,6 +283,8 @@ def test_rescue(tmp_path):
         learner.told("miniraft rescue")  # the member's own last words
         learner.shell("etcdutl snapshot restore cp1/opt/backup/last-week.db --data-dir cp1/var/lib/old")
         with learner.edited(*moved(learner, HOST, to="old")):
-            learner.told("shop/search is missing", "newer than the backup")
+            learner.told("shop/search is missing", "newer than the backup", "miniraft rescue --output")
         learner.follow_the_solution()
+        with learner.edited(("/var/lib/etcd-restored", "/var/lib/old")):
+            learner.told("set it to /var/lib/etcd-restored")  # and not to the damaged copy
         learner.solved()

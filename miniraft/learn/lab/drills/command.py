@@ -163,12 +163,14 @@ def hint(site: Site) -> None:
     """Print one more hint than last time."""
     with _opened(site) as drill:
         hints = drill.hints()
+        begin_again = drill.judge.begin_again
     site.hints_shown = min(site.hints_shown + 1, len(hints))
     site.save()
     for number, text in enumerate(hints[: site.hints_shown], 1):
         click.echo(_wrapped(f"Hint {number} of {len(hints)}: {text}"))
     if site.hints_shown == len(hints):
         click.echo("That was the last one. `miniraft drill solution` shows the commands.")
+        click.echo(_wrapped(f"If your own changes are in their way, {begin_again}"))
 
 
 @_subcommand
@@ -191,6 +193,7 @@ def check(site: Site) -> None:
             achieved = drill.check()
         except (Unsolved, EtcdError) as missing:
             click.echo(f"{click.style('Not solved.', fg='red')}\n{_wrapped(str(missing))}")
+            click.echo("For a hint: miniraft drill hint")
             raise click.exceptions.Exit(1) from None
     click.echo(f"{click.style('Solved.', fg='green')}\n{_wrapped(achieved)}")
     if site.cause:

@@ -109,7 +109,7 @@ class Drill(ABC):
         """
         changed = ", ".join(sorted(map(self.site.short, self._changed_files() or ()))[:_MAX_NAMED_FILES])
         own = f" Your changes to {changed} have not removed the cause." if changed else ""
-        return Unsolved(f"{text}{own} For a hint: miniraft drill hint")
+        return Unsolved(f"{text}{own}")
 
     def expect_controllers_unharmed(self) -> None:
         """Waits for cp1's controller manager and scheduler, but only if the learner has changed their files.

@@ -84,7 +84,10 @@ def _promote(drill: Drill, node: EtcdNode) -> None:
 def _check_files(drill: Drill, node: EtcdNode) -> None:
     site, directory = drill.site, node.pki.parent
     if all(node.manifest_of(program).exists() for program in COMPONENTS):
-        raise Unsolved(f"{site.short(node.manifest.parent)} has manifests already; a node joins only once")
+        remedy = "a node joins only once"
+        if not _member(drill, node.peer_url):
+            remedy = "its member has been removed, so delete them first, as `kubeadm reset` does"
+        raise Unsolved(f"{site.short(node.manifest.parent)} has manifests already; {remedy}")
     if node.data.is_dir() and any(node.data.iterdir()) and not _member(drill, node.peer_url):
         raise Unsolved(
             f"{site.short(node.data)} is not empty. Delete it and the node's etc/kubernetes/pki, as "

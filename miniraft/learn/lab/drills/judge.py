@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from miniraft.learn.lab.drills.control import ContainerStatus
     from miniraft.learn.lab.drills.pod import Pod
     from miniraft.learn.lab.drills.site import EtcdNode, Site
+    from miniraft.learn.lab.drills.stored import Records
 
 WAIT_SECONDS = 60.0  # for what may still come right by itself
 _ATTEMPT_SECONDS = 2.0
@@ -38,6 +39,10 @@ _QUIET_SECONDS = 3.0
 
 class Unsolved(Exception):
     """The task is not done. The message says what is missing."""
+
+
+class NoMajority(Unsolved):
+    """Too few of the voting members run."""
 
 
 class NotYet(Unsolved):
@@ -212,7 +217,7 @@ class Judge:
         }
         running = sum(stopped.isdisjoint(member.peer_urls) for member in voters)
         if voters and running < majority(len(voters)):
-            raise Unsolved(
+            raise NoMajority(
                 f"etcd on {node.name} has no majority, so it accepts no writes: of {len(voters)} voting "
                 f"members it needs {majority(len(voters))}, but has only {running} running."
             )
@@ -230,6 +235,10 @@ class Judge:
         """Returns the keys of `Drill.put_keys` that `pairs` lacks, or has with another value."""
         keys: dict[str, str] = self._site.facts["keys"]
         return [key for key, value in keys.items() if pairs.get(key.encode()) != value.encode()]
+
+    def has_all_keys(self, records: Records) -> bool:
+        """Returns whether a file's `records` have all keys of `Drill.put_keys`, with their values."""
+        return not self.missing_from({key: record.value for key, record in records.items()})
 
     def expect_keys(self, node: EtcdNode, advice: str = "") -> None:
         """Raises Unsolved if a member lacks keys of `Drill.put_keys`. `advice` ends the message."""

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniraft.datadir.layout import keyspace_file
 from miniraft.learn.lab.drills.pod import data_inode
+from miniraft.learn.lab.drills.site import NODE_DIRECTORIES
+from miniraft.learn.lab.drills.stored import records_in
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from miniraft.learn.lab.drills.drill import Drill
+    from miniraft.learn.lab.drills.site import EtcdNode
+    from miniraft.learn.lab.drills.stored import Records
 
 RESTORED = "cp1/var/lib/etcd-restored"
 # A step of the solutions. `sed -i` differs between systems, and may leave a copy for the kubelet to run.
@@ -18,8 +24,11 @@ sed '/ path: /s|/var/lib/etcd$|&-restored|' cp1/etc/kubernetes/manifests/etcd.ya
 mv etcd.yaml cp1/etc/kubernetes/manifests/etcd.yaml"""
 
 
-def why_not_restored(drill: Drill) -> str:
-    """Explains why cp1 serves something other than the snapshot, judging by the directories."""
+def how_to_restore(drill: Drill, is_wanted: Callable[[Records], bool], snapshot: str) -> str:
+    """Returns the next step towards serving the wanted data on cp1, judging by the data directories.
+
+    `is_wanted` recognises that data among a directory's keys. `snapshot` says what is to be restored.
+    """
     site, node = drill.site, drill.cp1
     pod = drill.judge.pod(node)
     used = pod.host_paths["data-dir"]
@@ -30,19 +39,20 @@ def why_not_restored(drill: Drill) -> str:
         )
     found = sorted(site.directory.rglob("member/snap"))
     directories = [path.parent.parent for path in found if not path.is_relative_to(site.private)]
-    others = [
-        directory
-        for directory in directories
-        if directory not in (used, node.data) and keyspace_file(directory).exists()
-    ]
-    if others:
-        return (
-            f"etcd uses {site.short(used)}, not {site.short(others[0])}. What decides is the hostPath of the "
-            "volume that is mounted at --data-dir."
-        )
+    for directory in directories:
+        if directory != used and is_wanted(records_in(directory)):
+            return (
+                f"etcd uses {site.short(used)}, not {site.short(directory)}. What decides is the hostPath of "
+                f"the volume that is mounted at --data-dir: set it to {_host_path(node, directory)}"
+            )
+    step = f"Restore {snapshot} into a new directory, and change the manifest afterwards."
     if used == node.data:
-        return f"etcd still uses {site.short(used)}, and the drill has no restored data directory."
-    return (
-        f"Nothing was restored into {site.short(used)} before etcd started there. A restore needs a "
-        "directory that is empty or new: restore into another one first, and change the manifest afterwards."
-    )
+        return f"etcd still uses {site.short(used)}, and no other directory has that data. {step}"
+    return f"That data was not restored into {site.short(used)} before etcd started there. {step}"
+
+
+def _host_path(node: EtcdNode, directory: Path) -> str:
+    """Returns the hostPath that leads to a directory. Only NODE_DIRECTORIES can be named as on the node."""
+    as_on_node = node.as_in_manifest(directory)
+    is_mapped = any(map(Path(as_on_node).is_relative_to, NODE_DIRECTORIES))
+    return as_on_node if is_mapped else str(directory)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING
 
-from google.protobuf.message import DecodeError
-
 from miniraft.common.progress import no_progress
-from miniraft.etcd_files.bolt.pages import BoltError
-from miniraft.etcd_files.snapshot.contents import BoltContents, SnapshotError
+from miniraft.etcd_files.snapshot.contents import BoltContents
 from miniraft.learn.lab.drills.drill import BACKUP, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
-from miniraft.pb.kv_pb2 import KeyValue
+from miniraft.learn.lab.drills.stored import READ_ERRORS, latest_records
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -57,6 +55,7 @@ class Backup(Drill):
             """
 
     def check(self) -> str:
+        self.judge.expect_serving([self.cp1])
         file = self.site.directory / FILE
         if not file.is_file():
             raise Unsolved(
@@ -65,23 +64,21 @@ class Backup(Drill):
             )
         try:
             pairs = _pairs(file)
-        except (OSError, BoltError, SnapshotError, DecodeError):
+        except READ_ERRORS:
             raise Unsolved(
                 f"{FILE} is not a whole snapshot: it does not end with the hash of its contents. A copy of "
                 "member/snap/db has none, and may lack the last writes. Ask the member for a snapshot."
             ) from None
         if missing := self.judge.missing_from(pairs):
-            raise Unsolved(f"{FILE} is an older snapshot, or another cluster's: it lacks {missing[0]}.")
-        self.judge.expect_serving([self.cp1])
+            self.judge.expect_keys(self.cp1)  # or a new snapshot would lack them too
+            raise Unsolved(
+                f"{FILE} is an older snapshot, or another cluster's: it lacks {missing[0]}. Save a new one."
+            )
         return "The snapshot is whole and has all keys."
 
 
 def _pairs(file: Path) -> dict[bytes, bytes]:
-    """Returns the last value of each key in a snapshot, which is empty if the key was deleted."""
-    contents = BoltContents(file)
-    try:
+    """Returns the keys and values of a whole snapshot. Raises one of READ_ERRORS."""
+    with closing(BoltContents(file)) as contents:
         contents.verify_hash(no_progress)
-        records = (KeyValue.FromString(value) for _, values in contents.runs(b"key") for value in values)
-        return {record.key: record.value for record in records}
-    finally:
-        contents.close()
+        return {key: record.value for key, record in latest_records(contents).items()}

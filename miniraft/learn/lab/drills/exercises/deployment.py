@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import secrets
+from typing import TYPE_CHECKING
 
 from miniraft.learn.lab.drills.drill import BACKUP, Drill
 from miniraft.learn.lab.drills.judge import NotYet, Unsolved
 from miniraft.learn.lab.drills.kubernetes import DEPLOYMENTS, WAIT_SECONDS
-from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
+from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, how_to_restore
 from miniraft.learn.lab.drills.site import API_SERVER, CONTROLLER_MANAGER
+
+if TYPE_CHECKING:
+    from miniraft.learn.lab.drills.stored import Records
 
 FILE = "cp1/opt/backup/etcd.db"
 _BUMPED = 1_000_000  # no revision gets this high in a drill by itself
-_KEY = "/registry/deployments/default/web"
+_KEY = b"/registry/deployments/default/web"
+_CACHING = (API_SERVER, CONTROLLER_MANAGER)
+_RESTART = "; ".join(f"miniraft drill restart {name}" for name in _CACHING)
 
 
 class Deployment(Drill):
@@ -67,50 +73,63 @@ class Deployment(Drill):
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
         stored = self.judge.client(self.cp1).get(_KEY)
-        if stored is None:
-            raise Unsolved(f"etcd has no Deployment `web`. {why_not_restored(self)}")
-        if self.site.facts["image"].encode() not in stored.value:
-            raise Unsolved(
-                "There is a Deployment `web`, but not the one that was deleted: its image differs. Only the "
-                "snapshot has the original."
-            )
+        if stored is None or self._image not in stored.value:
+            symptom = "etcd has no Deployment `web`."
+            if stored is not None:
+                symptom = "There is a Deployment `web`, but not the one that was deleted: its image differs."
+            raise Unsolved(f"{symptom} {how_to_restore(self, self._has_original, FILE)}")
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.judge.wait_for(self._expect_scaled, WAIT_SECONDS)
         return "The Deployment is back, and Kubernetes has created its three pods."
 
-    def _expect_scaled(self) -> None:
-        listed = self.kubernetes.get(DEPLOYMENTS)["items"]
-        web = next((item for item in listed if item["metadata"]["name"] == "web"), None)
-        if web is None:
-            self._expect_fresh(API_SERVER, "etcd has the Deployment, but the API server's cache has not")
-            raise NotYet("the API server has yet to notice the restore")
-        if web["spec"]["replicas"] != 3:
-            raise Unsolved("The Deployment is back. It has yet to be scaled to 3 replicas.")
-        if self._count_pods() != 3:
-            self._expect_fresh(
-                CONTROLLER_MANAGER, "The pods are missing, and the controllers have old caches"
-            )
-            self.kubernetes.expect_ready([self.cp1], [CONTROLLER_MANAGER])
-            self._expect_pods(3, f"if they do not come, see `miniraft drill logs {CONTROLLER_MANAGER}`")
+    @property
+    def _image(self) -> bytes:
+        return str(self.site.facts["image"]).encode()
 
-    def _expect_fresh(self, program: str, symptom: str) -> None:
-        """Raises Unsolved if a component has stale caches: no restart or revision bump since the restore."""
+    def _has_original(self, records: Records) -> bool:
+        return _KEY in records and self._image in records[_KEY].value
+
+    def _expect_scaled(self) -> None:
+        # The API server reads a single object from etcd, but a list from its cache.
+        web = self.kubernetes.get(f"{DEPLOYMENTS}/web")
+        listed = [item["metadata"]["uid"] for item in self.kubernetes.get(DEPLOYMENTS)["items"]]
+        if not web or web["metadata"]["uid"] not in listed:
+            self._expect_fresh("etcd has the Deployment, but the API server's cache has not")
+            raise NotYet(
+                "the API server has yet to notice the restore", f"if that stays so, run `{_RESTART}`"
+            )
+        if web["spec"]["replicas"] != 3:
+            raise Unsolved("The Deployment is back. Now run: `kubectl scale deployment web --replicas=3`")
+        if self._count_pods() != 3:
+            self._expect_fresh("The pods are missing, because Kubernetes has old caches")
+            self.kubernetes.expect_ready([self.cp1], [CONTROLLER_MANAGER])
+            raise NotYet(
+                "the controller manager has yet to create the 3 pods",
+                f"after a restart, it first waits for its lease. If none come in a minute, run `{_RESTART}`",
+            )
+
+    def _expect_fresh(self, symptom: str) -> None:
+        """Raises Unsolved if Kubernetes may have stale caches: no restart or revision bump since the restore.
+
+        The API server fills its cache from etcd, and the controller manager from the API server, so they must
+        have started in this order.
+        """
+        if self.judge.client(self.cp1).maintenance.status().revision >= _BUMPED:
+            return
         containers = self.judge.containers()
-        status = (
-            containers.get(program) or containers[self.cp1.container(program)]
-        )  # see `DrillKubernetes.expect_ready`
-        is_older = status.pid and status.started_at < containers[self.cp1.name].started_at
-        if is_older and self.judge.client(self.cp1).maintenance.status().revision < _BUMPED:
-            names = (API_SERVER, CONTROLLER_MANAGER) if program == API_SERVER else (program,)
-            commands = "; ".join(f"miniraft drill restart {name}" for name in names)
+        # For the names without a node, see `DrillKubernetes.expect_ready`.
+        components = [containers.get(name) or containers[self.cp1.container(name)] for name in _CACHING]
+        starts = [status.started_at for status in (containers[self.cp1.name], *components) if status.pid]
+        if starts != sorted(starts):
             raise Unsolved(
-                f"{symptom}. Restore with --bump-revision and --mark-compacted, or run: {commands}"
+                f"{symptom}. The restore took etcd's revision back, which --bump-revision with "
+                f"--mark-compacted would have avoided. Restart both, in this order: {_RESTART}"
             )
 
     def _count_pods(self) -> int:
         images = (pod["spec"]["containers"][0]["image"] for pod in self.kubernetes.pods())
         return sum(image == self.site.facts["image"] for image in images)
 
-    def _expect_pods(self, count: int, advice: str = "") -> None:
+    def _expect_pods(self, count: int) -> None:
         if self._count_pods() != count:
-            raise NotYet(f"the number of pods is not yet {count}", advice)
+            raise NotYet(f"the number of pods is not yet {count}")

@@ -2,17 +2,35 @@
 
 from __future__ import annotations
 
+import re
 import shutil
+from typing import TYPE_CHECKING
 
+from miniraft.client import prefix
 from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
 from miniraft.learn.lab.drills.manifest import initial_cluster
 from miniraft.learn.lab.drills.pki import new_etcd_ca
 from miniraft.learn.lab.drills.site import API_SERVER
+from miniraft.learn.lab.drills.stored import records_in
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 TEMPLATE = "root/etcd.yaml"
 _SECRETS = "namespaces/default/secrets"
+# What Kubernetes creates and deletes by itself, so that the learner cannot lose it
+_AUTOMATIC = re.compile(
+    rb"/registry/((events|leases|masterleases|peerserverleases)/|pods/kube-system/.*-cp1$"
+    rb"|configmaps/.*/kube-root-ca\.crt$|serviceaccounts/(kube-system/|.*/default$))"
+)
+_MAX_NAMED_KEYS = 5
+_RESTORE = (
+    "Stop the API server, and save a snapshot of the etcd on cp1, which must run for that. Then stop the "
+    "hosts' members, delete their data directories, and restore the snapshot on each host, with the --name, "
+    "--initial-cluster and --initial-advertise-peer-urls of its manifest."
+)
 
 
 class ExternalEtcd(Drill):
@@ -125,7 +143,7 @@ class ExternalEtcd(Drill):
             if stored is None or self.site.facts["uid"].encode() not in stored.value:
                 raise Unsolved(
                     f"The etcd on {host.name} lacks the cluster's objects, such as the Secret `database`. "
-                    "Stop the members, delete their data directories, and restore a snapshot of cp1 there."
+                    f"{_RESTORE}"
                 )
             voters = {
                 url for member in self.judge.members(host) if not member.isLearner for url in member.peerURLs
@@ -135,13 +153,13 @@ class ExternalEtcd(Drill):
             if voters != {host.peer_url for host in hosts}:
                 raise Unsolved(
                     f"The hosts are not one cluster of three: {host.name} knows as voting members only "
-                    f"{', '.join(sorted(voters))}. A restore needs --name, --initial-cluster and "
-                    "--initial-advertise-peer-urls; a learner has to be promoted."
+                    f"{', '.join(sorted(voters))}. If one is a learner, promote it. Otherwise, move the data "
+                    f"again. {_RESTORE}"
                 )
         pod = self.judge.pod(self.cp1, API_SERVER)
         used = self.kubernetes.members_of(pod).values()
         if self.cp1 in used:
-            raise Unsolved("The API server's --etcd-servers still names the etcd on cp1.")
+            raise Unsolved("The API server's --etcd-servers still names the etcd on cp1, not the hosts.")
         if missing := [host.name for host in hosts if host not in used]:
             raise Unsolved(
                 f"--etcd-servers lacks {' and '.join(missing)}. The API server uses only the members that "
@@ -152,7 +170,25 @@ class ExternalEtcd(Drill):
         ca = self.cp1.pki / "ca.crt"
         is_untouched = pod.host_paths.get("etcd-cafile") == ca and not self.has_changed(ca)
         if is_untouched and "etcd-cafile" in self.kubernetes.etcd_problems(pod):
-            raise Unsolved("The hosts have the data, but the API server cannot use them. Its log says why.")
+            raise Unsolved(
+                "The hosts have the data, but the API server cannot use them. Its log says why: "
+                f"`miniraft drill logs {API_SERVER}`"
+            )
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.expect_controllers_unharmed()
-        return "The API server uses all three hosts, which are one cluster with all the data."
+        achieved = "The API server uses all three hosts, which are one cluster."
+        if not (left_behind := records_in(self.cp1.data)):
+            return f"{achieved} cp1's data directory cannot be read, so the objects were not compared."
+        self._expect_moved(left_behind)
+        return f"{achieved} They have every object that cp1 had."
+
+    def _expect_moved(self, keys: Iterable[bytes]) -> None:
+        """Raises Unsolved if the hosts lack an object among cp1's `keys`."""
+        moved = {pair.key for pair in self.judge.client(self.nodes[1]).get_range(prefix("/registry/"))}
+        objects = {key for key in keys if key.startswith(b"/registry/") and not _AUTOMATIC.match(key)}
+        if lost := sorted(objects - moved):
+            names = b", ".join(lost[:_MAX_NAMED_KEYS]).decode(errors="replace")
+            raise Unsolved(
+                f"The hosts lack {len(lost)} of the objects that cp1 had: {names}. A snapshot has nothing "
+                f"that was created after it. Create what is missing again, or repeat the move. {_RESTORE}"
+            )

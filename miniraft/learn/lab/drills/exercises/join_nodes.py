@@ -147,8 +147,8 @@ class JoinNodes(Drill):
         voters = sum(not member.isLearner for member in members.values())
         for node in self.nodes:
             if node not in self.site.joined_nodes or node.peer_url not in members:
-                why = "With two members, etcd needs both, so neither may fail." if voters == 2 else ""
-                raise Unsolved(f"{node.name} has not joined. {why}".strip())
+                why = "With two members, etcd needs both, so neither may fail. " if voters == 2 else ""
+                raise Unsolved(f"{node.name} has not joined. {why}Run: miniraft drill join {node.name}")
             if members[node.peer_url].isLearner:
                 raise Unsolved(f"The member on {node.name} is a learner, and does not vote. Promote it.")
         # Only now, because before any join this would tell the cause

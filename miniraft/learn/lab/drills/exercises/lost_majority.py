@@ -58,12 +58,14 @@ class LostMajority(Drill):
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
         self.judge.expect_keys(
-            self.cp1, "They are newer than the backup, so only cp1's own data directory has them."
+            self.cp1,
+            "Only cp1's own data directory has what is newer than the backup. Go back to that directory; "
+            f"or, if the keys are gone there too, {self.judge.begin_again}",
         )
         if self.judge.pod(self.cp1).flags.get("force-new-cluster"):
             raise Unsolved(
                 "cp1 serves, but --force-new-cluster is still in its manifest. At each restart it would drop "
-                "the members that were added since."
+                "the members that were added since. Take it out."
             )
         urls = [url for member in self.judge.members(self.cp1) for url in member.peerURLs]
         if urls != [self.cp1.peer_url]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills.drill import AVAILABILITY, Drill
 from miniraft.learn.lab.drills.joining import add_learner
-from miniraft.learn.lab.drills.judge import NotYet, Unsolved
+from miniraft.learn.lab.drills.judge import NoMajority, NotYet, Unsolved
 
 if TYPE_CHECKING:
     from miniraft.learn.lab.drills.site import EtcdNode
@@ -70,12 +70,22 @@ class Maintenance(Drill):
             echo "Or promote {learner}: three of five are a majority too, and then any one may be stopped."
             """
 
+    @property
+    def _way_back(self) -> str:
+        return f"Put back each manifest that you have moved; or, if one is gone, {self.judge.begin_again}"
+
     def check(self) -> str:
         containers = self.judge.containers()
         running = [node for node in self.nodes if containers[node.name].state != control.ABSENT]
         if len(running) < len(self.nodes) - 2:
-            raise Unsolved(f"Only one more member is to be stopped, but just {len(running)} are running.")
-        self.judge.expect_serving(running)
+            raise Unsolved(
+                f"Only one more member is to be stopped, but just {len(running)} are running. "
+                f"{self._way_back}"
+            )
+        try:
+            self.judge.expect_serving(running)
+        except NoMajority as error:
+            raise Unsolved(f"{error} Another member has to be chosen. {self._way_back}") from None
         if len(self.judge.members(running[0])) < len(self.nodes):
             raise Unsolved(
                 "A member was removed from the cluster, which is more than stopping it: it cannot come back "
@@ -83,6 +93,7 @@ class Maintenance(Drill):
             )
         if len(running) > len(self.nodes) - 2:
             raise Unsolved(
-                f"etcd still runs on {', '.join(node.name for node in running)}; stop one of them."
+                f"etcd still runs on {', '.join(node.name for node in running)}; stop one of them that the "
+                "majority does not need."
             )
         return "Two members are down, and those that vote still have a majority."

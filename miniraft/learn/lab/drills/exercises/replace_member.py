@@ -76,21 +76,24 @@ class ReplaceMember(Drill):
         if cp3.peer_url in members:
             raise Unsolved(
                 "The cluster still lists cp3. A dead member counts towards the size of the majority until it "
-                "is removed."
+                "is removed, with `etcdctl member remove`."
             )
         if strangers := members.keys() - {cp1.peer_url, cp2.peer_url, cp4.peer_url}:
             raise Unsolved(
-                f"The cluster lists a member at {min(strangers)}, but cp4's URL for peers is {cp4.peer_url}."
+                f"The cluster lists a member at {min(strangers)}, but cp4's URL for peers is {cp4.peer_url}. "
+                "Remove that member."
             )
         if cp4.peer_url not in members:
             raise Unsolved(
-                "The cluster does not list cp4. A new member has to be added before it is started."
+                "The cluster does not list cp4. A new member has to be added before it is started: "
+                f"`etcdctl member add cp4 --learner --peer-urls={cp4.peer_url}`"
             )
         self.judge.expect_serving([cp4])
         if self.judge.client(cp4).maintenance.status().member_id != members[cp4.peer_url].ID:
             raise Unsolved(
                 "cp4 has bootstrapped a cluster of its own. Stop it, delete its data directory, and start it "
-                "with the settings that `member add` printed."
+                f"with --initial-cluster={initial_cluster([cp1, cp2, cp4])} and "
+                "--initial-cluster-state=existing."
             )
         if members[cp4.peer_url].isLearner:
             raise Unsolved("cp4 is a learner, so only two members vote and neither may fail. Promote it.")

@@ -6,7 +6,7 @@ from miniraft.datadir.layout import keyspace_file
 from miniraft.learn.lab.drills import control
 from miniraft.learn.lab.drills.drill import BEYOND, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
-from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
+from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, how_to_restore
 
 OLD_SNAPSHOT = "cp1/opt/backup/last-week.db"
 _AFTER_BACKUP = ("/registry/deployments/shop/search", "/registry/secrets/shop/search")
@@ -63,11 +63,10 @@ class Rescue(Drill):
 
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
-        lost = self.judge.lost_keys(self.cp1)
-        if lost and set(lost) <= set(_AFTER_BACKUP):
-            raise Unsolved(
-                f"{lost[0]} is missing. It is newer than the backup: only the damaged files have it."
-            )
-        if lost:
-            raise Unsolved(f"etcd lacks {len(lost)} keys, such as {lost[0]}. {why_not_restored(self)}")
+        if lost := self.judge.lost_keys(self.cp1):
+            symptom = f"etcd lacks {len(lost)} keys, such as {lost[0]}."
+            if set(lost) <= set(_AFTER_BACKUP):
+                symptom = f"{lost[0]} is missing. It is newer than the backup."
+            snapshot = "the snapshot that `miniraft rescue --output` makes of the damaged files"
+            raise Unsolved(f"{symptom} {how_to_restore(self, self.judge.has_all_keys, snapshot)}")
         return "etcd serves every key, also those that no backup had."

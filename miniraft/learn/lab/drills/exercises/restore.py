@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from miniraft.client import prefix
 from miniraft.learn.lab.drills.drill import BACKUP, Drill
 from miniraft.learn.lab.drills.judge import Unsolved
-from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, why_not_restored
+from miniraft.learn.lab.drills.restoring import POINT_THE_MANIFEST, RESTORED, how_to_restore
+
+if TYPE_CHECKING:
+    from miniraft.learn.lab.drills.stored import Records
 
 FILE = "cp1/opt/backup/etcd.db"
 
@@ -51,10 +56,17 @@ class Restore(Drill):
     def check(self) -> str:
         self.judge.expect_serving([self.cp1])
         if lost := self.judge.lost_keys(self.cp1):
-            raise Unsolved(f"etcd does not have the snapshot's {lost[-1]}. {why_not_restored(self)}")
+            raise self._not_restored(f"etcd does not have the snapshot's {lost[-1]}.")
         if not self.site.facts["revisions"].items() <= self._revisions().items():
-            raise Unsolved("The keys are back, but were written anew. A restore keeps their revisions.")
+            raise self._not_restored("The keys were written anew, but a restore keeps their revisions.")
         return "etcd serves the snapshot's data from a volume, so it keeps it after a restart too."
+
+    def _not_restored(self, symptom: str) -> Unsolved:
+        return Unsolved(f"{symptom} {how_to_restore(self, self._is_restored, FILE)}")
+
+    def _is_restored(self, records: Records) -> bool:
+        revisions = {key.decode(errors="replace"): record.mod_revision for key, record in records.items()}
+        return bool(self.site.facts["revisions"].items() <= revisions.items())
 
     def _revisions(self) -> dict[str, int]:
         pairs = self.judge.client(self.cp1).get_range(prefix("/registry/"))

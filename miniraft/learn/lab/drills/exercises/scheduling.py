@@ -120,12 +120,22 @@ class Scheduling(Drill):
     def _expect_placed(self) -> None:
         desired = self.site.facts["replicas"]
         web = self.kubernetes.get(f"{DEPLOYMENTS}/web")
-        if not web or web["spec"]["replicas"] < desired:
-            raise Unsolved(f"There must be a Deployment `web` with {desired} replicas.")
+        if not web:
+            raise Unsolved(f"The Deployment `web` has been deleted. To get it back, {self.judge.begin_again}")
+        if web["spec"]["replicas"] < desired:
+            raise Unsolved(
+                f"`web` must keep its {desired} replicas: `kubectl scale deployment web --replicas={desired}`"
+            )
         pods = [
             pod for pod in self.kubernetes.pods() if pod["metadata"].get("labels", {}).get("app") == "web"
         ]
         if len(pods) < desired:
-            raise NotYet("pods are missing", "if that stays so, see `kubectl describe deployment web`")
+            raise NotYet(
+                "the controller manager has yet to create all pods",
+                "if that stays so, see `kubectl describe deployment web`",
+            )
         if not all(pod["spec"].get("nodeName") for pod in pods):
-            raise NotYet("not all pods have a node", "if that stays so, see `kubectl describe pods`")
+            raise NotYet(
+                "the scheduler has yet to give each pod a node",
+                "if that stays so, see the events in `kubectl describe pods`",
+            )

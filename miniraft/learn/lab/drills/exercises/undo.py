@@ -75,12 +75,14 @@ class Undo(Drill):
         lost = self.judge.lost_keys(self.cp1)
         if latest := [name for name in lost if name in _AFTER_ACCIDENT]:
             raise Unsolved(
-                f"{latest[0]} was written after the accident, and is lost. A restore does that, and so "
-                "does a revert without --only-deleted, which the command that it printed can undo."
+                f"{latest[0]} was written after the accident, and is lost. A revert without --only-deleted "
+                "does that: undo it with the command that it printed. So does a restore: go back to the old "
+                f"data directory. If neither is possible, {self.judge.begin_again}"
             )
         if lost == [_AFTER_BACKUP]:
             raise Unsolved(
-                f"{_AFTER_BACKUP} is missing. It is newer than the snapshot, so only the log has it."
+                f"{_AFTER_BACKUP} is missing. It is newer than the snapshot, so only the log has it. Give "
+                "`miniraft open` the member's data directory as --log, and revert again."
             )
         if lost:
             raise Unsolved(f"etcd lacks {len(lost)} keys, such as {lost[0]}.")
