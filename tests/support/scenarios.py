@@ -15,6 +15,14 @@ _PRESSED = """(index) => {
     return button?.checkVisibility() && (button.click(), true);
 }"""
 
+# In one go, because a step shows nothing while the members are not yet in the state that it needs.
+_ASKED = """(index) => {
+    const step = document.querySelectorAll(".steps > li")[index];
+    const lines = [...step.querySelectorAll(".line code")].map((code) => code.textContent);
+    const isShown = step.matches(".next:not(.astray)") && step.checkVisibility();
+    return isShown && [lines, step.querySelector(".typed-it").checkVisibility()];
+}"""
+
 
 def titles(page):
     """The scenarios that the web UI offers."""
@@ -69,9 +77,7 @@ def type_step(page, index, type_line):
     `type_line` runs one line. If the web UI says that it cannot see a command, this presses "I typed it".
     """
     step = page.locator(".steps > li").nth(index)
-    step.and_(page.locator(".next")).wait_for()
-    lines = step.locator(".line code").all_text_contents()
-    leaves_no_trace = step.locator(".typed-it").is_visible()
+    lines, leaves_no_trace = page.wait_for_function(_ASKED, arg=index, polling=100).json_value()
     for line in lines:
         type_line(line)
     if leaves_no_trace:

@@ -11,7 +11,7 @@ import {
   of,
   put,
   refused,
-  unlessOnlyLeaderHas,
+  unlessKeptFromOthers,
   unlessValueIs,
 } from "./scenarios.js";
 import { entryAt } from "./way.js";
@@ -95,7 +95,7 @@ export const majorities = [
       {
         say: () => "Compare the logs.",
         run: () => [],
-        spoiled: unlessOnlyLeaderHas("fruit"),
+        spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         expect: "The majority has a new leader, and another entry at the same index.",
         why: "A new leader begins its term with an empty entry.",
         seen: logsConflict,
@@ -109,7 +109,7 @@ export const majorities = [
       {
         say: () => "Heal the network.",
         run: () => [HEAL],
-        spoiled: unlessOnlyLeaderHas("fruit"),
+        spoiled: unlessKeptFromOthers("fruit", (c) => minorityAndMajority(c)[1]),
         expect: "The entry for “fruit” is overwritten with the new leader's.",
         why: "Where logs differ, the leader's log is right. No client was told that this write had succeeded.",
         seen: (moment, c) =>

@@ -43,11 +43,11 @@ export const unlessValueIs = (key, value) => ({ now, history }) => {
   const found = last && history.values.of(last);
   return found !== undefined && found !== value && `The key ${key} is ${found} here, but this step needs it to be ${value}.`;
 };
-export const unlessOnlyLeaderHas = (key) => (c) => {
+export const unlessKeptFromOthers = (key, othersOf = (c) => c.others) => (c) => {
   const entriesOf = (name) => of(c.now, name).log?.entries ?? [];
   const own = entriesOf(c.leader).findLast((entry) => entry.key === key && entry.term === c.term);
-  const isShared = c.others.some((name) => entriesOf(name).some(({ index, term }) => index === own?.index && term === c.term));
-  return (!own || isShared) && `${c.leader} has been in touch with the others, so the entry is no longer in its log alone.`;
+  const isShared = othersOf(c).some((name) => entriesOf(name).some(({ index, term }) => index === own?.index && term === c.term));
+  return (!own || isShared) && `${c.leader} has been in touch with the others, and their logs no longer differ in that entry.`;
 };
 const unlessStillLeader = (c) => of(c.now, c.leader).term > c.term && `${c.leader} has run meanwhile, and knows of the new term.`;
 // Under Compose, only the way in which the others have noticed tells a kill from a pause.
@@ -209,14 +209,14 @@ export const scenarios = [
       {
         say: () => "Kill all members. The paused ones lose the messages that they have not read.",
         run: (c) => [...c.others, c.leader].map(kill),
-        spoiled: unlessOnlyLeaderHas("colour"),
+        spoiled: unlessKeptFromOthers("colour"),
         expect: "No member is running.",
         seen: (moment) => moment.alive === 0 && "none alive",
       },
       {
         say: (c) => `Start ${list(c.others)}, but not ${c.leader}.`,
         run: (c) => c.others.map(restart),
-        spoiled: unlessOnlyLeaderHas("colour"),
+        spoiled: unlessKeptFromOthers("colour"),
         expect: "They elect one of them as leader.",
         why: "None of them has the entry, and together they are a majority.",
         seen: anotherLeader,
@@ -232,7 +232,7 @@ export const scenarios = [
         say: (c) => `Start ${c.leader} again.`,
         run: (c) => [restart(c.leader)],
         shows: "events",
-        spoiled: unlessOnlyLeaderHas("colour"),
+        spoiled: unlessKeptFromOthers("colour"),
         expect: "The events show that it dropped an uncommitted entry, which conflicted with the leader's log.",
         why: "If logs differ, the leader's log is right. Only uncommitted entries can conflict with it.",
         seen: (_moment, c) => c.events.find((event) => event.time > c.begun && event.text.startsWith("dropped entr"))?.text,

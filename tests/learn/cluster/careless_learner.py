@@ -113,11 +113,14 @@ class CarelessLearner:
     def _slip(self):
         name, state = self._random.choice(sorted(self.terminal.states().items()))
         wrong = {"running": ("kill", "pause"), "paused": ("kill", "resume"), "down": ("restart",)}[state]
-        slip = self._random.choice((*wrong, *wrong, "partition", "heal", "reload", "wrong command"))
+        slip = self._random.choice((*wrong, *wrong, "partition", "heal", "reload", "skip", "wrong command"))
         is_button_at_work = bool(self.story) and "presses" in self.story[-1]
         self.story.append(f"SLIP: {slip}")
         if slip == "reload":
             self._reload()
+        elif slip == "skip":
+            # Only the introduction can skip a step, and skipping its last one would leave it.
+            self.page.evaluate(_PRESS, ["#introduction:has(.dots i:not(.reached)) .quiet:last-child", "skip"])
         elif slip == "wrong command":
             self._confuse_kill_and_pause()
         else:

@@ -21,9 +21,11 @@ pytestmark = [pytest.mark.programs, pytest.mark.timeout(1200)]
 SEED = os.environ.get("MINIRAFT_SLIP_SEED", "1")
 INTRODUCTION = "Introduction from zero"
 NOT_UNDER_COMPOSE = ("Grow from one to three", "A write that reached a minority", "Split four members 2 + 2")
+OF_ONE_SIZE = ("Grow from one to three", "Split five members 3 + 2", "Split four members 2 + 2")
 LESSONS = [
     *(("local", title) for title in (INTRODUCTION, *SCENARIOS)),
     *(("compose", title) for title in (INTRODUCTION, *SCENARIOS) if title not in NOT_UNDER_COMPOSE),
+    *(("local with five", title) for title in SCENARIOS if title not in OF_ONE_SIZE),
 ]
 
 
@@ -103,9 +105,9 @@ def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cl
 
 @pytest.mark.parametrize(("source", "title"), LESSONS)
 def test_a_careless_learner_reaches_the_end(source, title, cluster, page, terminal):
-    if source == "compose" and "five" in title:
-        prepare_scenario(page, title)  # in place of `docker compose up` with the second file
-    page.goto(cluster.urls[source])
+    if "five" in source + title:
+        prepare_scenario(page, "Split five members 3 + 2")  # under Compose, in place of its second file
+    page.goto(cluster.urls[source.split()[0]])
     learner = CarelessLearner(page, terminal, f"{SEED} {source} {title}", types=source == "compose")
     slipped = learner.follow(title)
     steps = page.locator("#introduction .dots i" if title == INTRODUCTION else ".steps > li").count()
