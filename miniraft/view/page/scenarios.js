@@ -49,6 +49,12 @@ export const unlessKeptFromOthers = (key, othersOf = (c) => c.others) => (c) => 
   const isShared = othersOf(c).some((name) => entriesOf(name).some(({ index, term }) => index === own?.index && term === c.term));
   return (!own || isShared) && `${c.leader} has been in touch with the others, and their logs no longer differ in that entry.`;
 };
+function unlessServing({ history, leader, begun }) {
+  const { process, raft } = history.tracks.get(leader);
+  const { started } = process.at(-1);
+  return started > begun && !raft.some((record) => record.time >= started && record.leader)
+    && `${leader} was restarted, and serves no clients until it has found a leader.`;
+}
 const unlessStillLeader = (c) => of(c.now, c.leader).term > c.term && `${c.leader} has run meanwhile, and knows of the new term.`;
 // Under Compose, only the way in which the others have noticed tells a kill from a pause.
 const ifKilled = (c) => anotherLeader(c.now, c) && c.now.leader.why === "disconnected"
@@ -123,7 +129,7 @@ export const scenarios = [
       {
         say: (c) => `Read from ${c.leader} with a serializable read.`,
         run: (c) => [get("colour", c.leader, true)],
-        spoiled: unlessValueIs("colour", "blue"),
+        spoiled: (c) => unlessServing(c) || unlessValueIs("colour", "blue")(c),
         expect: "blue.",
         why: "A serializable read uses only the member's local data. So it works without a quorum, but may be stale.",
         seen: answers("blue"),
@@ -276,7 +282,7 @@ export const scenarios = [
       {
         say: (c) => `Read from ${c.leader} with a serializable read.`,
         run: (c) => [get("colour", c.leader, true)],
-        spoiled: unlessValueIs("colour", "old"),
+        spoiled: (c) => unlessServing(c) || unlessValueIs("colour", "old")(c),
         expect: "old, though “new” was acknowledged: a stale read.",
         why: "A serializable read returns the member's local data, without checking whether it is current.",
         seen: answers("old"),

@@ -73,6 +73,9 @@ def test_a_member_that_is_killed_by_mistake_is_started_and_the_scenario_goes_on(
     wait_for_text(page, ".steps > li.next:not(.astray)", f"Write through {survivor}.")
     assert page.locator(".steps > li.seen").count() == 2
 
+    page.get_by_role("button", name="I typed it").click()
+    wait_for_text(page, ".repair", f"{survivor} was restarted, and serves no clients")
+
 
 def test_a_leader_that_was_resumed_too_early_is_not_said_to_lead_still(page, terminal):
     prepare_scenario(page, "A paused leader")
