@@ -345,6 +345,7 @@ def test_mixed_versions(program, tmp_path):
         found = patient.wait_for("mixed-versions")["mixed-versions"]
         assert found["needs_action"]
         assert found["evidence"][0].startswith(("n1: 3.4.", "n1: miniraft 0.1.0"))
+        assert "upgrade or the rollback" in found["advice"], "doctor cannot know which version is wanted"
         old.program = program
         patient.restart(old)
         assert_recovers(patient)

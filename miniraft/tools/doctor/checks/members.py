@@ -579,13 +579,16 @@ def mixed_versions(facts: Facts) -> Results:
     versions = sorted({_version(member) for member in members})
     if len(versions) > 1:
         oldest, *newer = sorted({version.rpartition(".")[0] for version in versions})
-        advice = "Finish the upgrade: restart the older members with the newest version, one at a time."
+        advice = (
+            "Finish the upgrade or the rollback: restart the remaining members with the version that you are"
+            " moving to, one at a time."
+        )
         if newer and oldest in PREREQUISITES:
             advice = f"{PREREQUISITES[oldest]} {advice}"
         yield Finding(
             "mixed-versions",
             bool(newer),
-            "The members run different versions, which is meant only for the time of an upgrade.",
+            "The members run different versions, which is meant only for an upgrade or a rollback.",
             tuple(f"{member.name}: {_version(member)}" for member in members),
             advice,
         )
