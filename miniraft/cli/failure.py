@@ -90,7 +90,7 @@ _ADVICE: dict[str, tuple[str, ...]] = {
         Advice("  1. ", _COMPACT),
         "     (drops the history; 'endpoint status -w fields' shows the revision)",
         Advice("  2. ", _DEFRAGMENT),
-        "     (returns the freed space)",
+        "     (returns the freed space; a member of etcd answers nobody meanwhile)",
         f"  3. {DISARM}",
         "     (allows writes again)",
         "With --auto-defragment, miniraft's members do steps 2 and 3 by themselves.",

@@ -105,6 +105,7 @@ def test_the_estimate_finds_a_small_key_that_is_rewritten_and_the_printed_comman
     shown = du(client, "--limit=1")
     assert "   1   5.0 kB   1.5 MB        301  ░░░░░░░░░░░░░░░░░░░░  /locks/\n" in shown
     assert "(2 more; --limit 0 lists all)" in shown
+    assert "etcd answers nobody while it defragments" in shown
     for line in shown.partition("at the cost of all history:\n")[2].splitlines():
         assert run_ours(*shlex.split(line)[1:]).code == 0
     assert client.maintenance.status().db_size < before / 4

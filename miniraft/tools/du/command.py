@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 _BAR_CHARACTERS = 20
 _MAX_DEPTH = 100
 _SHOWN_KEYS = 5
+_DEFRAG_COST = "\nA member of etcd answers nobody while it defragments. A member of miniraft keeps serving."
 _WORTH_RECLAIMING_BYTES = 1_000_000
 
 
@@ -182,10 +183,12 @@ def _next_steps(call: Invocation, usage: Usage) -> Iterator[str]:
         if may_be_history > max(worth_bytes, parts["history"]):
             yield "\nMuch is not counted. To see what it is, first run 'du --exact' on a backup that"
             yield "'miniraft open' serves."
-        yield "\nTo make it smaller, at the cost of all history:"
+        yield _DEFRAG_COST
+        yield "To make it smaller, at the cost of all history:"
         steps.insert(0, line("compaction", str(usage.revision), "--physical", "--cluster", LONG_TIMEOUT))
     elif parts["free"] > worth_bytes:
-        yield "\nTo return the free space:"
+        yield _DEFRAG_COST
+        yield "To return the free space:"
     else:
         if alarms:
             yield "\nAn alarm is raised, so writes are refused. To see what ends it:"
