@@ -20,7 +20,7 @@ _NAME_IT = "Run 'miniraft rescue' again, with a copy of this directory among the
 _MAY_SERVE = f"If the cluster still has a majority, start it instead of restoring it. Otherwise: {_NAME_IT}"
 _CHOOSE = (
     "Run 'miniraft rescue' on it alone to see what it has. To give that up, move the directory member away, "
-    "and leave an empty one with the same owner"
+    "and leave an empty one with the same owner. Move away any directory before-rescue-* too, and keep it"
 )
 
 
