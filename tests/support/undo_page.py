@@ -43,6 +43,7 @@ class Reader:
         shell = Shell(directory, ENVIRONMENT | {"PATH": path}, default="zsh")
         self.shell = stack.enter_context(contextlib.closing(shell))
         self._past, self._revision = f"127.0.0.1:{free_port()}", ""
+        self._is_past_open = False
         self._places = {
             "/var/lib/etcd": directory / "data",
             "https://127.0.0.1:2379": url,
@@ -68,6 +69,9 @@ class Reader:
         return "".join(self.type(command.text) for block in found for command in commands(block.text))
 
     def type(self, line):
+        reads_history = line.startswith(("miniraft history", "miniraft revert"))
+        if self._is_past_open and reads_history and "--from" not in line:
+            line += " --from 127.0.0.1:2389"  # as the page says for a history that is compacted
         for place, here in self._places.items():
             line = line.replace(place, shlex.quote(str(here)))
         if line.startswith("miniraft open"):
@@ -77,6 +81,7 @@ class Reader:
             )
             self._stack.callback(opened.interrupt)
             opened.wait_for(b"Serving read-only")
+            self._is_past_open = True
             return ""
         line = re.sub(r"--to-rev \d+", f"--to-rev {self._revision} --yes", line)
         code, output = self.shell.run(line)

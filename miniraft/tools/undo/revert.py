@@ -51,7 +51,7 @@ _AT_THE_QUOTA = (
     "The quota is reached; the last write may have been applied nevertheless.",
     "Do not compact yet: that would discard the values that you want back.",
     "  1. Save them, from one endpoint: etcdctl-py snapshot save FILE",
-    "  2. Free space: docs/reference/limits.md#database-space-exceeded",
+    "  2. Free space: docs/operating/du.md#database-space-exceeded",
     "  3. Serve the saved history: miniraft open FILE",
     "  4. Run this command again, with --from 127.0.0.1:2389",
 )
