@@ -59,7 +59,7 @@ _USED_IN = {
     "rescue": "operating/does-not-start.md",
     "certs": "operating/certificates.md",
     "top": "operating/monitoring.md#load-by-client-and-prefix",
-    "gateway": "operating/members.md#gateway",
+    "gateway": "reference/networking.md#gateway",
     "embed": "programming/embed.md",
 }
 _EXPLAINED_IN = {
