@@ -18,15 +18,15 @@ if TYPE_CHECKING:
 
 REPLACE_RECIPE = "docs/operating/recovery.md#replace-a-member"
 QUORUM_RECIPE = "docs/operating/recovery.md#recover-from-quorum-loss"
-RESCUE_RECIPE = "docs/operating/recovery.md#restore-rescued-data"
+RESCUE_RECIPE = "docs/operating/does-not-start.md"
 RESTORE_RECIPE = "docs/operating/recovery.md#restore-a-backup"
 ADD_RECIPE = "docs/operating/members.md#add-or-remove-a-member"
 MOVE_RECIPE = "docs/operating/members.md#change-an-ip-address-or-peer-url"
 MISMATCH_RECIPE = "docs/operating/members.md#fix-a-cluster-id-mismatch"
-LOST_NODE_RECIPE = "docs/operating/helm.md#replace-a-lost-node"
+LOST_NODE_RECIPE = "docs/operating/helm-repairs.md#replace-a-lost-node"
 CONTAINER_QUORUM_RECIPES = {
     Deployment.COMPOSE: "docs/operating/docker.md#quorum-loss",
-    Deployment.STATEFULSET: "docs/operating/helm.md#quorum-loss",
+    Deployment.STATEFULSET: "docs/operating/helm-repairs.md#quorum-loss",
 }
 CHART_SETTINGS = {
     "--auto-compaction-retention": "autoCompactionRetention",

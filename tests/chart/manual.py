@@ -7,7 +7,8 @@ import yaml
 from tests.chart.namespace import CHART
 from tests.documentation.pages import blocks, procedure
 
-HELM, FROM_BITNAMI, UPGRADE = "helm.md", "from-bitnami.md", "../reference/upgrade-notes.md"
+HELM, REPAIRS = "helm.md", "helm-repairs.md"
+FROM_BITNAMI, UPGRADE = "from-bitnami.md", "../reference/upgrade-notes.md"
 
 
 def values_in(page):

@@ -1,7 +1,7 @@
 """Upgrades and repairs when something is wrong already, on a real kubelet and under writes.
 
 They take too long for `make test-all`: run `make test-chart-situations`. Each follows the advice that a log,
-a refusal or docs/operating/helm.md gives. Besides the variables of conftest.py, they need:
+a refusal or the manual gives. Besides the variables of conftest.py, they need:
 
 MINIRAFT_TEST_NODE   the Docker container that is the cluster's only node, such as kind-control-plane
 """
@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.chart.conftest import new_namespace
-from tests.chart.manual import HELM, UPGRADE, follow, follow_manual
+from tests.chart.manual import HELM, REPAIRS, UPGRADE, follow, follow_manual
 from tests.chart.namespace import CHART
 from tests.chart.node import Node
 from tests.chart.release import Release
@@ -373,10 +373,11 @@ def test_most_volumes_are_deleted_and_then_all(store):
     store.stop_writer()  # writes that store-2 lacks would be lost
     store.ask("store-2", "get", "written/")
     delete_volumes("store-0", "store-1")
-    store.wait_for_line("store-0", "helm.md#quorum-loss")
+    store.wait_for_line("store-0", "helm-repairs.md#quorum-loss")
     with pytest.raises(AssertionError, match="any-key"):  # without quorum, it deletes nothing
-        follow(store, recipe("recovery.md", "kubectl delete pvc/").replace("store-1", "store-2"))
-    *forcing, wait = (step.replace("store-0", "store-2") for step in procedure(HELM, "Quorum loss")[:3])
+        follow(store, procedure(REPAIRS, "Replace a member")[0].replace("store-1", "store-2"))
+    steps = procedure(REPAIRS, "Force a new cluster")[:3]
+    *forcing, wait = (step.replace("store-0", "store-2") for step in steps)
     follow(store, " && ".join(forcing))
     store.namespace.until(lambda: "store-2" in store.pods(), "the new pod")
     follow(store, wait)
@@ -461,7 +462,7 @@ def test_a_pod_on_a_node_that_is_gone(store):
     assert store.pods()["store-1"]["spec"]["nodeName"] == namespace.name
     assert "timed out" in namespace.run("kubectl", "delete", "pod", "store-1", "--timeout=10s").stderr
 
-    follow_manual(store, "Replace a lost node", **{"node-2": namespace.name})
+    follow_manual(store, "Replace a lost node", REPAIRS, **{"node-2": namespace.name})
     new_ids = store.settle(3)
     assert [name for name in ids if ids[name] != new_ids[name]] == ["store-1"]
 
@@ -543,7 +544,7 @@ def test_a_restore_from_s3_after_the_namespace_was_deleted(store, node, tmp_path
 
         namespace.kubectl("create", "namespace", namespace.name)
         prepare()
-        command = recipe("recovery.md", "restore.s3.url").strip()
+        command = recipe(REPAIRS, "restore.s3.url").strip()
         with pytest.raises(AssertionError, match="Secret aws"):
             follow(store, command)
         s3.give_secrets(namespace)

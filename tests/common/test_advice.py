@@ -77,7 +77,7 @@ def test_a_second_procedure_is_a_link_to_the_deployments_recipe(message):
     text = message(Introduction(1, 2, "n2"), Introduction(1, 3, "n3"), ["http://n2:2380"])
     assert "--force-new-cluster" not in text
     assert text.endswith("recovery.md#recover-from-quorum-loss")
-    assert words_of(*POD).render(text).endswith("helm.md#quorum-loss")
+    assert words_of(*POD).render(text).endswith("helm-repairs.md#quorum-loss")
 
 
 @pytest.mark.parametrize(("listed_id", "removals"), [(0, []), (7, ["7"])])

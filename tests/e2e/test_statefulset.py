@@ -101,7 +101,7 @@ def test_nothing_is_guessed_without_a_majority(pods):
     for ordinal in (0, 1):
         pods.wait_for_line(ordinal, "this directory is empty, and cluster")
         assert (pods.probe(ordinal, "/livez"), pods.probe(ordinal, "/readyz")) == (200, 503)
-    pods.wait_for_line(0, "helm.md#quorum-loss")
+    pods.wait_for_line(0, "helm-repairs.md#quorum-loss")
     (pods.data(2) / FORCE_FILE).touch()
     pods.stop(2)
     pods.start(2)

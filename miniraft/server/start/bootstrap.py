@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 _FILE_IS_DELETED = "The file has been deleted, so the next start is a normal one."
 _BEHIND_PROXY = (
     "If only a proxy listens there, and you cannot stop it, rescue and restore that member's data instead: "
-    "see docs/operating/recovery.md#restore-rescued-data"
+    "see docs/operating/does-not-start.md"
 )
 
 

@@ -179,7 +179,7 @@ def test_a_paused_member_is_not_lost_and_the_refusal_names_what_was_used(tmp_pat
 
     text = asyncio.run(scenario())
     assert ("flag" in text, "--" in text, "the file" in text) == (not is_by_file, not is_by_file, is_by_file)
-    assert "recovery.md#restore-rescued-data" in text, "it may be a proxy that cannot be stopped"
+    assert "does-not-start.md" in text, "it may be a proxy that cannot be stopped"
 
 
 def with_flags_of_m2(m1):

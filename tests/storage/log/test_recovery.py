@@ -146,7 +146,7 @@ def test_the_same_loss_is_damage_when_a_later_record_says_it_had_been_synced():
     assert (error.name, error.offset) == (FIRST, start)
     assert "`etcdctl-py member remove 8e9e05c52164694d`" in str(error)
     assert "`etcdctl-py member add NAME --learner --peer-urls=URL`" in str(error)
-    assert str(error).endswith("recovery.md#restore-rescued-data"), "the other procedure is only a link"
+    assert str(error).endswith("does-not-start.md"), "the other procedure is only a link"
 
 
 def test_a_later_header_proves_the_sync_even_if_its_payload_is_torn():

@@ -569,12 +569,12 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     revision = patient.client.put("kept", "1").revision
     assert patient.run("backup", "backups").code == 0
     (backup,) = Path("backups").iterdir()
-    line = recipe("recovery.md", "etcdutl snapshot restore")
+    line = recipe("recovery.md", 'etcdutl-py snapshot restore "$BACKUP"')
     if kind == "etcd":
-        line = line.replace("etcdutl", str(real_binary("etcdutl")), 1)
+        line = line.replace("etcdutl-py", str(real_binary("etcdutl")), 1)
     else:
         line = line.replace("--bump-revision 1000000000 --mark-compacted", "")
-        line = line.replace("etcdutl", str(real_binary("etcdctl", old=True)), 1)
+        line = line.replace("etcdutl-py", str(real_binary("etcdctl", old=True)), 1)
     for member in patient.members:
         member.kill()
         member.data.rename(f"{member.data}.old")

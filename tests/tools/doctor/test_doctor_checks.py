@@ -390,7 +390,7 @@ def test_no_check_can_print_a_destructive_command_by_itself(monkeypatch, line):
 @pytest.mark.parametrize(
     ("metrics", "container", "said"),
     [
-        (HEALING, Deployment.STATEFULSET, "helm.md#replace-a-lost-node"),
+        (HEALING, Deployment.STATEFULSET, "helm-repairs.md#replace-a-lost-node"),
         (HEALING, Deployment.COMPOSE, "docker compose stop n3"),
         (HEALING, None, "Start it with an empty data directory"),
         (MINIRAFT, Deployment.STATEFULSET, "on a dead node"),  # 0.11.4 lacks the metric

@@ -63,7 +63,9 @@ def test_a_member_and_then_a_majority_lose_their_volumes(tmp_path):
         pods.lose_volumes(1, 2)
         advice(pods, "no-leader", "force a new cluster from db-0", "--lost=db-1,db-2")
         pods.start(1, 2)
-        assert "--lost" not in advice(pods, "no-leader", "helm.md#"), "it is refused for a pod that runs"
+        assert "--lost" not in advice(pods, "no-leader", "helm-repairs.md#"), (
+            "it is refused for a pod that runs"
+        )
         (pods.data(0) / "force-new-cluster").touch()
         pods.stop(0)
         pods.start(0)
