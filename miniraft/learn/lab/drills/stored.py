@@ -9,14 +9,13 @@ from google.protobuf.message import DecodeError
 from miniraft.etcd_files.bolt.pages import BoltError
 from miniraft.etcd_files.snapshot.contents import SnapshotError, open_contents
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.storage.store import StoreDamaged
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from miniraft.etcd_files.snapshot.contents import Contents
 
-READ_ERRORS = (OSError, BoltError, SnapshotError, StoreDamaged, DecodeError)
+READ_ERRORS = (OSError, BoltError, SnapshotError, DecodeError)
 Records = dict[bytes, KeyValue]  # by key
 
 
