@@ -100,7 +100,10 @@ def test_a_shell_for_drills_has_no_way_to_the_cluster(name):
 def test_kubernetes_is_in_an_image_of_its_own_which_up_does_not_build():
     services = yaml.safe_load((Path(__file__).parents[2] / "docker-compose.yml").read_text())["services"]
     shell = services.pop("kubernetes-drills")
-    assert shell["build"]["args"] == {"KUBERNETES_VERSION": TESTED_VERSION}
+    assert shell["build"]["args"] == {
+        "KUBERNETES_VERSION": TESTED_VERSION,
+        "KUBERNETES_RELEASES": "${KUBERNETES_RELEASES:-https://dl.k8s.io/release}",
+    }
     assert shell["profiles"] == ["kubernetes-drills"]
     assert shell["image"] not in {service["image"] for service in services.values()}
     assert {service.get("build", ".") for service in services.values()} == {"."}
