@@ -43,13 +43,14 @@ nav:
       - Recovering deleted keys: operating/undo.md
       - etcd does not start: operating/does-not-start.md
       - Troubleshooting with doctor: operating/doctor.md
-      - Disk usage: operating/du.md
+      - Disk usage and a full database: operating/du.md
       - Backups: operating/backups.md
       - Opening a backup: operating/open.md
       - Web UI: operating/view.md
   - Operating miniraft:
       - Docker: operating/docker.md
       - Helm chart: operating/helm.md
+      - Repairs under Helm: operating/helm-repairs.md
       - Migrating from Bitnami's chart: operating/from-bitnami.md
       - Run a cluster and change its members: operating/members.md
       - Migrating from etcd: operating/from-etcd.md
@@ -70,6 +71,9 @@ nav:
       - What doctor checks: reference/doctor.md
       - Details of history and revert: reference/history-and-revert.md
       - How rescue and open read files: reference/rescue-and-open.md
+      - Latency, discovery and the gateway: reference/networking.md
+      - The container image: reference/image.md
+      - Details of the web UI: reference/web-ui.md
       - HAProxy: reference/haproxy.md
       - The client with older etcd: reference/client-compatibility.md
       - Upgrade notes: reference/upgrade-notes.md

@@ -23,7 +23,7 @@ from tests.support.requirements import require, require_program
 
 PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
 # No block of these pages is run with its page, so their blocks need no title.
-FOR_OTHER_MACHINES = ("recovery", "helm", "from-bitnami", "upgrade", "upgrade-notes")
+FOR_OTHER_MACHINES = ("recovery", "helm", "helm-repairs", "from-bitnami", "upgrade", "upgrade-notes")
 BY_HAND = "Three members with TLS"
 pytestmark = pytest.mark.timeout(1800)
 # All child processes are killed with the first one, whatever happens to the test.
@@ -100,7 +100,6 @@ def test_the_readme(clone, shell):
         "docs/learning/first-cluster.md",
         "docs/learning/guide.md",
         "docs/reference/json-api.md",
-        "docs/reference/limits.md",
         "docs/operating/monitoring.md",
         "docs/operating/from-etcd.md",
         "docs/operating/backups.md",
@@ -119,7 +118,7 @@ def test_a_whole_page(clone, page):
         *sections("docs/programming/client.md"),
         *(found for found in sections("docs/operating/members.md") if found[1] != BY_HAND),
         *sections("docs/operating/certificates.md"),
-        *sections("docs/operating/view.md"),
+        *sections("docs/reference/networking.md"),
     ],
 )
 def test_an_independent_section(clone, page, section):
@@ -154,6 +153,7 @@ OTHERS_PROGRAMS = (
     "docker",
     "echo",
     "export",
+    "git",
     "gunicorn",
     "helm",
     "kind",
@@ -202,6 +202,18 @@ def check_flags(command):
         asked.append(["options"])  # global flags
     known = "".join(help_text(PROGRAMS[program], *words) for words in asked)
     assert [flag for flag in flags if not re.search(rf"{flag}\b", known)] == [], command
+
+
+@pytest.mark.parametrize("page", [page for page in PAGES if page.startswith("docs/learning/")])
+def test_a_learning_page_hides_no_output_in_a_comment(page):
+    hidden = [
+        command.text
+        for block in blocks((ROOT / page).read_text())
+        if block.notes
+        for command in block.commands
+        if command.prints
+    ]
+    assert hidden == []
 
 
 def test_a_wrong_page_is_detected(tmp_path):

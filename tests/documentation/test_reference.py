@@ -15,6 +15,8 @@ PRINTED_BY_RELEASES = {
     "operating/backups.md": ["s3"],
     "operating/certificates.md": ["create-certificates", "renew-certificates", "rotate-the-authority"],
     "operating/docker.md": ["quorum-loss"],
+    "operating/does-not-start.md": [""],
+    "operating/helm-repairs.md": ["quorum-loss", "replace-a-lost-node"],
     "operating/helm.md": ["certificates", "quorum-loss", "replace-a-lost-node"],
     "operating/members.md": [
         "add-or-remove-a-member",

@@ -104,8 +104,7 @@ def advised_command(environment) -> str:
 
 @pytest.mark.parametrize("name", _ALL if IS_MATRIX else ["scheduling"])
 def test_a_drill_is_solved_in_the_shell_that_the_plain_one_advises(name, advised_command, environment):
-    for page in ("README.md", "docs/learning/drills.md"):
-        assert f"\n{advised_command}\n" in (ROOT / page).read_text()
+    assert f"\n{advised_command}\n" in (ROOT / "docs/learning/drills.md").read_text()
     said = type_into(advised_command, _SOLVE.format(name=name), environment)
     assert "\nSolved.\n" in said, said
     assert re.search(r"user 10001, interfaces (?!.*eth).*, HAProxy version", said), said
