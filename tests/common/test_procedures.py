@@ -47,7 +47,7 @@ def test_the_order_is_loss_stop_copy_act_check_delete(steps):
     assert stages == sorted(stages)
     assert " ".join(stage.name for stage in dict.fromkeys(stages)) == expected
     for step in steps:
-        text = f"{step.sentence} {step.command}"
+        text = re.sub(r"docs/\S+", "", f"{step.sentence} {step.command}")  # a page's name is no instruction
         assert {stage for stage, words in ONLY_IN.items() if re.search(words, text)} <= {step.stage}, text
 
 
