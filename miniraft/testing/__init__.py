@@ -29,7 +29,10 @@ _SERVER_MODULES = {"Etcd": "miniraft.testing.etcd", "EtcdCluster": "miniraft.tes
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
-        """Imports each name on first use, because pytest imports this package in every run."""
+        """Imports each name on first use, because pytest imports this package in every run.
+
+        There is no `__dir__`, because freezegun gets every name that `dir` lists in each loaded module.
+        """
         if name not in __all__:
             raise AttributeError(f"module 'miniraft.testing' has no attribute {name!r}")
         from miniraft.common.system import IS_WINDOWS, NOT_ON_WINDOWS
@@ -43,7 +46,3 @@ if not TYPE_CHECKING:
         return getattr(
             import_module(_SERVER_MODULES.get(name, "miniraft.sim.programs.simulated_cluster")), name
         )
-
-    def __dir__() -> list[str]:
-        """Includes the names that have not been imported yet."""
-        return sorted({*globals(), *__all__})

@@ -69,6 +69,9 @@ UNRELATED_TEST = """
 import sys
 
 def test_it():
+    package = sys.modules["miniraft.testing"]
+    for name in dir(package):  # as freezegun does with every module
+        getattr(package, name)
     ours = {name.removeprefix("miniraft.") for name in sys.modules if name.startswith("miniraft.")}
     assert ours == {"moved", "testing", "testing.plain_imports", "testing.plugin"}
 """
