@@ -47,6 +47,7 @@ class EarlyWarnings:
 
     def __init__(self, config: ServerConfig) -> None:
         self._config = config
+        self._own_files = (config.cert_file, config.peer_cert_file, config.peer_client_cert_file)
         self._expiries: dict[str, float] = {}  # Unix time, by file
         self._quiet_until: dict[str, float] = {}  # Unix time, by file
         self._baseline: Keyspace | None = None  # at the start, or at the last compaction or warning
@@ -93,7 +94,7 @@ class EarlyWarnings:
     def read_certificates(self) -> None:
         """Reads when each certificate file expires. Repeated, because files may be replaced at any time."""
         config = self._config
-        own = (config.cert_file, config.peer_cert_file, config.peer_client_cert_file)
+        own = self._own_files
         for file in filter(None, (*own, config.trusted_ca_file, config.peer_trusted_ca_file)):
             from cryptography import x509  # slow to import, and needed only with TLS
 
@@ -135,7 +136,10 @@ class EarlyWarnings:
         is_healing = self._config.self_heal or bool(self._config.statefulset)
         yield gauge("miniraft_self_heal", "Whether --self-heal or --statefulset is on.", is_healing)
         if self._expiries:
-            ends = [({"file": file}, end) for file, end in self._expiries.items()]
+            ends = [
+                ({"file": file, "role": "own" if file in self._own_files else "ca"}, end)
+                for file, end in self._expiries.items()
+            ]
             yield gauge("miniraft_certificate_expiry_time_seconds", "Unix time of the expiry.", ends)
 
 

@@ -50,9 +50,10 @@ class Metrics:
         """Returns the value of `label` in a metric's first non-zero sample, such as a version; or ""."""
         return next((own.get(label, "") for own, value in self._samples.get(name, ()) if value), "")
 
-    def values_by(self, name: str, label: str) -> dict[str, float]:
-        """Returns a metric's values by one of its labels, in the order in which the member lists them."""
-        return {own.get(label, ""): value for own, value in self._samples.get(name, ())}
+    def values_by(self, name: str, label: str, **labels: str) -> dict[str, float]:
+        """Returns the values of a metric's samples that have `labels`, by their value of `label`."""
+        samples = self._samples.get(name, ())
+        return {own.get(label, ""): value for own, value in samples if labels.items() <= own.items()}
 
     def timings(self, name: str, limit_seconds: float, **labels: str) -> Timings:
         """Returns a histogram's total count, and the count above a limit.

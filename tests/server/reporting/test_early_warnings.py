@@ -75,5 +75,5 @@ def test_the_expiry_is_a_metric(tmp_path):
         connection.request("GET", "/metrics")
         lines = connection.getresponse().read().decode().splitlines()
     samples = dict(line.rsplit(" ", 1) for line in lines)
-    end = float(samples[f'miniraft_certificate_expiry_time_seconds{{file="{own.cert_file}"}}'])
+    end = float(samples[f'miniraft_certificate_expiry_time_seconds{{file="{own.cert_file}",role="own"}}'])
     assert round((end - time.time()) / DAY) in (99, 100)

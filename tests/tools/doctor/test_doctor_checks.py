@@ -605,13 +605,15 @@ def test_short_lived_certificates_and_unused_cas_are_in_order():
         ({"peer-ca.crt": 1.5}, ["the file peer-ca.crt of n1 expires in 36 hours"]),
         ({"ca.crt": -3}, ["the file ca.crt of n1 expired 3 days ago"]),
         ({"server.crt": 2, "peer.crt": 2}, []),  # they have been renewed, and the metric does not show it yet
+        ({"caller.crt": 1}, []),  # it is short-lived, and doctor has not seen it
         ({"ca.crt": 5}, []),  # it is short-lived, as --cacert shows
     ],
 )
 def test_a_members_cas_are_judged_by_its_metrics(days_left, evidence):
-    files = dict.fromkeys(("server.crt", "peer.crt", "ca.crt", "peer-ca.crt"), 300) | days_left
+    roles = {"server.crt": "own", "peer.crt": "own", "caller.crt": "own", "ca.crt": "ca", "peer-ca.crt": "ca"}
+    files = dict.fromkeys(roles, 300) | days_left
     metrics = "".join(
-        f'miniraft_certificate_expiry_time_seconds{{file="{file}"}} {NOW + days * DAY}\n'
+        f'miniraft_certificate_expiry_time_seconds{{file="{file}",role="{roles[file]}"}} {NOW + days * DAY}\n'
         for file, days in files.items()
     )
 

@@ -70,7 +70,6 @@ def test_a_member_that_was_restored_from_another_backup_is_known_to_run(tmp_path
 
 
 def test_only_the_ca_is_reported_if_a_members_certificates_have_just_been_renewed(tmp_path):
-    """This relies on the order of the files in the member's metric."""
     directory = tmp_path / "tls"
     make_certificates(f"--out={directory}", "--member=n1")
     for name, ca in (("peer-ca", "peer-ca"), ("n1-peer", "peer-ca"), ("n1-server", "ca")):

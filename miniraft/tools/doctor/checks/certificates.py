@@ -12,7 +12,7 @@ from miniraft.tools.doctor.report import Command, Finding
 
 if TYPE_CHECKING:
     from miniraft.tools.doctor.checks.common import Results
-    from miniraft.tools.doctor.facts import Answering, Facts, Seen
+    from miniraft.tools.doctor.facts import Facts, Seen
 
 _SOON_SECONDS = 30 * DAY_SECONDS
 _SOON_SHARE = 0.2  # of its life, if that is less: short-lived certificates are renewed by a program
@@ -24,9 +24,9 @@ _NEW_CA = (
     " (docs/operating/certificates.md)."
 )
 _OF_FILES = (
-    "The dates of the members' files come from their metrics, which show a new file within a minute. Such a"
-    " file usually holds a CA."
+    "The dates of the members' CA files come from their metrics, which show a new file within a minute."
 )
+_EXPIRY_METRIC = "miniraft_certificate_expiry_time_seconds"
 _RENEW_UNDER_COMPOSE = Shell("docker compose run --rm certs miniraft-compose certs --renew")
 _RENEWALS = {
     Deployment.COMPOSE: Advice("Renew them: ", _RENEW_UNDER_COMPOSE, "."),
@@ -80,28 +80,13 @@ def _advice_on_cas(facts: Facts, start: str) -> str:
     return f"{start} {_RELOADED if facts.is_miniraft else CAS_NEED_RESTART}"
 
 
-def _unseen_files(facts: Facts, member: Answering) -> dict[str, float]:
-    """Returns when those of a member's certificate files expire that no connection shows, such as its CAs.
-
-    The metric begins with the certificates that the member presents. They are left out, because it can be a
-    minute older than what doctor has seen of them. A self-signed one from --auto-tls is not in the metric.
-    """
-    presented = {
-        (seen.certificate.subject, seen.certificate.issuer, seen.certificate.ends_unix_seconds)
-        for seen in facts.certificates
-        if seen.member_name == member.name and seen.certificate.subject != seen.certificate.issuer
-    }
-    files = member.metrics.values_by("miniraft_certificate_expiry_time_seconds", "file")
-    return dict(list(files.items())[len(presented) :])
-
-
 def _ends_soon(seen: Seen, now: float) -> bool:
     begins, ends = seen.certificate[:2]
     return ends - now < min(_SOON_SECONDS, _SOON_SHARE * (ends - begins))
 
 
 def _expiring_files(facts: Facts) -> dict[str, float]:
-    """Returns the seconds left of each unseen file that expires soon, by its title.
+    """Returns the seconds left of each of the members' CA files that expires soon, by its title.
 
     The metric does not say how long a certificate is meant to last. So a file passes if it ends together with
     a certificate that doctor has read itself, and that is merely short-lived.
@@ -111,7 +96,7 @@ def _expiring_files(facts: Facts) -> dict[str, float]:
     return {
         f"the file {file} of {member.name}": ends - now
         for member in facts.answering
-        for file, ends in _unseen_files(facts, member).items()
+        for file, ends in member.metrics.values_by(_EXPIRY_METRIC, "file", role="ca").items()
         if ends - now < _SOON_SECONDS and ends not in passed
     }
 
