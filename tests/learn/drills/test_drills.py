@@ -62,13 +62,13 @@ def test_restore(tmp_path, tools):
     directory = real_binary("etcdutl").parent if tools == "etcd's" else None
     with started("restore", tmp_path, directory) as learner:
         assert learner.shell("sh -c 'command -v etcdutl'") == f"{directory or learner.site.tools}/etcdutl\n"
-        learner.told("no other directory has that data")
+        learner.told("has not been restored elsewhere")
         learner.shell(
             f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd", refused="not empty|in use"
         )
         with learner.edited(*moved(learner, HOST, to="too-early")):
             learner.told("not restored into cp1/var/lib/too-early")
-        learner.told("no other directory has that data")  # the one that etcd has made is no restored one
+        learner.told("has not been restored elsewhere")  # the one that etcd has made is no restored one
 
         learner.shell(f"etcdutl snapshot restore {SNAPSHOT} --data-dir cp1/var/lib/etcd-restored")
         learner.told("etcd uses cp1/var/lib/etcd, not cp1/var/lib/etcd-restored")
@@ -111,7 +111,7 @@ def test_restore_without_a_data_directory_by_following_the_check(tmp_path):
     with started("restore", tmp_path) as learner:
         learner.drill("restart", "cp1")  # so that the accident is in the database, and not only in the log
         learner.shell("cp -R cp1/var/lib/etcd cp1/var/lib/copy")
-        learner.told("no other directory has that data", "For a hint: miniraft drill hint")
+        learner.told("has not been restored elsewhere", "For a hint: miniraft drill hint")
         learner.shell(f"etcdutl snapshot restore {SNAPSHOT}")
         learner.set_the_advised_host_path()
         learner.solved()

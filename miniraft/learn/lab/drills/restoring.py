@@ -47,8 +47,8 @@ def how_to_restore(drill: Drill, is_wanted: Callable[[Records], bool], snapshot:
             )
     step = f"Restore {snapshot} into a new directory, and change the manifest afterwards."
     if used == node.data:
-        return f"etcd still uses {site.short(used)}, and no other directory has that data. {step}"
-    return f"That data was not restored into {site.short(used)} before etcd started there. {step}"
+        return f"etcd still uses {site.short(used)}, and the snapshot has not been restored elsewhere. {step}"
+    return f"The snapshot was not restored into {site.short(used)} before etcd started there. {step}"
 
 
 def _host_path(node: EtcdNode, directory: Path) -> str:
