@@ -20,6 +20,18 @@ export const leads = ({ leader }) => `${leader.name} leads in term ${leader.term
 
 // Results that several steps expect.
 const anotherLeader = (moment, c) => moment.leader && moment.leader.term > c.term && leads(moment);
+// A status can name the new leader before its own records tell why it stood. Members without a log never tell.
+function explainedLeader(moment, c) {
+  if (!anotherLeader(moment, c)) return false;
+  const { name, term } = moment.leader;
+  const hasTold = c.history.tracks.get(name).raft.some((record) => record.role === "leader" && record.term === term);
+  return (hasTold || moment.members.every(({ log }) => !log)) && leads(moment);
+}
+function leaderAfterKill(moment, c) {
+  const words = explainedLeader(moment, c);
+  if (!words || moment.leader.why !== "timeout" || c.cluster.can.includes("kill")) return words;
+  return `${words}, but only after its timer ran out. Perhaps ${c.leader} is paused, not killed.`;
+}
 export const everybodyFollows = (moment) =>
   moment.leader && moment.alive === moment.total
   && moment.members.every((member) => member.leader === moment.leader.name) && `all follow ${moment.leader.name}`;
@@ -79,9 +91,9 @@ export const scenarios = [
         say: (c) => `Kill the leader, ${c.leader}.`,
         run: (c) => [kill(c.leader)],
         expect: "Another member leads in the next term, usually within half a second. At most one or two writes get no OK.",
-        why: "A survivor leads once a majority, including itself, has voted for it. miniraft notices a killed leader at "
-          + 'once, by its closed connections. etcd waits for a random timer, which "A paused leader" shows.',
-        seen: anotherLeader,
+        why: "A survivor leads once a majority, including itself, has voted for it. If the leader's connections close, "
+          + 'miniraft notices at once. Otherwise it waits for a random timer, as etcd always does: see "A paused leader".',
+        seen: leaderAfterKill,
       },
       {
         say: (c) => `Start ${c.leader} again.`,
@@ -167,7 +179,7 @@ export const scenarios = [
         expect: "The heartbeats stop, and the timers run down. The member whose timer ends first stands for election.",
         why: "No connection was closed, so the members only notice missing heartbeats. Each has a random timeout, so "
           + "that usually one of them starts an election before the others. This is plain Raft, as in etcd.",
-        seen: anotherLeader,
+        seen: explainedLeader,
       },
       {
         say: (c) => `Write through the paused ${c.leader}.`,
@@ -262,7 +274,7 @@ export const scenarios = [
         run: (c) => [pause(c.leader)],
         missed: ifKilled,
         expect: "After an election timeout, another member is leader.",
-        seen: anotherLeader,
+        seen: explainedLeader,
       },
       {
         say: (c) => {

@@ -106,6 +106,40 @@ def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cl
     wait_for_text(page, "#introduction .do", "Pause the leader")
 
 
+def test_a_leader_that_is_killed_instead_of_paused_gets_no_tick(cluster, page, terminal):
+    page.goto(cluster.urls["compose"])
+    prepare_scenario(page, "A paused leader")
+    terminal.type(wait_for_text(page, ".steps > li.next .line code", "pause").replace("pause", "kill"))
+    wait_for_text(page, ".repair", "so it was stopped, not paused. The scenario has to begin again.")
+    assert "Why" not in page.locator("#guide").inner_text()
+
+
+def test_a_pause_gets_no_tick_before_the_new_leader_has_told_why_it_stood(page):
+    """A member's status can name it as the leader before the records of its election arrive."""
+    results = page.evaluate("""async () => {
+        const { scenarios } = await import("./scenarios.js");
+        const { seen } = scenarios.find(({ title }) => title === "A paused leader").steps[0];
+        const leader = { name: "n2", term: 3, log: {} };
+        const after = (record) => seen({ leader, members: [leader] },
+            { term: 2, history: { tracks: new Map([["n2", { raft: [record] }]]) } });
+        return [after({ role: "follower", term: 2 }), after({ role: "leader", term: 3 })];
+    }""")
+    assert results == [False, "n2 leads in term 3"]
+
+
+def test_a_leader_that_is_paused_instead_of_killed_is_not_said_to_be_missed_at_once(cluster, page, terminal):
+    page.goto(cluster.urls["compose"])
+    prepare_scenario(page, "Kill the leader")
+    run_step(page, 0)
+    leader = wait_for_text(page, ".steps > li.next .line code", "compose kill").split()[-1]
+    terminal.type(f"docker compose pause {leader}")
+    wait_for_text(
+        page, "#guide", f"but only after its timer ran out. Perhaps {leader} is paused, not killed."
+    )
+    page.locator("#writer").click()  # or it would go on during the next tests
+    wait_for_text(page, "#writer", "write once a second")
+
+
 @pytest.mark.parametrize(("source", "title"), LESSONS)
 def test_a_careless_learner_reaches_the_end(source, title, cluster, page, terminal):
     if "five" in source + title:
