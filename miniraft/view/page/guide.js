@@ -216,6 +216,7 @@ export class Guide {
     else if (difference.actions.length) first.forgetRefusal(known);
     if (first !== this.#next) difference = this.#difference();
     if (difference) this.#astrayAt = now();
+    if (difference?.actions.some(({ write }) => write) && this.known.acted) this.known.hasLostCounts = true;
     const typed = this.#typed?.action;
     this.steps.forEach((step) => step.update(known, this.cluster, step === this.#next, this.usable, typed, Boolean(difference)));
     this.#drawWayBack(difference ?? this.#lackOfResult());

@@ -3,7 +3,8 @@
 //
 // `c` is the scenario's state: `leader` and `term` at its start, `others` (the other members), `all`, `answer` (of
 // its last put or get), `begun` (its start time), `written` (number of the writer's acknowledged writes since the
-// last step), `hasOwnLoop` (the user writes from a terminal instead), and `now` (the current state of the cluster).
+// last step), `hasOwnLoop` (the user writes from a terminal instead), `hasLostCounts` (the writer had to be started
+// again, which resets its counts), and `now` (the current state of the cluster).
 
 import { list, writerWords } from "./words.js";
 
@@ -106,9 +107,10 @@ export const scenarios = [
         say: (c) => (c.hasOwnLoop ? "Stop your loop, and count its errors." : "Stop writing and compare the counts."),
         run: (c) => [c.hasOwnLoop ? { ...write(false), line: "Ctrl-C" } : write(false)],
         shows: "events",
-        expect: 'The events show who voted for whom; "Filter" can hide the writes. Click one to see that moment again.',
-        seen: (_moment, { writer, hasOwnLoop }) => (hasOwnLoop ? "your loop runs until you press Ctrl-C in its terminal"
-          : !writer.on && writerWords(writer)),
+        expect: "Each write without an OK stands for about a second of the outage. The events show who voted for whom; "
+          + '"Filter" can hide the writes. Click an event to see that moment again.',
+        seen: (_moment, c) => (c.hasOwnLoop ? "your loop runs until you press Ctrl-C in its terminal"
+          : !c.writer.on && writerWords(c.writer) + (c.hasLostCounts ? ", counted only since the writing began again" : "")),
       },
     ],
   },

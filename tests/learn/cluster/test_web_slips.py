@@ -140,6 +140,16 @@ def test_a_leader_that_is_paused_instead_of_killed_is_not_said_to_be_missed_at_o
     wait_for_text(page, "#writer", "write once a second")
 
 
+def test_counts_that_have_begun_again_say_so(page):
+    prepare_scenario(page, "Kill the leader")
+    run_step(page, 0)
+    run_step(page, 1)
+    page.reload()
+    page.get_by_role("button", name="write again").click()
+    run_step(page, 2)
+    assert "counted only since the writing began again" in run_step(page, 3)
+
+
 @pytest.mark.parametrize(("source", "title"), LESSONS)
 def test_a_careless_learner_reaches_the_end(source, title, cluster, page, terminal):
     if "five" in source + title:
