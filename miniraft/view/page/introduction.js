@@ -112,7 +112,16 @@ export class Introduction {
 
   /** @param {Screen} [screen] */
   #keep(screen) {
+    if (!screen || !this.#hasAsked(screen)) rememberProgress("asked", this.cluster, "");
     rememberProgress("step", this.cluster, screen?.title ?? "");
+  }
+
+  /**
+   * Whether the screen has already shown its command to type, also if it has begun again since.
+   * @param {Screen} screen
+   */
+  #hasAsked({ title }) {
+    return recallProgress("asked", this.cluster) === title;
   }
 
   get #screens() {
@@ -187,6 +196,7 @@ export class Introduction {
     const isNewSlip = lacking?.actions.length && !this.lacks.textContent;
     setText(this.lacks, typed ? "Type this in a terminal:" : lacking?.words);
     this.lacks.classList.toggle("slip", Boolean(lacking?.actions.length));
+    if (typed && visit.situation && !this.#hasAsked(screen)) rememberProgress("asked", cluster, screen.title);
     const asked = typed ? [typed] : (lacking?.actions ?? []);
     this.instructions.update(linesOf(asked, now, cluster), asked, now, cluster);
     if (isNewSlip) queueMicrotask(() => this.instructions.lines.scrollIntoView({ block: "nearest" }));
@@ -206,6 +216,9 @@ export class Introduction {
       const press = () => this.#run(actions, lacking ? null : screen, now, history);
       const isReady = usable && (lacking || copies.areRead(screen.keys ?? [], now));
       this.#offer(lacking ? capitalised(labelFor(actions)) : screen.label(now, copies), isReady ? press : null);
+      // The user may type that command again without the button, so the screen waits for it again by itself.
+      const isOnlyTyped = actions.length > 0 && !forButton(actions, cluster).length;
+      if (isOnlyTyped && !visit.failure && this.#hasAsked(screen)) this.#press();
     }
   }
 

@@ -103,7 +103,7 @@ def test_the_introduction_shows_both_ways_back_for_a_container_that_is_silent(cl
     assert f"Or, if {follower} is paused" in shown
     assert f"pause {leader}" not in page.locator("body").inner_text()
     terminal.type(page.locator("#introduction .otherwise code").first.text_content())
-    wait_for_text(page, "#introduction .do", "Pause the leader")
+    wait_for_text(page, "#introduction .line", "docker compose pause")
 
 
 def test_a_leader_that_is_killed_instead_of_paused_gets_no_tick(cluster, page, terminal):
@@ -148,6 +148,19 @@ def test_counts_that_have_begun_again_say_so(page):
     page.get_by_role("button", name="write again").click()
     run_step(page, 2)
     assert "counted only since the writing began again" in run_step(page, 3)
+
+
+def test_a_command_that_the_introduction_has_shown_counts_after_a_slip_and_a_reload(cluster, page, terminal):
+    page.goto(cluster.urls["compose"])
+    for label in ("Start the introduction", "skip", "skip", "Pause the leader"):
+        page.locator("#introduction").get_by_role("button", name=label).click()
+    leader = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+    terminal.type(f"docker compose kill {'n2' if leader == 'n1' else 'n1'}")
+    terminal.type(wait_for_text(page, "#introduction .line code", "docker compose start"))
+    wait_for_text(page, "#introduction .line", "docker compose pause")
+    page.reload()
+    terminal.type(wait_for_text(page, "#introduction .line code", "docker compose pause"))
+    wait_for_text(page, "#introduction .result", "won the election")
 
 
 @pytest.mark.parametrize(("source", "title"), LESSONS)
