@@ -1,7 +1,7 @@
 // What a source can do, which scenarios that allows, and what brings the cluster to the start of one.
 
-import { namesOf, settling, situationOf, wayBack } from "./situation.js";
-import { quote } from "./words.js";
+import { namesOf, runs, settling, situationOf, wayBack } from "./situation.js";
+import { list, quote } from "./words.js";
 
 /** @import { WayBack } from "./situation.js" */
 /** @import { Action, Cluster, Moment, Scenario } from "./types.js" */
@@ -75,9 +75,13 @@ export function preparation({ needs, size, down = 0 }, moment, cluster) {
   const wanted = size ?? Math.max(needs, members.length);
   const more = wanted - members.length;
   // The size can change only while all members run.
-  const away = likeliestDown(moment).slice(0, more ? 0 : down);
+  const away = likeliestDown(moment, cluster).slice(0, more ? 0 : down);
   const situation = situationOf(namesOf(moment), Object.fromEntries(away.map((name) => [name, "kill"])));
   const lacking = wayBack(situation, moment, cluster) ?? settling(situation, moment);
+  if (lacking?.actions.length && away.length && members.filter((member) => !runs(member)).length > away.length) {
+    const reason = `${list(away)} is down too, and can stay down: the other two are a majority.`;
+    return { ...lacking, words: `${lacking.words} ${reason}` };
+  }
   if (lacking || !more) return lacking;
   const words = `This needs ${wanted} member${wanted > 1 ? "s" : ""}, and the cluster has ${members.length}.`;
   if (!cluster.can.includes(more > 0 ? "add" : "remove")) {
@@ -92,11 +96,16 @@ export function preparation({ needs, size, down = 0 }, moment, cluster) {
 }
 
 /**
- * Returns the members that are down already, and then the followers.
- * @type {(moment: Moment) => string[]}
+ * Returns the members that are down already, and then the followers. Those that are known to be paused come first,
+ * because the introduction has paused one, and any other is more likely a slip.
+ * @type {(moment: Moment, cluster: Cluster) => string[]}
  */
-const likeliestDown = ({ members, leader }) =>
-  [
-    ...members.filter(({ status }) => status !== "running"),
+function likeliestDown({ members, leader }, { paused }) {
+  const down = members.filter((member) => !runs(member));
+  const known = down.filter(({ name, status }) => status === "paused" || paused.has(name));
+  return [
+    ...known,
+    ...down.filter((member) => !known.includes(member)),
     ...members.filter(({ status, name }) => status === "running" && name !== leader?.name),
   ].map(({ name }) => name);
+}

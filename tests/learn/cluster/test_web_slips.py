@@ -163,6 +163,21 @@ def test_a_command_that_the_introduction_has_shown_counts_after_a_slip_and_a_rel
     wait_for_text(page, "#introduction .result", "won the election")
 
 
+def test_the_introduction_asks_for_the_member_that_was_killed_by_mistake(cluster, page, terminal):
+    page.goto(cluster.urls["compose"])
+    for label in ("Start the introduction", "skip", "skip", "Pause the leader"):
+        page.locator("#introduction").get_by_role("button", name=label).click()
+    paused = wait_for_text(page, "#introduction .line", "docker compose pause").split()[-1]
+    terminal.type(f"docker compose pause {paused}")
+    for label in ("Next", "skip", "then write"):
+        page.locator("#introduction").get_by_role("button", name=label).click()
+    leader = wait_for_text(page, "#introduction .line", "docker compose kill").split()[-1]
+    (follower,) = {"n1", "n2", "n3"} - {paused, leader}
+    terminal.type(f"docker compose kill {follower}")
+    words = f"{follower} is unreachable, but this step needs it running. {paused} is down too"
+    assert f"docker compose start {follower}" in wait_for_text(page, "#introduction", words)
+
+
 @pytest.mark.parametrize(("source", "title"), LESSONS)
 def test_a_careless_learner_reaches_the_end(source, title, cluster, page, terminal):
     if "five" in source + title:
