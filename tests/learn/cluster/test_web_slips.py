@@ -137,7 +137,7 @@ def test_a_leader_that_is_paused_instead_of_killed_is_not_said_to_be_missed_at_o
         page, "#guide", f"but only after its timer ran out. Perhaps {leader} is paused, not killed."
     )
     page.locator("#writer").click()  # or it would go on during the next tests
-    wait_for_text(page, "#writer", "write once a second")
+    page.locator("#writer[aria-pressed=false]").wait_for(state="attached")
 
 
 def test_counts_that_have_begun_again_say_so(page):
