@@ -17,7 +17,7 @@ such as the failure at each member.
     │   └── RequestTooLargeError    the request exceeds a limit of the server
     ├── RefusedError                the state of the cluster does not allow the request
     │   ├── OtherHistoryError       the source of a revert does not have this cluster's past
-    │   └── NoSpaceError            the quota or the disk is full; the write may have been applied
+    │   └── NoSpaceError            the quota or the disk is full; etcd may have applied the write
     ├── CorruptError                members have different data; writes are disabled
     ├── UnsupportedError            the server does not implement the request
     └── ClosedError                 the client was closed
@@ -112,7 +112,8 @@ class OtherHistoryError(RefusedError):
 class NoSpaceError(RefusedError):
     """The space quota is used up: compact, defragment every member, then disarm the alarm.
 
-    The write may have been applied: as in etcd, one that crosses the quota is kept, but gets this error.
+    On etcd, and on miniraft up to 0.11.10, the write may have been applied: they keep one that crosses the
+    quota, but give it this error.
 
     Or the disk of each member that was reached is full, and the message says so: free some space there.
     """

@@ -7,7 +7,6 @@ import pytest
 from miniraft.api.context import TooManyConnections
 from miniraft.api.direct import DirectUnaryCall
 from miniraft.errors import NoLeader, NoSpace, ServerStopped
-from miniraft.member.maintenance.alarms import NOSPACE
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.lock_pb2 import LockRequest
 from miniraft.pb.observer_pb2 import CutRequest
@@ -80,15 +79,6 @@ def test_an_answered_call_is_not_kept_until_its_deadline(client):
     call = weakref.ref(client.call(PUT, WRITE, timeout=b"1H")[0])
     client.host.pass_time(10)
     assert call() is None
-
-
-def test_a_write_that_exceeds_the_quota_only_when_it_is_applied_raises_the_alarm(client):
-    client.service.hold_writes = True
-    client.call(PUT, WRITE)
-    client.service.hold_writes = False
-    client.service.held.pop().fail(NoSpace())
-    assert refusals(client) == [NoSpace]
-    assert client.service.member.alarms.has(NOSPACE)
 
 
 def test_beyond_the_quota_the_alarm_is_proposed_once_and_transactions_still_read_and_delete(client):

@@ -56,6 +56,8 @@ LINEARIZABLE_READS = [
     ("KV/Txn", {"success": [{"request_range": LOCAL_KEY}, {"request_range": KEY}]}),
     ("KV/Txn", {"success": [{"request_range": LOCAL_KEY}], "failure": [{"request_range": KEY}]}),
     ("KV/Txn", {"success": [{"request_range": KEY}]}),
+    ("KV/Txn", {"compare": [KEY]}),
+    ("Lease/LeaseLeases", {}),
     ("Election/Leader", {"name": b"e"}),
     ("Election/Observe", {"name": b"e"}),
     ("Maintenance/Alarm", {}),

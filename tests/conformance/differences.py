@@ -58,6 +58,26 @@ KNOWN_DIFFERENCES = (
         "etcd's gateway stops reading requests there, and leaves the stream open",
         "ours answers with an error; not compared",
     ),
+    Difference(
+        "a range with a sort target and a limit, but without an order, returns the wrong keys",
+        "etcd applies the limit first, and sorts what is left",
+        "ours must answer as etcd does for ASCEND",
+    ),
+    Difference(
+        "a comparison with an unknown target or result, or with another target's operand, is evaluated",
+        "etcd takes it for true, or compares with 0",
+        "ours must refuse it, and evaluate one in an old log like etcd",
+    ),
+    Difference(
+        "an unknown alarm action crashes the server, and a negative revision has the hash of nothing",
+        "etcd does not check them",
+        "ours refuses the first, and hashes the current revision; test_true_answers.py checks that",
+    ),
+    Difference(
+        "a JSON write with a misspelt field is carried out without that field",
+        "etcd's gateway ignores all unknown fields",
+        "ours refuses it; test_true_answers.py checks that",
+    ),
 )
 
 _APPLY_ERRORS = {
@@ -74,6 +94,39 @@ def differ_only_in_error_order(request, one, other):
 def deletes_from_key_and_puts(request):
     """Whether a txn holds both a delete without upper bound and a put, anywhere in it."""
     return isinstance(request, rpc.TxnRequest) and {"delete", "put"} <= set(_kinds(request))
+
+
+def with_explicit_order(request):
+    """Returns a copy in which each range without a sort order has the one that this stands for."""
+    copy = type(request)()
+    copy.CopyFrom(request)
+    for part in _parts(copy):
+        if isinstance(part, rpc.RangeRequest) and part.sort_target and not part.sort_order:
+            part.sort_order = rpc.RangeRequest.ASCEND
+    return copy
+
+
+def has_malformed_comparison(request):
+    """Whether a txn has a comparison that does not test what it seems to, anywhere in it."""
+    return any(_is_malformed(part) for part in _parts(request) if isinstance(part, rpc.Compare))
+
+
+def _is_malformed(compare):
+    operands = ["version", "create_revision", "mod_revision", "value", "lease"]
+    if compare.target >= len(operands) or compare.result > rpc.Compare.NOT_EQUAL:
+        return True
+    given, expected = compare.WhichOneof("target_union"), operands[compare.target]
+    tests_existence = {given, expected} <= set(operands[:3]) and not getattr(compare, given)
+    return given not in (None, expected) and not tests_existence
+
+
+def _parts(request):
+    yield request
+    if isinstance(request, rpc.TxnRequest):
+        yield from request.compare
+        for operation in [*request.success, *request.failure]:
+            if kind := operation.WhichOneof("request"):
+                yield from _parts(getattr(operation, kind))
 
 
 def _kinds(txn):

@@ -83,8 +83,8 @@ def _compares(draw):
     compare = rpc.Compare(
         key=draw(_keys),
         range_end=draw(_range_ends),
-        result=draw(st.sampled_from([0, 0, 1, 2, 3, 7])),
-        target=draw(st.sampled_from([0, 1, 2, 3, 4, 4, 9])),
+        result=draw(st.sampled_from([0, 0, 1, 2, 3] * 6 + [7])),
+        target=draw(st.sampled_from([0, 1, 2, 3, 4, 4] * 5 + [9])),
     )
     operands = {
         "version": st.integers(-1, 3),
@@ -94,7 +94,7 @@ def _compares(draw):
         "lease": _leases,
     }
     matching = ["version", "create_revision", "mod_revision", "value", "lease"][min(compare.target, 4)]
-    name = draw(st.sampled_from([matching, matching, matching, *operands, None]))
+    name = draw(st.sampled_from([matching] * 40 + [*operands, None, None, None]))
     if name is not None:
         setattr(compare, name, draw(operands[name]))
     return compare

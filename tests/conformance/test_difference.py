@@ -5,8 +5,14 @@ from itertools import product
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from miniraft.errors import Code
 from miniraft.pb import rpc_pb2 as rpc
-from tests.conformance.differences import deletes_from_key_and_puts, differ_only_in_error_order
+from tests.conformance.differences import (
+    deletes_from_key_and_puts,
+    differ_only_in_error_order,
+    has_malformed_comparison,
+    with_explicit_order,
+)
 from tests.conformance.endpoint import KeyspaceEndpoint
 from tests.conformance.examples import examples
 from tests.conformance.requests import LEASES, ORIGIN, PROLOGUE, any_request, ranges, relative, shifted
@@ -45,8 +51,12 @@ def compare_all(pair, requests):
     servers = (*pair, KeyspaceEndpoint())
     offsets = [reset(server) for server in servers]
     for request, protocol in [*((request, GRPC) for request in PROLOGUE), *requests]:
-        if not deletes_from_key_and_puts(request):
-            expected, *answers = map(ask, servers, [request] * 3, offsets, [protocol] * 3)
+        if has_malformed_comparison(request):
+            for answer in map(ask, servers[1:], [request] * 2, offsets[1:], [protocol] * 2):
+                assert answer.code == Code.INVALID_ARGUMENT
+        elif not deletes_from_key_and_puts(request):
+            sent = with_explicit_order(request), request, request
+            expected, *answers = map(ask, servers, sent, offsets, [protocol] * 3)
             for answer in answers:
                 compare(request, expected, answer)
 

@@ -36,7 +36,6 @@ def rewrite(client, seconds):
         try:
             client.idempotent().put(key, value)
         except NoSpaceError:
-            acknowledged.pop(key, None)  # as in etcd, a put that is refused for the quota may be applied
             refused_since, burst_at = refused_since or now, now + BURST_EVERY_SECONDS
             assert now - refused_since < MAX_REFUSED_SECONDS, "the cluster needs an operator"
         else:

@@ -51,10 +51,13 @@ def operation(shape, data):
 
 
 def compare(shape, data):
-    target = shape.randrange(6)
+    is_malformed = shape.random() < 0.1  # such a transaction is refused before either path
+    target = shape.randrange(5 + is_malformed)
     operands = ("version", 1), ("create_revision", 0), ("mod_revision", 30), ("value", b"1"), ("lease", 7)
-    name, operand = operands[target % 5] if data.random() < 0.9 else data.choice(operands)
-    return rpc.Compare(target=target, result=shape.randrange(5), **keys(data, 0.05), **{name: operand})
+    name, operand = operands[target % 5] if not is_malformed else data.choice(operands)
+    return rpc.Compare(
+        target=target, result=shape.randrange(4 + is_malformed), **keys(data, 0.05), **{name: operand}
+    )
 
 
 def encoded(message, data):

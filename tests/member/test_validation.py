@@ -154,6 +154,46 @@ def test_overlaps(operations, is_refused):
     assert txn_refusal([txn_operation(success=operations)]) == expected
 
 
+FROM_A = delete_operation(b"a", b"\0")
+
+
+@pytest.mark.parametrize("kept", ["ignore_value", "ignore_lease"])
+def test_a_put_cannot_keep_what_its_transaction_has_deleted(kept):
+    keep = put_operation(b"k", **{kept: True})
+    for operations in (
+        [FROM_A, keep],
+        [FROM_A, txn_operation(failure=[keep])],
+        [txn_operation(failure=[FROM_A]), keep],
+        [txn_operation(success=[FROM_A, keep])],
+    ):
+        assert txn_refusal(operations) == txn_refusal((), operations) == "duplicate key given in txn request"
+    assert txn_refusal([delete_operation(b"l", b"\0"), keep]) is None
+    assert txn_refusal([txn_operation(success=[FROM_A], failure=[keep])]) is None
+
+
+@pytest.mark.parametrize(
+    ("fields", "mistake"),
+    [
+        ({"target": 5}, "the unknown target 5: give VERSION or CREATE or MOD or VALUE or LEASE"),
+        ({"result": 4}, "the unknown result 4: give EQUAL or GREATER or LESS or NOT_EQUAL"),
+        ({"value": b"v"}, "the target VERSION and the operand value: give the target VALUE or the operand"),
+        ({"value": b""}, "the operand value"),
+        ({"lease": 0}, "the operand lease"),
+        ({"mod_revision": 7}, "give the target MOD"),
+        ({"target": "VALUE", "version": 0}, "the target VALUE and the operand version"),
+    ],
+)
+def test_a_malformed_comparison_is_refused(fields, mistake):
+    compare = [rpc.Compare(key=b"k", **fields)]
+    assert mistake in txn_refusal([PUT_K], compare=compare)
+    assert mistake in txn_refusal(failure=[rpc.RequestOp(request_txn={"compare": compare})])
+
+
+@pytest.mark.parametrize("fields", [{"target": "MOD"}, {"target": "VALUE"}, {"create_revision": 0}])
+def test_a_comparison_that_can_mean_only_one_thing_is_accepted(fields):
+    assert txn_refusal([PUT_K], compare=[rpc.Compare(key=b"k", **fields)]) is None
+
+
 def test_success_and_failure_branches_may_overlap():
     assert txn_refusal([PUT_K], [PUT_K]) is None
     assert txn_refusal([PUT_K], [delete_operation(b"k")]) is None
@@ -170,7 +210,7 @@ def test_one_overlap_among_many_deletes_and_puts_is_found():
 def test_read_only_and_serializable():
     read, local = range_operation(b"k"), range_operation(b"k", serializable=True)
     for success, failure, read_only, serializable in (
-        ([], [], True, True),
+        ([], [], True, False),
         ([read], [local], True, False),
         ([local], [local], True, True),
         ([local], [PUT_K], False, False),

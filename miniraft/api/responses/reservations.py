@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, TypeVar
 
 from miniraft.errors import Code, EtcdError
 from miniraft.pb.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest
-from miniraft.storage.keyspace.ranges import keys_needed
 from miniraft.storage.keyspace.results import RangeResult
 from miniraft.storage.steps import PAUSE, SMALL_RESPONSE_BYTES, STEP_BYTES, STEP_KEYS
 
@@ -136,7 +135,7 @@ def _range_of(request: Returning) -> RangeRequest:
     kept = RangeRequest()
     kept.CopyFrom(request)
     kept.keys_only = False
-    if request.limit >= STEP_KEYS and not keys_needed(request):
+    if request.limit >= STEP_KEYS:
         kept.limit = 0  # with a small limit, the sort drops the other pairs at once
     return kept
 

@@ -171,7 +171,9 @@ async def _keys(call: Call, lease_id: int, *, is_current: bool) -> list[bytes] |
 
 @unary(_LEASE + "LeaseLeases", json=("lease/leases", "kv/lease/leases"))
 async def leases(call: Call, _request: rpc.LeaseLeasesRequest) -> list[bytes]:
-    """Lists all leases, on the leader in order of expiry."""
+    """Lists all leases, on the leader in order of expiry. Linearizable, unlike in etcd."""
+    await call.require_user()
+    await call.service.read_index()
     await call.require_user()
     call.reserve(len(call.service.member.keyspace.leases) * _LISTED_LEASE_BYTES)
     return await call.service.in_turns(_list_leases(call, await call.caller()))

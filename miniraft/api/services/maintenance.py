@@ -9,7 +9,7 @@ from miniraft.api.operation import replicated, stream, unary
 from miniraft.api.responses.memory import STALL_MS
 from miniraft.common.version import SERVER_VERSION, STORAGE_VERSION, check_downgrade
 from miniraft.common.wire import varint
-from miniraft.errors import Code, KnownError, NoLeader, NoOlderVersion, UnknownMethod
+from miniraft.errors import Code, EtcdError, KnownError, NoLeader, NoOlderVersion, UnknownMethod
 from miniraft.member.commands import RequestKind
 from miniraft.member.effects import AlarmChanged
 from miniraft.member.maintenance.corruption_checks import hash_keyspace
@@ -64,10 +64,12 @@ async def status(call: Call, _request: rpc.StatusRequest) -> rpc.StatusResponse:
 async def hash_kv(call: Call, request: rpc.HashKVRequest) -> rpc.HashKVResponse:
     """Hashes the keyspace at a revision, to compare it between members."""
     await call.require_root()
-    hashed = await hash_keyspace(call.service, request.revision)
+    # As in a range, a negative revision means the current one. etcd hashes nothing, so all members agree.
+    revision = max(request.revision, 0)
+    hashed = await hash_keyspace(call.service, revision)
     return rpc.HashKVResponse(
         # Clients before 3.6 have no `hash_revision`, and take the header's for the one that was hashed.
-        header=call.header(None if request.revision else hashed.revision),
+        header=call.header(None if revision else hashed.revision),
         hash=hashed.hash,
         compact_revision=hashed.compact_revision,
         hash_revision=hashed.revision,
@@ -86,7 +88,6 @@ async def hash_(call: Call, _request: rpc.HashRequest) -> rpc.HashResponse:
 async def _serve_alarm(call: Call, request: rpc.AlarmRequest) -> rpc.AlarmResponse:
     """Lists the alarms, or raises or disarms one. The list ignores the request's member id."""
     service = call.service
-    found: Sequence[Alarm] = ()  # the result of an unknown action, as in etcd
     if request.action == rpc.AlarmRequest.GET:
         await call.require_user()
         await service.read_index()
@@ -96,6 +97,9 @@ async def _serve_alarm(call: Call, request: rpc.AlarmRequest) -> rpc.AlarmRespon
         await call.require_root()
         await confirm_root(call)
         found = await call.propose(RequestKind.ALARM, call.raw, header=b"")
+    else:  # an empty list would read as "there are no alarms"
+        text = f"unknown alarm action {request.action}: give GET, ACTIVATE or DEACTIVATE"
+        raise EtcdError(Code.INVALID_ARGUMENT, text)
     alarms = [
         rpc.AlarmMember(memberID=member_id, alarm=alarm)  # type: ignore[arg-type]  # an AlarmType's number
         for member_id, alarm in found

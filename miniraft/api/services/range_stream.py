@@ -113,7 +113,7 @@ def _next_part_keys(part_keys: int, part_bytes: int, target_bytes: int) -> int:
 def _check_range_stream(request: rpc.RangeRequest) -> None:
     """Validates the request like a Range; also refuses sorting and revision filters as UNIMPLEMENTED."""
     check_range(request)
-    if request.sort_order != rpc.RangeRequest.NONE and not is_in_key_order(request):
+    if not is_in_key_order(request):
         raise _SortUnsupported
     if has_bounds(request):
         raise _FiltersUnsupported

@@ -40,6 +40,14 @@ PLAIN_TEXT = (b"content-type", b"text/plain; charset=utf-8")
 NO_SNIFF = (b"x-content-type-options", b"nosniff")
 _RESPONSE_HEADERS: Headers = (JSON, (b"grpc-metadata-content-type", b"application/grpc"))
 
+# The methods that change something, although they have no kind of log entry of their own
+_OTHER_WRITES = frozenset(
+    (
+        *("Lock", "Unlock", "Campaign", "Proclaim", "Resign"),
+        *("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote", "MoveLeader", "Cut"),
+    )
+)
+
 _METADATA_PREFIX = b"grpc-metadata-"
 _PAIR_TEXT_BYTES = 80  # the field names and punctuation of a key-value pair
 
@@ -81,8 +89,10 @@ class _Codecs:
     __slots__ = ("max_request_bytes", "max_text_bytes", "request", "response")
 
     def __init__(self, endpoint: Endpoint, max_request_bytes: int) -> None:
-        self.request = MessageCodec(endpoint.operation.request.DESCRIPTOR)
-        self.response = MessageCodec(endpoint.operation.response.DESCRIPTOR)
+        operation = endpoint.operation
+        is_write = endpoint.may_write or operation.method in _OTHER_WRITES
+        self.request = MessageCodec(operation.request.DESCRIPTOR, checks_spelling=is_write)
+        self.response = MessageCodec(operation.response.DESCRIPTOR)
         self.max_request_bytes = max_request_bytes  # of the serialized message
         self.max_text_bytes = 2 * max_request_bytes  # of the JSON text, which is larger because of base64
 

@@ -3,7 +3,7 @@
 This is protobuf's standard JSON mapping with etcd's options. Output: int64 as strings, bytes as base64, field
 names as in the .proto files, fields with default values omitted. Input may also have numbers for int64,
 lowerCamelCase names, enum numbers, URL-safe or unpadded base64, and null for the default. Unknown fields are
-ignored.
+ignored, unless they are misspelt ones in a write (`spelling.py`).
 
 For speed, each message type is compiled once to a plan with one small function per field.
 `google.protobuf.json_format` uses reflection for every message and takes ten times as long; a test compares
@@ -24,6 +24,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message_factory import GetMessageClass
 
 from miniraft.api.responses.pieces import Opening
+from miniraft.api.web.spelling import find_misspelling
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,7 +57,9 @@ class JsonError(ValueError):
 class MessageCodec:
     """Converts messages of one type."""
 
-    def __init__(self, descriptor: Any) -> None:
+    def __init__(self, descriptor: Any, *, checks_spelling: bool = False) -> None:
+        self._descriptor = descriptor
+        self._checks_spelling = checks_spelling
         self._class: type[Message] = GetMessageClass(descriptor)
         self._plan = _plan_for(descriptor)
 
@@ -74,6 +77,8 @@ class MessageCodec:
                 return message
             raise JsonError(f"invalid JSON: {error}") from None
         self._plan.from_json(value, message, _MAX_DEPTH)
+        if self._checks_spelling and (mistake := find_misspelling(value, self._descriptor)):
+            raise JsonError(mistake)
         return message
 
     def encode(self, serialized: bytes) -> bytes:

@@ -218,9 +218,8 @@ class Model:
         if request.count_only:
             return response
         pairs = [pair for pair in pairs if _is_within_bounds(request, pair)]
-        if request.sort_order != rpc.RangeRequest.NONE:
-            is_descending = request.sort_order == rpc.RangeRequest.DESCEND
-            pairs.sort(key=operator.attrgetter(_SORT_FIELDS[request.sort_target]), reverse=is_descending)
+        is_descending = request.sort_order == rpc.RangeRequest.DESCEND
+        pairs.sort(key=operator.attrgetter(_SORT_FIELDS[request.sort_target]), reverse=is_descending)
         if 0 < request.limit < len(pairs):
             response.more = True
             del pairs[request.limit :]

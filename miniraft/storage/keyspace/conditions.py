@@ -1,4 +1,8 @@
-"""Evaluates one condition of a transaction, from the index if possible."""
+"""Evaluates one condition of a transaction, from the index if possible.
+
+A malformed condition is refused before it is proposed (`member/validation.py`). The logs of etcd and of
+releases up to 0.11.10 may have one all the same, so it is evaluated here as it was there.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ _COMPARISONS: Final[dict[int, Callable[[Any, Any], bool]]] = {
     Compare.LESS: operator.lt,
 }
 # For each target, the field of a KeyValue, and of the operand in a Compare
-_FIELDS: Final[dict[int, str]] = {
+OPERAND_FIELDS: Final[dict[int, str]] = {
     _MOD: "mod_revision",
     _CREATE: "create_revision",
     _VERSION: "version",
@@ -71,7 +75,7 @@ def holds_for_entries(compare: Compare, entries: Sequence[Entry]) -> bool:
 
 def holds_for_pairs(compare: Compare, pairs: Sequence[bytes]) -> bool:
     """Returns whether the condition holds for all of these serialized pairs."""
-    field = _FIELDS.get(compare.target)
+    field = OPERAND_FIELDS.get(compare.target)
     if field is None:
         return _compares(compare.result, 0, 0)
     return _all_compare(compare, map(operator.attrgetter(field), decode_pairs(pairs)))
@@ -79,7 +83,7 @@ def holds_for_pairs(compare: Compare, pairs: Sequence[bytes]) -> bool:
 
 def _all_compare(compare: Compare, actual: Iterable[Any]) -> bool:
     comparison = _COMPARISONS.get(compare.result, _unknown)
-    return all(map(comparison, actual, repeat(getattr(compare, _FIELDS[compare.target]))))
+    return all(map(comparison, actual, repeat(getattr(compare, OPERAND_FIELDS[compare.target]))))
 
 
 def holds_for_missing(compare: Compare) -> bool:
@@ -95,7 +99,7 @@ def holds_for_pair(compare: Compare, data: bytes) -> bool:
 
     If the operand was given for another target than that of the Compare, it counts as 0 or empty.
     """
-    field = _FIELDS.get(compare.target)
+    field = OPERAND_FIELDS.get(compare.target)
     if field is None:
         return _compares(compare.result, 0, 0)
     return _compares(compare.result, getattr(KeyValue.FromString(data), field), getattr(compare, field))

@@ -265,7 +265,7 @@ class Transaction:
         previous: bytes | None = None
         if request.ignore_value or request.ignore_lease:
             # The key existed before the transaction. It is missing only if an open-ended delete in the same
-            # transaction removed it, which the validation of overlaps does not detect. Then both are empty.
+            # transaction removed it, which releases up to 0.11.10 do not refuse. Then both are empty.
             previous = pairs.get(key, self.revision)
             kept = KeyValue.FromString(previous or b"")
             value = kept.value if request.ignore_value else value

@@ -48,6 +48,8 @@ def test_only_linearizable_reads_ask_for_the_read_index(api):
     assert rounds("KV/Range", RangeRequest(key=b"k", serializable=True)) == 0
     assert rounds("KV/Txn", TxnRequest(success=[reading(True), reading(False)])) == 1
     assert rounds("KV/Txn", TxnRequest(success=[reading(True)], failure=[reading(True)])) == 0
+    assert rounds("KV/Txn", TxnRequest(compare=[Compare(key=b"k")])) == 1
+    assert rounds("KV/Txn", TxnRequest()) == 1
     assert rounds("Cluster/MemberList", MemberListRequest(linearizable=True)) == 1
     assert rounds("Cluster/MemberList", MemberListRequest()) == 0
     assert rounds("KV/Put", PutRequest(key=b"k")) == 0
@@ -157,6 +159,7 @@ def test_range_stream_honours_limit_and_count(api):
             RangeRequest(key=b"k", sort_order=RangeRequest.DESCEND),
             "RangeStream does not support custom sort orders",
         ),
+        (RangeRequest(key=b"k", sort_target="MOD"), "RangeStream does not support custom sort orders"),
         (RangeRequest(key=b"k", min_mod_revision=1), "RangeStream does not support revision filters"),
     ],
 )

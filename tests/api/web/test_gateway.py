@@ -46,6 +46,48 @@ def test_content_type_does_not_matter(api, content_type):
     assert answer.status == 200
 
 
+PUT = {"key": KEY, "value": VALUE}
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "wrong", "right"),
+    [
+        ("kv/txn", {"compares": [{"key": KEY}], "success": [{"request_put": PUT}]}, "compares", "compare"),
+        ("kv/txn", {"sucess": [{"request_put": PUT}]}, "sucess", "success"),
+        ("kv/txn", {"success": [{"requestPut": PUT | {"leaseID": 7}}]}, "leaseID", "lease"),
+        ("kv/txn", {"compare": [{"key": KEY, "target": "MOD", "revision": 7}]}, "revision", "mod_revision"),
+        ("kv/put", {"key": KEY, "val": VALUE}, "val", "value"),
+        ("kv/deleterange", {"key": KEY, "range-end": KEY}, "range-end", "range_end"),
+        ("lease/grant", {"ttl": 60}, "ttl", "TTL"),
+        ("lock/lock", {"name": KEY, "lease_id": 7}, "lease_id", "lease"),
+        ("cluster/member/add", {"peerURLs": ["http://a:1"], "learner": True}, "learner", "isLearner"),
+    ],
+)
+def test_a_write_with_a_misspelt_field_is_refused(api, path, body, wrong, right):
+    answer = api.post(f"/v3/{path}", body)
+    assert answer.status == 400
+    assert f'has no field "{wrong}": write "{right}"' in answer.json["message"]
+    assert api.service.revision == 1
+
+
+@pytest.mark.parametrize(
+    "extra",
+    [{"retry": 3, "timeout": 5, "limit": 1, "ttl": 9}, {"lease_id": 0}, {"Value": VALUE}, {"k" * 99: 1}],
+)
+def test_unknown_fields_that_change_no_meaning_are_ignored(api, extra):
+    assert api.post("/v3/kv/put", PUT | extra).status == 200
+
+
+def test_a_read_may_have_a_misspelt_field(api):
+    assert api.post("/v3/kv/range", {"key": KEY, "limits": 1}).status == 200
+
+
+def test_the_unknown_fields_of_a_write_are_limited(api):
+    unknown = {str(number): 1 for number in range(100)}
+    assert api.post("/v3/kv/put", PUT | unknown).status == 200
+    assert "more than 100 unknown" in api.post("/v3/kv/put", PUT | unknown | {"x": 1}).json["message"]
+
+
 def test_txn_in_every_spelling(api):
     api.post("/v3/kv/put", {"key": KEY, "value": VALUE})
     txn = {

@@ -183,16 +183,15 @@ def test_a_large_request_limit_does_not_turn_off_the_fast_path_of_an_empty_datab
     assert batches == [5]
 
 
-def test_a_write_that_exceeds_the_quota_at_apply_takes_effect_and_raises_the_alarm():
+def test_a_write_that_exceeds_the_quota_at_apply_succeeds_and_raises_the_alarm():
     """The API checks the quota before proposing, but entries may be in flight when the store fills up."""
     propose = Proposer(limits=Limits(quota_backend_bytes=2000))
     while propose(RequestKind.PUT, put(b"k%d" % propose.count, b"v" * 100)) is None:
         propose.node.commit_store()
+        propose.cluster.tick()
     refused = propose.count
-    found = propose.node.member.keyspace.key_count
     assert propose.node.answers.error(refused).message == errors.NoSpace.message
-    assert found == refused, "the write that was answered with an error was not kept"
-    propose.cluster.tick()
+    assert propose.node.member.keyspace.key_count == refused - 1, "exactly the acknowledged writes are kept"
     own = Alarm(propose.node.member.member_id, NOSPACE)
     assert propose.node.member.alarms.all() == (own,)
     notes = [note for effects in propose.node.effects for note in effects.notes]
@@ -201,7 +200,7 @@ def test_a_write_that_exceeds_the_quota_at_apply_takes_effect_and_raises_the_ala
     propose.alarm(AlarmRequest.DEACTIVATE, NOSPACE)
     propose.cluster.tick()
     assert not propose.node.member.alarms.any
-    assert propose(RequestKind.PUT, put(b"again")).message == errors.NoSpace.message
+    assert propose(RequestKind.PUT, put(b"again")) is None
     propose.cluster.tick()
     assert propose.node.member.alarms.any
 

@@ -73,10 +73,9 @@ def test_the_size_of_a_response_is_known_without_reading_it(options, count, rest
     assert sum(map(len, found)) <= size_bytes <= 2 * sum(map(len, found))
 
 
-@pytest.mark.parametrize("target", ["KEY", "MOD", "VALUE"])
-def test_without_a_sort_order_the_limit_ends_the_search_for_the_size(target):
+def test_in_key_order_the_limit_ends_the_search_for_the_size():
     _, keyspace = filled(3 * STEP_KEYS)
-    request = rpc.RangeRequest(**QUEUE, sort_target=target, limit=10)
+    request = rpc.RangeRequest(**QUEUE, limit=10)
     assert list(keyspace.preview_in_steps([request])) == []
 
 

@@ -20,6 +20,7 @@ _REFUSED_BY_VALIDATION = (
     "lease is provided",
     "too many operations",
     "duplicate key",
+    "a comparison has",
 )
 
 

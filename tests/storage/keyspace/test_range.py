@@ -129,15 +129,10 @@ def test_sorting(keyspace, target, order, expected):
     assert b"".join(keys(result)) == expected
 
 
-def test_limit_comes_after_an_explicit_order(keyspace):
-    result = read(keyspace, sort_target="VALUE", sort_order="ASCEND", limit=2)
-    assert (keys(result), result.more) == ([b"d", b"c"], True)
-
-
-def test_limit_comes_before_an_implied_order(keyspace):
-    # limit + 1 keys are read in key order: a, b, c. d, the smallest value, is not among them.
-    result = read(keyspace, sort_target="VALUE", sort_order="NONE", limit=2)
-    assert (keys(result), result.more, result.count) == ([b"c", b"a"], True, 4)
+@pytest.mark.parametrize("order", ["ASCEND", "NONE"])
+def test_the_limit_comes_after_the_order(keyspace, order):
+    result = read(keyspace, sort_target="VALUE", sort_order=order, limit=2)
+    assert (keys(result), result.more, result.count) == ([b"d", b"c"], True, 4)
 
 
 @pytest.mark.parametrize("single", [True, False])

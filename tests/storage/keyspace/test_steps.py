@@ -96,6 +96,7 @@ LONG = {
     "at an older revision": {"revision": MANY},
     "when most keys were not there yet": {"revision": 10},
     "by value": {"sort_target": "VALUE", "sort_order": "DESCEND"},
+    "the smallest values, without an order": {"sort_target": "VALUE", "limit": 2},
     "the smallest value": {"sort_target": "VALUE", "sort_order": "ASCEND", "limit": 1},
     "backwards": {"sort_order": "DESCEND"},
     "with a filter that matches nothing": {"min_create_revision": 10**6},
