@@ -69,7 +69,7 @@ class Simulation:
         self.raft.on_committed.append(self.leases.follow)
         self.watches = WatchChecker(self.model)
         self.locks = LockChecker(self.model)
-        self.is_blocked_by_copies = False  # see `quorums.copies_block`
+        self.is_blocked = False  # see `quorums.is_blocked`
         # Clients and faults
         self.clients = Clients(self.world, self._random("clients"), self.answers)
         self.lease_clients = LeaseClients(self.clients, self.leases)
@@ -156,7 +156,7 @@ class Simulation:
         The causes are a membership change that the operators believed had failed, one that coincides with a
         stale data directory or a corrupt keyspace, and lost volumes.
         """
-        if self.is_blocked_by_copies:
+        if self.is_blocked:
             return True
         if self.pods is not None:
             return self.pods.is_stuck

@@ -33,7 +33,7 @@ from miniraft.sim.cluster.server import Servers, ServerSetup
 from miniraft.sim.faults.pod_operator import PodOperator
 from miniraft.sim.faults.quorums import (
     COPY_WAIT_US,
-    copies_block,
+    is_blocked,
     unapplied_changes,
     voters_in_force,
 )
@@ -351,7 +351,7 @@ class StatefulSet(Servers):
     def _has_lost_quorum(self, waited_us: int) -> bool:
         if waited_us >= _STUCK_US and not self._has_majority(self._intact()):
             return True
-        return waited_us >= COPY_WAIT_US and copies_block(self.world, self._membership)
+        return waited_us >= COPY_WAIT_US and is_blocked(self.world, self._membership)
 
     def _problems(self) -> list[str]:
         desired, newest = self.desired_pods, self._membership.newest
