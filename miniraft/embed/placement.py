@@ -109,15 +109,12 @@ class Embedded(SelfHeal):
             self._is_serving = False
 
     async def wait_before_serving(self, node: Node) -> None:
-        """Delays serving as `SelfHeal` does, and until a second voter has joined if others are expected.
-
-        A sole voter's writes would have no copy.
-        """
         await super().wait_before_serving(node)
-        while self._others and len(node.member.raft.config.voters) == 1 and not node.stopped.done():
-            await node.next_events(_REPORT_SECONDS)
         self._is_serving = True
         self.report(Phase.STARTED, "")
+
+    async def _expects_second_voter(self, node: Node) -> bool:  # noqa: ARG002 (also with data)
+        return bool(self._others)
 
     async def _check_start(self, timeout_seconds: float) -> None:
         """Asks the other members whether this one may start, and marks it as started if so.

@@ -115,6 +115,7 @@ class RecoveryStarted(NamedTuple):
     last_index: int
     witness: int
     is_sole_voter: bool = False
+    is_new: bool = False  # its directory is not a stale copy, but a new one
 
 
 class RecoveryFinished(NamedTuple):

@@ -64,7 +64,9 @@ def test_it_keeps_its_directory_and_term_if_only_the_lagging_peer_answers(simula
     assert lagging.describe().has_leader
     assert not lagging.lists(joining)
     assert not joining.has_former_data
-    assert (server.member.raft.term, server.persistence.identity) == (term, identity)
+    # After a restart its list, which is the lagging peer's, does not tell it that it is only a learner.
+    expected = identity._replace(is_catching_up=restarts)
+    assert (server.member.raft.term, server.persistence.identity) == (term, expected)
     simulation.network.heal()
     wait_until(simulation, lambda: is_voter(simulation, joining))
     assert not simulation.membership.removed

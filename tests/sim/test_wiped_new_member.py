@@ -1,4 +1,4 @@
-"""A new voter that is wiped can lose a write, unless it has started as a learner: a limit in reliability.md.
+"""A new member that is wiped loses no write, whether it was added as a voter or as a learner.
 
 Two members add a third, and the follower goes down. The leader and the new member acknowledge a write. Then
 the leader goes down, the new member is wiped, and the follower returns.
@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from miniraft.errors import LearnerNotReady
 from miniraft.member.identity.ids import new_identity
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberPromoteRequest, PutRequest, RangeRequest
 from miniraft.sim.cluster.connection_faults import ConnectionFault, Direction
@@ -16,7 +17,6 @@ from miniraft.sim.cluster.persistence import Persistence
 from miniraft.sim.cluster.server import SimServer, peer_url
 from miniraft.sim.options import CALM
 from miniraft.sim.simulation import Simulation
-from miniraft.sim.world import Violation
 from tests.sim.scripted import TIMEOUT_US, run_for, wait_until
 
 WRITE = PutRequest(key=b"key", value=b"acknowledged")
@@ -86,21 +86,45 @@ def cluster(monkeypatch):
     simulation.end()
 
 
-def check_write_is_lost(cluster):
-    index, term = cluster.leader.applied_index, cluster.leader.member.raft.term
-    with pytest.raises(Violation, match=r"leads term \d+ by the vote of \['n3'\]"):
-        cluster.leave_follower_with_wiped_member()
-    log = cluster.follower.member.raft.log
-    assert cluster.follower.leads
-    assert log.last_index < index or log.slice(index, index)[0].term > term
+def check_write_survives(cluster, *, is_refused=False):
+    cluster.leave_follower_with_wiped_member()
+    assert not cluster.follower.leads
+    if is_refused:
+        assert cluster.new.member is None
+    cluster.new.crash(power_loss=False, reason="the leader may know its earlier directory")
+    cluster.leader.start()
+    wait_until(cluster.simulation, lambda: cluster.leader.is_serving)
+    assert cluster.ask(RangeRequest(key=WRITE.key)).response.kvs[0].value == WRITE.value
 
 
-def test_a_member_that_is_added_as_a_voter_loses_the_write(cluster):
+def test_a_voter_whose_start_the_follower_misses_acknowledges_nothing_until_that_returns(cluster):
     cluster.add(is_learner=False)
     cluster.stop_follower()
     cluster.start_new_member()
+    assert cluster.ask(WRITE).error is not None
+    assert cluster.new.member.status().errors[-1].startswith("new, and without a vote")
+    cluster.follower.start()
+    wait_until(cluster.simulation, lambda: cluster.new.member.raft.recovery is None)
+    cluster.stop_follower()
+    wait_until(cluster.simulation, lambda: cluster.leader.member.raft.leader)
     assert cluster.ask(WRITE).error is None
-    check_write_is_lost(cluster)
+    check_write_survives(cluster)
+    lines = "\n".join(cluster.simulation.trace.lines)
+    assert "has been accepted, and votes" in lines
+    assert "stale copy" not in lines
+
+
+def test_a_voter_that_the_follower_has_accepted_but_not_recorded_loses_nothing(cluster):
+    network = cluster.simulation.network
+    cluster.add(is_learner=False)
+    proposals = Direction(cluster.new.member_id, cluster.leader.member_id, is_bulk=True)
+    network.break_connection(proposals, ConnectionFault())
+    cluster.start_new_member()
+    assert not cluster.follower.member.cluster.member(cluster.new.member_id).has_run
+    cluster.stop_follower()
+    network.heal()
+    assert cluster.ask(WRITE).error is None
+    check_write_survives(cluster)
 
 
 def test_a_learner_whose_start_the_follower_misses_is_not_promoted_and_acknowledges_nothing(cluster):
@@ -130,26 +154,19 @@ def test_a_learner_that_is_promoted_once_it_has_started_loses_nothing(cluster, k
     wait_until(simulation, lambda: answers)
     assert answers[0].error is None
     assert cluster.ask(WRITE).error is None
-
-    cluster.leave_follower_with_wiped_member()
-    assert cluster.new.member is None
-    assert not cluster.follower.leads
-
-    cluster.leader.start()
-    wait_until(simulation, lambda: cluster.leader.is_serving)
-    assert cluster.ask(RangeRequest(key=WRITE.key)).response.kvs[0].value == WRITE.value
+    check_write_survives(cluster, is_refused=True)
 
 
-def test_a_learner_that_is_promoted_while_it_is_listed_as_unstarted_loses_the_write(cluster):
+def test_a_learner_is_not_promoted_while_it_is_listed_as_unstarted(cluster):
     network = cluster.simulation.network
     cluster.add(is_learner=True)
     proposals = Direction(cluster.new.member_id, cluster.leader.member_id, is_bulk=True)
     network.break_connection(proposals, ConnectionFault())
     cluster.start_new_member()
-    assert cluster.ask(cluster.promotion).error is None
-    run_for(cluster.simulation, seconds=1)
+    assert cluster.new.applied_index == cluster.leader.applied_index
     assert not cluster.is_listed_as_started
-    cluster.stop_follower()
+    assert cluster.ask(cluster.promotion).error.message == LearnerNotReady().message
     network.heal()
-    assert cluster.ask(WRITE).error is None
-    check_write_is_lost(cluster)
+    wait_until(cluster.simulation, lambda: cluster.is_listed_as_started)
+    run_for(cluster.simulation, seconds=1)
+    assert cluster.ask(cluster.promotion).error is None

@@ -80,7 +80,9 @@ def not_allowed(allowed: bytes = b"GET") -> Response:
 class Monitoring:
     """/metrics, /health, /livez and /readyz, which are also served at --listen-metrics-urls."""
 
-    def __init__(self, service: Service, metrics: Metrics) -> None:
+    def __init__(self, service: Service, metrics: Metrics, *, is_serving: bool = True) -> None:
+        # False while the member still holds clients back, for instance because its vote does not count yet.
+        self.is_serving = is_serving
         self._service = service
         self._metrics = metrics
         # A NOSPACE alarm fails neither probe, because the member still serves reads and deletes.
@@ -148,9 +150,11 @@ class Monitoring:
             return f"RANGE ERROR:{error.message}"
 
     async def _read(self, *, linearizable: bool) -> str:
-        """Reads a key as a client would; returns "", the result of a passed check. Raises EtcdError."""
+        """Reads a key as a client would; returns why a client could not, or "". Raises EtcdError."""
         if linearizable:
             await self._service.read_index()
+            if not self.is_serving:
+                return "the member does not serve clients yet"
         self._service.member.keyspace.range(_PROBE)
         return ""
 

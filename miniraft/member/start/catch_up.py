@@ -44,7 +44,7 @@ class CatchUp:
         if self._is_done or now_ms < self._ask_at_ms:
             return
         self._read_index = None
-        if raft.leader:
+        if raft.leader and not raft.must_not_confirm:  # otherwise the request would fail
             self._ask_at_ms = now_ms + self._retry_ms
             raft.read_index(self._next_context())
 

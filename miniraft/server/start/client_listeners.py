@@ -142,6 +142,9 @@ class ClientListeners:
 
     def release(self) -> None:
         """Starts to serve all clients."""
+        for monitor in self._monitors:
+            if isinstance(monitor.application, MonitoringApi):
+                monitor.application.note_serving()
         for listener, api in self._apis.items():
             api.context.is_ready = True
             listener.release()

@@ -385,6 +385,10 @@ class Connections:
                         f"{self._server.name} and {other._server.name} talk: one has a wrong directory"
                     )
                 return False
+            # A real member meets each caller before its first message, and a new voter may then catch up.
+            is_new = not self._member.recognition.directory.is_established
+            if is_new and not self._meet(other, is_listed=False):
+                return False
             self._recognised.add(other)
         return True
 

@@ -11,6 +11,7 @@ from miniraft.member.healing.decisions import (
     Sighting,
     Situation,
     Start,
+    has_never_grown,
     is_disowned,
     next_step,
     place_for_empty,
@@ -20,6 +21,7 @@ from miniraft.member.healing.decisions import (
 from miniraft.member.identity.ids import DirectoryIdentity, healed_member_id
 from miniraft.member.membership.member_list import MemberInfo
 from miniraft.member.start.bootstrap import RESTORED_INDEX
+from tests.member.driven import DrivenCluster
 
 EMPTY, LOADING = Sighting(is_empty=True), Sighting()
 CLUSTER = 77
@@ -297,3 +299,30 @@ def test_an_optional_member_that_is_down_is_removed_only_once_it_is_retired():
     goal = DesiredMembers(desired(3).members, optional=("db-3", "db-4"))
     assert step(goal, voters(5), down=[3, 4]) == (Change.NONE, "")
     assert step(goal._replace(retired=["db-4"]), voters(5), down=[3, 4]) == (Change.REMOVE, "db-4")
+
+
+@pytest.mark.parametrize(
+    ("lineage", "has_served", "has_shrunk", "is_expected"),
+    [
+        (0, False, False, True),
+        (0, True, False, False),
+        (7, True, False, True),  # the keys may be those of the backup
+        (0, False, True, False),
+        (7, True, True, False),  # it was forced
+    ],
+)
+def test_only_a_bootstrapped_or_restored_sole_voter_waits_for_others(
+    lineage, has_served, has_shrunk, is_expected
+):
+    cluster = DrivenCluster(1)
+    (node,) = cluster.nodes
+    recognition = node.member.recognition
+    recognition.directory = recognition.directory._replace(lineage=lineage)
+    if has_served:
+        node.put("put")
+    if has_shrunk:
+        node.change_members("add", kind="ADD_LEARNER", member_id=77, peer_urls=["http://l:2380"])
+        cluster.tick()
+        node.change_members("remove", kind="REMOVE", member_id=77)
+    cluster.tick()
+    assert has_never_grown(node.member) == is_expected

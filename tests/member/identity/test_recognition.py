@@ -155,7 +155,7 @@ def test_an_empty_member_takes_the_lineage_of_restored_ones_that_have_a_leader()
     empty = new(1)
     assert empty.meet(One(2, members, lineage=7, has_leader=False)) == (Difference.LINEAGE, False)
     assert empty.meet(One(2, members, lineage=7)) is None
-    assert [stored.lineage for stored in empty.stored] == [7]
+    assert [(stored.lineage, stored.is_catching_up) for stored in empty.stored] == [(7, False), (7, True)]
     assert new(1).meet(One(2, lineage=7)) == (Difference.LINEAGE, True), "it has run there"
 
 
@@ -298,7 +298,7 @@ def test_a_first_member_counts_as_new_for_five_minutes_unless_it_was_restored():
 
 def test_a_directory_is_established_early_only_if_it_is_recorded_and_every_listed_peer_agrees():
     def stored_by(members, last_peer, *, is_listed=True):
-        member = new(1, members, id=IDS[1])
+        member = new(1, members, id=IDS[1], end=10)
         member.meet(One(2))
         member.meet(last_peer, is_listed=is_listed)
         for _ in range(2):

@@ -140,7 +140,9 @@ def test_grpc_and_http_on_different_listeners():
 
 def test_a_listener_for_monitoring_serves_nothing_else():
     with LoopThread() as thread:
-        serving = Listener(MonitoringApi(MemoryService(), Metrics()), ["http://127.0.0.1:0"])
+        monitoring = MonitoringApi(MemoryService(), Metrics())
+        monitoring.note_serving()
+        serving = Listener(monitoring, ["http://127.0.0.1:0"])
         thread.run(serving.start())
         address = serving.urls[0].removeprefix("http://")
         for path in ("/metrics", "/health", "/livez", "/readyz/non_learner"):
@@ -161,12 +163,12 @@ def test_a_request_that_blocks_the_loop_is_reported():
         serving = Listener(Slow(MemoryService(), Metrics()), ["http://127.0.0.1:0"])
         serving.on_blocking_request = lambda seconds, request: reports.append((seconds, request))
         thread.run(serving.start())
-        assert fetch(serving.urls[0].removeprefix("http://"), "GET", "/health").status == 200
+        assert fetch(serving.urls[0].removeprefix("http://"), "GET", "/livez").status == 200
         until(lambda: reports)
         thread.run(serving.stop())
     seconds, name = reports[0]
     assert seconds >= 0.15
-    assert name.startswith("/health of 127.0.0.1:")
+    assert name.startswith("/livez of 127.0.0.1:")
 
 
 # Pings ----------------------------------------------------------------------------------------

@@ -126,6 +126,8 @@ def test_a_process_without_a_member_is_alive_but_not_ready(bind, on_loop, in_thr
     on_loop(listeners.start_monitoring(None, Metrics()))
     assert in_thread(statuses) == [200, 503, 503]
     on_loop(listeners.start_monitoring(MemoryService(), Metrics()))
+    assert in_thread(statuses) == [200, 503, 503]
+    listeners.release()
     assert in_thread(statuses) == [200, 200, 200]
     assert in_thread(request, address, "/etcdserverpb.KV/Range", [b""]).headers[":status"] == "404"
 

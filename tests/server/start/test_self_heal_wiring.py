@@ -12,13 +12,14 @@ from miniraft.pb.peer_pb2 import DescribeRequest
 from miniraft.pb.rpc_pb2 import MemberAddRequest, MemberRemoveRequest
 from miniraft.server.peers.questions import describe_peer
 from miniraft.server.server import RunningServer
+from miniraft.server.start import self_heal
 from miniraft.server.start.by_flags import ByFlags
 from miniraft.server.start.compose import ComposeHeal
 from miniraft.server.start.self_heal import FORCE_FILE, SelfHeal
 from miniraft.server.tls.context import TlsOptions
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import TestCluster, single_config
+from tests.support.servers import TestCluster, get, put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 
 
@@ -77,16 +78,11 @@ def test_a_waiting_member_says_that_it_is_empty_and_probes_an_unlisted_caller(wa
 
 
 def test_a_waiting_member_is_alive_but_not_ready(waiting_member):
-    def status_of(path):
-        with closing(http.client.HTTPConnection(address, timeout=PATIENCE_SECONDS)) as connection:
-            connection.request("GET", path)
-            return connection.getresponse().status
-
     async def scenario():
-        async with waiting_member(listen_metrics_urls=(f"http://{address}",)):
-            return [await asyncio.to_thread(status_of, path) for path in ("/livez", "/readyz")]
+        async with waiting_member(listen_metrics_urls=(url,)):
+            return [(await asyncio.to_thread(page, url, path))[0] for path in ("/livez", "/readyz")]
 
-    address = f"127.0.0.1:{free_port()}"
+    url = f"http://127.0.0.1:{free_port()}"
     assert run_with_timeout(scenario()) == [200, 503]
 
 
@@ -119,3 +115,60 @@ def test_the_force_file_changes_the_configuration_of_the_run(start_member, on_lo
     assert "forced-new-cluster" in [fields.get("cause") for *_, fields in logged]
     (fix,) = (fields["fix"] for *_, fields in logged if fields.get("cause") == "forced-new-cluster")
     assert "may have writes that this member lacks" in fix
+
+
+def page(url, path):
+    with closing(
+        http.client.HTTPConnection(url.removeprefix("http://"), timeout=PATIENCE_SECONDS)
+    ) as connection:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read().decode()
+
+
+def test_a_new_cluster_neither_serves_nor_is_ready_before_it_has_a_second_voter(
+    tmp_path, monkeypatch, logged
+):
+    monkeypatch.setattr(healer, "LISTEN_MS", 0)
+    monkeypatch.setattr(self_heal, "_PATIENCE_SECONDS", 0)
+    metrics_url = f"http://127.0.0.1:{free_port()}"
+    cluster = TestCluster(tmp_path, 2, self_heal=True, unsafe_no_fsync=True)
+
+    async def scenario():
+        first = RunningServer(cluster.config("m1", listen_metrics_urls=(metrics_url,)))
+        absent = asyncio.create_task(RunningServer(cluster.config("m2")).prepare())
+        await first.prepare()
+        cluster.servers["m1"] = first
+        absent.cancel()  # it has said that it is empty, and fails before it has joined
+        await asyncio.wait([absent])
+        serving = asyncio.create_task(first.serve())
+        await eventually(lambda: "once a second member has joined" in str(logged), "the warning")
+        assert not serving.done()
+        for path in ("/readyz", "/health"):
+            status, text = await asyncio.to_thread(page, metrics_url, path)
+            assert (status, "does not serve clients yet" in text) == (503, True)
+        for path in ("/livez", "/health?serializable=true"):
+            assert (await asyncio.to_thread(page, metrics_url, path))[0] == 200
+        await cluster.start("m2")
+        assert await serving
+        assert len(first.node.member.raft.config.voters) == 2
+        assert (await asyncio.to_thread(page, metrics_url, "/readyz"))[0] == 200
+
+    async def with_cleanup():
+        try:
+            await scenario()
+        finally:
+            await cluster.__aexit__()
+
+    run_with_timeout(with_cleanup())
+
+
+def test_a_cluster_of_one_that_has_served_goes_on_while_it_grows(start_member, on_loop, monkeypatch):
+    monkeypatch.setattr(healer, "LISTEN_MS", 0)
+    url = f"http://127.0.0.1:{free_port()}"
+    flags = {"self_heal": True, "listen_peer_urls": (url,), "initial_advertise_peer_urls": (url,)}
+    alone = start_member(initial_cluster=f"m1={url}", **flags)
+    on_loop(put(alone, "key", "value"))
+    on_loop(alone.stop())
+    growing = start_member(initial_cluster=f"m1={url},m2=http://127.0.0.1:{free_port()}", **flags)
+    assert get(growing, "key") == "value"
