@@ -94,9 +94,6 @@ spec:
             - --name={{ $name }}-0
             - --initial-cluster={{ $name }}-0={{ $peerUrl }}
             - --initial-advertise-peer-urls={{ $peerUrl }}
-            # Watchers of the earlier cluster must not see revisions decrease.
-            - --bump-revision=1000000000
-            - --mark-compacted
           volumeMounts:
             - {name: data, mountPath: /var/lib/miniraft}
             - {name: tmp, mountPath: /tmp}

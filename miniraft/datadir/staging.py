@@ -19,12 +19,13 @@ data in restored.tmp means:
 from __future__ import annotations
 
 import errno
+from contextlib import suppress
 from shutil import rmtree
 from typing import TYPE_CHECKING
 
 from miniraft.common import system
 from miniraft.datadir.disk import LOCK_FILE_NAME, make_directory, sync_directory
-from miniraft.datadir.layout import BUILDING_NAME, BUILT_NAME
+from miniraft.datadir.layout import BUILDING_NAME, BUILT_NAME, USED_FORCE_FLAG_NAME
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -66,6 +67,14 @@ class Staging:
             self._final_wal = wal
             self.wal = wal / _LOG_NAME
 
+    def mark(self) -> None:
+        """Durably marks a directory without data, so that no member starts on it until new data is in place.
+
+        The mark is restoring.tmp itself. It needs no lock, because it means nothing beside a `member`.
+        """
+        if not self._member.exists():
+            make_directory(self.root)
+
     def require_empty(self, set_aside: str) -> None:
         """Raises NotEmptyError unless nothing would be overwritten.
 
@@ -77,7 +86,7 @@ class Staging:
                 if directory is not None and (directory / set_aside).exists():
                     raise NotEmptyError(flag, directory / set_aside)
             return
-        leftovers = {LOCK_FILE_NAME, BUILDING_NAME}  # of a start that failed, or a build that was killed
+        leftovers = {LOCK_FILE_NAME, BUILDING_NAME, USED_FORCE_FLAG_NAME}  # of earlier starts and builds
         if wal is not None and wal.resolve().parent == root.resolve():
             leftovers.add(wal.name)
         _check_empty("data-dir", root, leftovers)
@@ -182,16 +191,28 @@ class Staging:
             kept.rmdir()
 
     def _remove(self) -> None:
-        """Deletes the staging directories.
+        """Deletes the staging directories, but only empties restoring.tmp while it serves as the `mark`.
 
         restored.tmp is renamed first, so that a crash cannot leave a half-deleted one that looks complete.
         """
-        rmtree(self.root, ignore_errors=True)
+        _empty(self.root)
         if self._built.exists():
             _rename(self._built, self.root)
-        for directory in (self.wal, self.root):
-            if directory is not None:
-                rmtree(directory, ignore_errors=True)
+            _empty(self.root)
+        if self.wal is not None:
+            rmtree(self.wal, ignore_errors=True)
+        if self._member.exists():
+            rmtree(self.root, ignore_errors=True)
+
+
+def _empty(directory: Path) -> None:
+    """Deletes as much as it can of what is in a directory, if that exists."""
+    with suppress(OSError):
+        for path in list(directory.iterdir()):
+            if path.is_dir():
+                rmtree(path, ignore_errors=True)
+            else:
+                path.unlink()
 
 
 def _rename(source: Path, target: Path) -> None:

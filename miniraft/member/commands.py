@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from miniraft.member.auth.users import AuthenticatedUser
     from miniraft.member.maintenance.alarms import Alarm
     from miniraft.pb import rpc_pb2 as rpc
-    from miniraft.pb.log_pb2 import AssignToken, PublishMember, SetClusterVersion
+    from miniraft.pb.log_pb2 import AssignToken, BumpRevision, PublishMember, SetClusterVersion
     from miniraft.storage.keyspace.results import (
         CompactionResult,
         DeleteRangeResult,
@@ -62,6 +62,7 @@ class RequestKind:
     ROLE_REVOKE_PERMISSION: CommandKind[rpc.AuthRoleRevokePermissionRequest, None] = CommandKind(1204)
     SET_CLUSTER_VERSION: CommandKind[SetClusterVersion, None] = CommandKind(1300)
     PUBLISH_MEMBER: CommandKind[PublishMember, None] = CommandKind(1301)
+    BUMP_REVISION: CommandKind[BumpRevision, None] = CommandKind(1302)
 
 
 def root_only(authorization: Authorization, caller: AuthenticatedUser, _request: Any) -> None:

@@ -41,7 +41,7 @@ class Host(Protocol):
         """Returns the time of a monotonic clock."""
 
     def unix_seconds(self) -> float:
-        """Returns the wall clock time, which may jump. Use it only for values shown to users or sent out."""
+        """Returns the wall clock time, which may jump. Never measure a duration with it."""
 
     def wake(self) -> None:
         """Schedules a call of `Member.drain`, because the member has new events to handle."""

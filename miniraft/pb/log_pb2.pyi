@@ -68,6 +68,12 @@ class SetClusterVersion(_message.Message):
     version: str
     def __init__(self, version: _Optional[str] = ...) -> None: ...
 
+class BumpRevision(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...
+
 class AssignToken(_message.Message):
     __slots__ = ("letters",)
     LETTERS_FIELD_NUMBER: _ClassVar[int]

@@ -63,8 +63,9 @@ def member(request, tmp_path):
     member.wipe()
 
 
-@pytest.mark.parametrize("flags", [(), BUMP], ids=["plain", "bumped"])
+@pytest.mark.parametrize("flags", [(), BUMP, ("--bump-revision=0",)], ids=["plain", "bumped", "not bumped"])
 def test_a_restore(member, flags):
+    is_bumped = flags == BUMP or (not flags and member.program == "miniraft")
     client = member.client
     client.put("config/level", "backup")
     with client.lock("released", ttl=600) as released:
@@ -82,11 +83,11 @@ def test_a_restore(member, flags):
             member.restore(*flags)
             assert before.wait_lost(PATIENCE_SECONDS)
             with client.election("chief").campaign("after") as after:
-                assert (after.token > before.token) == bool(flags)
+                assert (after.token > before.token) == is_bumped
                 assert not client.transaction(if_=[before.held])
         mirror.wait_for(seen + 1, PATIENCE_SECONDS)
         assert mirror["config/level"].text == "backup"
-        with pytest.raises(CompactedError if flags else RestoredError):
+        with pytest.raises(CompactedError if is_bumped else RestoredError):
             watch.next(PATIENCE_SECONDS)
     assert client.get(released.key)
     assert not client.transaction(if_=[released.held])

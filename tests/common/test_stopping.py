@@ -129,18 +129,27 @@ def test_the_handlers_are_restored_and_any_thread_may_write():
 # Runs etcdutl-py, which gets a signal while it copies the keys.
 _STOPPED_WHILE_RESTORING = """
 import signal, sys
+from miniraft.etcd_files import packed
 from miniraft.tools.migrate import restore
 from miniraft.tools.migrate.etcdutl.__main__ import main
 number = signal.Signals[sys.argv.pop(1)]
-restore.seed_store = lambda *_: signal.raise_signal(number)
+stop = lambda *_: signal.raise_signal(number)
+if sys.argv.pop(1) == "unpacking":
+    packed.taken = stop
+else:
+    restore.seed_store = stop
 main()
 """
 
 
-@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
-def test_a_stopped_restore_prevents_a_start_and_removes_what_it_has_unpacked(stopped_member, tmp_path, name):
+@pytest.mark.parametrize(
+    ("name", "step"), [("SIGTERM", "unpacking"), ("SIGTERM", "copying"), ("SIGHUP", "copying")]
+)
+def test_a_stopped_restore_prevents_a_start_and_removes_what_it_has_unpacked(
+    stopped_member, tmp_path, name, step
+):
     words = ("snapshot", "restore", stopped_member / "saved.db.gz", f"--data-dir={tmp_path / 'data'}")
-    done = python(_STOPPED_WHILE_RESTORING, name, *words, env=os.environ | {"TMPDIR": str(tmp_path)})
+    done = python(_STOPPED_WHILE_RESTORING, name, step, *words, env=os.environ | {"TMPDIR": str(tmp_path)})
     assert done.returncode == -signal.Signals[name], done.stderr
     assert list(tmp_path.iterdir()) == [tmp_path / "data"]
     with pytest.raises(DataDirectoryError, match="was interrupted"):

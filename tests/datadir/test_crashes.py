@@ -272,6 +272,8 @@ def failing_rename(number, error):
 def test_a_rename_that_fails_changes_nothing(base, wal, has_etcds):
     if has_etcds:
         write_etcds(base, wal)
+    else:
+        Staging(base / "data", None).mark()  # which a failure must not remove
     before = contents_of(base)
     renames = 2 + has_etcds + (wal == "log") * (1 + has_etcds * len(ETCDS_LOG))
     for number in range(renames):

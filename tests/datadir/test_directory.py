@@ -279,4 +279,4 @@ def test_a_failed_build_keeps_what_was_there(tmp_path):
     (tmp_path / "log").mkdir()
     with pytest.raises(KeyboardInterrupt), new_directory(tmp_path, tmp_path / "log"):
         raise KeyboardInterrupt
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["lock", "log"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["lock", "log", "restoring.tmp"]

@@ -73,8 +73,8 @@ def test_recovery_after_losing_two_of_three_members(processes):
         assert {key: found.get(key) for key in acknowledged} == acknowledged
         assert (found[b"alone"], found[b"three"]) == (b"yes", b"again")
 
-    # With the flag left in the command line, a restart would remove the others, so the member refuses to
-    # start.
+    # With the flag left in the command line, a restart would remove the others. The flag counts again after
+    # the start without it, so the member refuses to start.
     leader.kill()
     leader.start(initial_cluster(*members), "existing", "--force-new-cluster")
     assert leader.process.wait(PATIENCE_SECONDS) == 1

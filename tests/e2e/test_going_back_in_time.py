@@ -46,3 +46,4 @@ def test_a_stale_directory_of_the_only_voter_names_a_remedy_that_works(tmp_path)
         voter.start(initial_cluster(voter), "new", "--force-new-cluster")
         put(voter, b"forced")
         assert sorted(voter.keys()) == [b"copied", b"forced"]
+        assert voter.status().header.revision > 10**9, "the writes that it has lost had revisions"

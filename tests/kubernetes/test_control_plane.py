@@ -161,7 +161,7 @@ def test_a_restore_reaches_the_running_api_servers(lab):
     endpoint = status(lab.directory)["members"][0]["client_url"]
     lab.run(f"ETCDCTL_ENDPOINTS={shlex.quote(endpoint)} etcdctl-py snapshot save backup.db")
     lab.run("kubectl delete configmap kept")
-    assert "--mark-compacted" in lab.run("miniraft cluster restore backup.db")
+    lab.run("miniraft cluster restore backup.db")
     cached = "/api/v1/namespaces/default/configmaps?resourceVersion=0"  # answered without asking etcd
     for node in status(lab.directory)["kubernetes"]["nodes"]:
         line = f"kubectl get --server {node['url']} --raw '{cached}'"

@@ -11,10 +11,19 @@ joined/        that of a member that received a snapshot, was defragmented, and 
                1 and 2 left its newest data in `received-*.db`
 snapshot.db    a snapshot of the first, which holds what its keyspace holds
 *.json         what the release answered for each of the three (contents.py)
+
+Only restored and forced members have format 7, so it has an archive of its own, data/bump-format-7.tar.xz:
+
+    python -m tests.promises.record --bump PYTHON
+
+marked/        a directory that was restored from format 6's snapshot, and has never been started
+bumped/        the same after a start and more writes, with the bump in its log, but not in its keyspace
+bumped.json    what the release answered for it
 """
 
 import contextlib
 import json
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -22,7 +31,7 @@ import tempfile
 from pathlib import Path
 
 from tests.promises.contents import PASSWORDS, Caller, data_of, membership_of, url_when_up
-from tests.promises.stored import DATA
+from tests.promises.stored import DATA, unpack
 from tests.support.environment import clean_environment
 from tests.support.member_processes import Processes, initial_cluster
 from tests.support.values import incompressible
@@ -157,6 +166,29 @@ def record(python, commit=None):
     return path
 
 
+def record_bump(python):
+    """Records format 7, and returns the archive that it has written."""
+    with tempfile.TemporaryDirectory() as temporary, Processes(Path(temporary)) as processes:
+        directory, member = processes.directory, processes.new("bumped")
+        snapshot = unpack("6", directory / "format-6") / "snapshot.db"
+        restore = (python, "-P", "-m", "miniraft.tools.migrate.etcdutl", "snapshot", "restore", snapshot)
+        subprocess.run([*restore, f"--data-dir={member.data}"], check=True)
+        marked = shutil.copytree(member.data, directory / "marked")
+        url = _start(member, python, [member], "new", "--snapshot-count=100000")
+        _change_keys(Caller(url, "root"), b"second/", 200)
+        _describe(url, directory / "bumped.json")
+        member.kill()
+        keyspace_file = Path("member", "snap", "db")
+        shutil.copy(
+            marked / keyspace_file, member.data / keyspace_file
+        )  # as if no commit had reached the disk
+        path = DATA / "bump-format-7.tar.xz"
+        with tarfile.open(path, "x:xz") as archive:
+            for name in ("marked", "bumped", "bumped.json"):
+                archive.add(directory / name, name, filter=_without_owner)
+    return path
+
+
 if __name__ == "__main__":
     clean_environment()
-    print(record(*sys.argv[1:]))
+    print(record_bump(sys.argv[2]) if sys.argv[1] == "--bump" else record(*sys.argv[1:]))

@@ -11,13 +11,14 @@ from miniraft.storage.store import Bucket
 
 DATA = Path(__file__).with_name("data")
 # A number; for a later release that wrote the same format, followed by its commit
-FORMATS = sorted(path.name.removesuffix(".tar.xz").removeprefix("format-") for path in DATA.glob("*.tar.xz"))
+FORMATS = sorted(path.name.removesuffix(".tar.xz").removeprefix("format-") for path in DATA.glob("format-*"))
 _FIRST_BYTES = 1 << 20  # the rest of a log segment of the test data is preallocated space
 
 
 @functools.cache
 def _archive(number):
-    with tarfile.open(DATA / f"format-{number}.tar.xz") as archive:
+    (path,) = DATA.glob(f"*format-{number}.tar.xz")
+    with tarfile.open(path) as archive:
         return {
             entry.name: archive.extractfile(entry).read(_FIRST_BYTES) for entry in archive if entry.isfile()
         }

@@ -11,6 +11,7 @@ from miniraft.tools.migrate.etcdutl.commands import run
 from tests.promises.contents import Caller, data_of, membership_of
 from tests.promises.stored import FORMATS, expected, files_in, unpack
 from tests.support.etcdctl import run_ours
+from tests.tools.rescue.operating import rescued
 
 each_format = pytest.mark.parametrize("number", FORMATS)
 each_directory = pytest.mark.parametrize("name", ["killed", "joined"])
@@ -58,7 +59,8 @@ def test_a_snapshot_a_copied_keyspace_and_a_directory_can_be_restored(number, so
     unpack(number, tmp_path)
     (tmp_path / "killed" / "member" / "snap" / "db").rename(tmp_path / "copy.db")
     without_hash = [] if source == "snapshot.db" else ["--skip-hash-check"]
-    etcdutl("snapshot", "restore", tmp_path / source, "--data-dir", tmp_path / "restored", *without_hash)
+    flags = ("--data-dir", tmp_path / "restored", "--bump-revision=0", *without_hash)
+    etcdutl("snapshot", "restore", tmp_path / source, *flags)
     with serving(tmp_path / "restored") as etcd:
         assert data_of(etcd.url) == expected(number, answers)["data"]
 
@@ -87,3 +89,21 @@ def test_etcdutl_defragments_a_directory(number, name, tmp_path):
     assert ("upgraded the data directory" in etcdutl("defrag", "--data-dir", root).error_text) == is_earlier
     with serving(root) as etcd:
         assert data_of(etcd.url) == expected(number, name)["data"]
+
+
+def test_a_restored_directory_of_format_7_is_bumped_at_its_first_start(tmp_path):
+    restored = expected("6", "snapshot")["data"]
+    with serving(unpack("7", tmp_path) / "marked") as etcd:
+        bumped = int(Caller(etcd.url, "root")("kv/put", key=b"after")["header"]["revision"]) - 1
+        served = data_of(etcd.url)
+    assert min(map(int, served["history"])) == bumped > 10**9
+    assert served["history"][str(bumped)] == restored["history"][str(restored["revision"])]
+    assert all(served[part] == restored[part] for part in ("leases", "users", "roles"))
+
+
+def test_a_bump_in_a_log_of_format_7_is_replayed_by_a_member_and_by_rescue(tmp_path):
+    root, answers = unpack("7", tmp_path) / "bumped", expected("7", "bumped")
+    code, report = rescued(root, "--output", tmp_path / "rescued.db")
+    assert (code, report["revision"]) == (0, answers["data"]["revision"]), report
+    with serving(root) as etcd:
+        assert {"data": data_of(etcd.url), "membership": membership_of(etcd.url)} == answers

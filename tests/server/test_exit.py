@@ -97,13 +97,12 @@ def test_a_failed_start_exits_with_1(exit_code_of):
     assert exit_code_of(run) == 1
 
 
-def test_damage_is_passed_to_the_next_run_only_and_a_rejoining_member_forces_no_new_cluster(exit_code_of):
+def test_damage_is_passed_to_the_next_run_only(exit_code_of):
     damage = StoreDamaged("db", "a wrong checksum")
     runs = [Run(StopCause.FAILURE, damage), Run(StopCause.REMOVED, rejoins=True), Run()]
-    assert exit_code_of(*runs, force_new_cluster=True) == 0
+    assert exit_code_of(*runs) == 0
     assert [run.known_damage for run in runs] == [None, damage, None]
     assert all(len(run.hand_overs) == 1 for run in runs)
-    assert not runs[-1].config.force_new_cluster
 
 
 @pytest.mark.parametrize("statefulset", ["", "etcd"])

@@ -289,8 +289,7 @@ def restore(context: click.Context, snapshot: Path, data_dir: str | None) -> Non
         name = layouts.as_typed(layout.directory)
         text = f"nothing was changed: {name} is stopped; to restore it, add --data-dir {shlex.quote(name)}"
         raise ClusterError(with_origin(text, layout.directory))
-    flags = [flag for extension in _extensions(context) for flag in extension.restore_flags(layout)]
-    restore_all(layout, snapshot, click.echo, flags)
+    restore_all(layout, snapshot, click.echo)
 
 
 @command.command()

@@ -49,10 +49,6 @@ class Extension:
         """Returns the log file for `miniraft cluster logs NAME`, or None if NAME is not the extension's."""
         return None
 
-    def restore_flags(self, layout: ClusterLayout) -> list[str]:
-        """Returns further flags of `etcdutl-py snapshot restore`."""
-        return []
-
 
 class Running:
     """The processes of an extension, which start and stop with the cluster."""

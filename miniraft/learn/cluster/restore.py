@@ -16,24 +16,22 @@ from miniraft.local.layout import as_typed
 from miniraft.local.state import ClusterError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
     from pathlib import Path
 
     from miniraft.local.layout import ClusterLayout, MemberLayout
 
 
-def restore(
-    layout: ClusterLayout, snapshot: Path, log: Callable[[str], object], flags: Sequence[str] = ()
-) -> None:
+def restore(layout: ClusterLayout, snapshot: Path, log: Callable[[str], object]) -> None:
     """Restores a snapshot on all members, and restarts them if they were running.
 
     The new data is created next to the old while the cluster still runs, so an invalid snapshot changes
     nothing. The previous data of a member is kept in `NAME.old`, after a second restore in `NAME.old2`, ...
-    `flags` are passed on to etcdutl-py. Raises ClusterError.
+    Raises ClusterError.
     """
     try:
         for member in layout.members:
-            _create_data(layout, member, snapshot, log, flags)
+            _create_data(layout, member, snapshot, log)
     except BaseException:  # also on Ctrl-C, because the copies may be large
         for member in layout.members:
             shutil.rmtree(_new_data_directory(layout, member), ignore_errors=True)
@@ -56,11 +54,7 @@ def restore(
 
 
 def _create_data(
-    layout: ClusterLayout,
-    member: MemberLayout,
-    snapshot: Path,
-    log: Callable[[str], object],
-    flags: Sequence[str],
+    layout: ClusterLayout, member: MemberLayout, snapshot: Path, log: Callable[[str], object]
 ) -> None:
     """Restores the snapshot into NAME.restored for one member, by running etcdutl-py."""
     directory = as_typed(_new_data_directory(layout, member))
@@ -69,7 +63,6 @@ def _create_data(
         *("snapshot", "restore", str(snapshot), f"--name={member.name}", f"--data-dir={directory}"),
         f"--initial-cluster={layout.initial_cluster}",
         f"--initial-advertise-peer-urls={layout.peer_url(member)}",
-        *flags,
     ]
     log(shlex.join(["etcdutl-py", *words]))
     program = module_command("miniraft.tools.migrate.etcdutl", *words)

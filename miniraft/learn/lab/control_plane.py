@@ -48,7 +48,6 @@ class ControlPlane(Running):
         self._locks = {component.name: asyncio.Lock() for component in self._installation.all_components()}
         self._tasks: list[asyncio.Task[None]] = []
         self._reported: ControlPlaneState | None = None
-        self._highest_revision = 0
         self._has_ended = False
         self.files = {f"/lab/{file.name}": file for file in Path(__file__).with_name("page").iterdir()}
         self.posts = {"/kubernetes/kubectl": self._requests.kubectl, "/kubernetes/key": self._requests.key}
@@ -82,14 +81,13 @@ class ControlPlane(Running):
         return states.table(self._monitor.state(), time.time() * 1000)
 
     def status(self) -> Any:
-        more = {"kubeconfig": str(self._installation.nodes[0].kubeconfig), "revision": self._highest_revision}
+        more = {"kubeconfig": str(self._installation.nodes[0].kubeconfig)}
         return states.as_json(self._monitor.state()) | more
 
     # Keeping it running ----------------------------------------------------------------------
     async def _tick_regularly(self) -> None:
         installation = self._installation
         while True:
-            self._highest_revision = max(self._highest_revision, self._host.source.view().revision)
             self._keep_running(installation.balancer, may_begin=True)
             for node, own in installation.components.items():
                 for kind, component in own.items():

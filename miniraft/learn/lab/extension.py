@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from miniraft.local.cluster import LocalCluster
     from miniraft.local.layout import ClusterLayout
 
-REVISION_MARGIN = 1_000_000  # more than is written between the status request and the end of a restore
-
 
 @click.command()
 @click.argument("name", type=click.Choice(TOPOLOGIES))
@@ -147,22 +145,6 @@ class Kubernetes(Extension):
             parts = ", ".join(f"node1/{kind}" for kind in (*COMPONENTS, "audit"))
             raise ClusterError(f"there is no log {name!r}; use a name like {parts}")
         return settings.log_file(name)
-
-    def restore_flags(self, layout: ClusterLayout) -> list[str]:
-        """Returns the flags that bump the revision in a restore, if Kubernetes is running.
-
-        The caches of running API servers notice a restore only if the revision does not go back.
-        """
-        from miniraft.learn.cluster.control import ask, is_running
-
-        running = (
-            ask(layout.directory, "status")["status"].get("kubernetes")
-            if is_running(layout.directory)
-            else None
-        )
-        if not running:
-            return []
-        return [f"--bump-revision={running['revision'] + REVISION_MARGIN}", "--mark-compacted"]
 
 
 def _given_options(values: Mapping[str, Any]) -> list[str]:

@@ -27,7 +27,7 @@ from miniraft.member.proposals import decode_proposal
 from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.kv_pb2 import KeyValue
-from miniraft.pb.log_pb2 import ProposalHeader
+from miniraft.pb.log_pb2 import BumpRevision, ProposalHeader
 from miniraft.raft.entry import EntryKind
 from miniraft.sim.checkers.users import Caller, Users
 from miniraft.sim.world import Violation
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 
     from miniraft.raft.entry import Entry
 
-_FIRST_REVISION = 2  # the revision of the first change
 _REQUESTS = {int(command.kind): command.request for command in COMMANDS}
 _SORT_FIELDS = ("key", "version", "create_revision", "mod_revision", "value")  # by RangeRequest.SortTarget
 _COMPARED_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")  # by CompareTarget
@@ -83,7 +82,7 @@ class Model:
         self._states = [self._state] * (FIRST_INDEX + 1)  # by index
         self._keys: list[bytes] = []  # all keys that ever existed, ascending
         self._versions: dict[bytes, list[Change]] = {}
-        self._history: list[list[Change]] = []  # by revision, from the first on
+        self._history: list[list[Change]] = []  # the changes of each revision that has any, ascending
         self._lease_of: dict[bytes, int] = {}
         self._outcomes: dict[tuple[int, object], list[Outcome]] = {}
         self._request_ids: set[int] = set()
@@ -98,13 +97,22 @@ class Model:
                 raise Violation(f"request {request_id} is in the log twice, last at entry {entry.index}")
             self._request_ids.add(request_id)
             proposal = ProposalHeader.FromString(header)
-            if proposal.leader_term in (0, entry.term) and kind in _REQUESTS:  # skips stale and internal ones
+            is_current = proposal.leader_term in (0, entry.term)
+            if is_current and kind == RequestKind.BUMP_REVISION:
+                self._bump(BumpRevision.FromString(data).revision)
+            elif is_current and kind in _REQUESTS:  # skips the other internal ones
                 request = _REQUESTS[kind].FromString(data)
                 response, error = self._apply(kind, request, proposal)
                 if not proposal.leader_term:  # otherwise from a leader (e.g. lease expiry), not from a client
                     outcome = Outcome(entry.index, self.revision, response, error)
                     self._outcomes.setdefault((kind, identity(kind, request, data)), []).append(outcome)
         self._states.append(self._state)
+
+    def _bump(self, revision: int) -> None:
+        """Follows the jump of the revision after a forced new cluster, which compacts all history."""
+        revision = max(revision, self.revision + 1)
+        self.compactions.append(revision)
+        self._state = self._state._replace(revision=revision, compacted=revision)
 
     def _apply(self, kind: int, request: Any, proposal: ProposalHeader) -> tuple[Message | None, str]:
         try:
@@ -171,8 +179,9 @@ class Model:
 
     def history(self, first: int, last: int) -> Iterator[Change]:
         """Yields the changes from revision `first` to `last`, in the order in which they were made."""
-        start = max(first, _FIRST_REVISION) - _FIRST_REVISION
-        for changes in self._history[start : max(last + 1 - _FIRST_REVISION, 0)]:
+        start = bisect_left(self._history, first, key=_revision_of)
+        end = bisect_right(self._history, last, key=_revision_of)
+        for changes in self._history[start:end]:
             yield from changes
 
     def pair(self, key: bytes, revision: int) -> KeyValue | None:
@@ -395,6 +404,10 @@ def _leases_in(request: Any) -> Iterator[int]:
     elif isinstance(request, rpc.TxnRequest):
         for operation in (*request.success, *request.failure):
             yield from _leases_in(getattr(operation, str(operation.WhichOneof("request"))))
+
+
+def _revision_of(changes: Sequence[Change]) -> int:
+    return changes[0].revision
 
 
 def _has_put(txn: rpc.TxnRequest) -> bool:

@@ -17,6 +17,7 @@ from miniraft.member.identity.ids import forced_identity
 from miniraft.member.position import load_position
 from miniraft.member.start.bootstrap import NOTHING, BootstrapError, seed_store, write_new_cluster
 from miniraft.member.start.restore import needs_received_snapshot
+from miniraft.member.start.revision_bump import mark_for_bump
 from miniraft.raft.log import commit_at_start
 from miniraft.sim.cluster.disk import SimDisk
 from miniraft.sim.world import Violation
@@ -123,6 +124,9 @@ class Persistence:
         """Does what --force-new-cluster does before the member runs. The process must be down."""
         wal, _ = open_log(self.disk, segment_bytes=self._options.segment_bytes)
         self.identity = forced_identity(self.identity.id, self._random)
+        if plan.is_needed:
+            mark_for_bump(self.store, plan.hard_state.commit)
+            self._commit_now()
         write_new_cluster(wal, plan)
         wal.close()
 

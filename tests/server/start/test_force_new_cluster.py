@@ -1,27 +1,34 @@
 """--force-new-cluster on a disk that may fail, and among members that may still run."""
 
 import asyncio
+import re
 from dataclasses import replace
+from pathlib import Path
 from random import Random
 
 import pytest
 
 from miniraft.api.operations import COMMANDS
 from miniraft.datadir.directory import DataDirectory, DataDirectoryError
+from miniraft.datadir.identity import read_identity
+from miniraft.datadir.layout import FORMAT, format_file
+from miniraft.datadir.set_aside import FormerData
 from miniraft.member.config import MemberConfig
 from miniraft.member.start.bootstrap import BootstrapError, plan_new_cluster, write_new_cluster
 from miniraft.member.start.restore import restore_member
 from miniraft.pb.peer_pb2 import DescribeReply
 from miniraft.raft.state import ConfigState, HardState, RaftConfig
-from miniraft.server.server import StartError, start_server
+from miniraft.server.server import RunningServer, StartError, start_server
 from miniraft.server.start.bootstrap import bootstrap
 from miniraft.server.start.by_flags import ByFlags
+from miniraft.server.start.force_flag import without_used_force_flag
 from miniraft.server.tls.context import TlsOptions
 from miniraft.storage.log.write_ahead_log import WriteAheadLog, create_log, open_log
 from tests.member.start.test_force_new_cluster import THREE, ConfigChange, change, log_of, store_of
 from tests.server.start.test_bootstrap_decisions import StartingMember, bootstrap_by_flags
 from tests.support.lossy_disk import LossyDisk, PowerLost
 from tests.support.requirements import needs_linux
+from tests.support.servers import as_asyncio, single_config
 from tests.support.slow_peers import busy_peer, dropped_packets, fake_peer, paused_process, waits
 from tests.support.waiting import eventually
 
@@ -289,5 +296,97 @@ def test_a_changed_peer_url_is_logged_with_the_fix(tmp_path, logged):
         fixes = [fields.get("fix") for _, _, fields in logged]
         command = f"etcdctl member update {m1.initial.member_id:x} --peer-urls=http://127.0.0.9:1"
         assert any(fix.endswith(f"run '{command}'") for fix in filter(None, fixes))
+
+    asyncio.run(scenario())
+
+
+# The flag acts once, and the revision is bumped -------------------------------------------------
+async def forced_and_grown(tmp_path):
+    """Returns the flags of m1, which was forced with them, and has since added a voter that is down."""
+    m1 = await formed(tmp_path)
+    m1.directory.release()
+    flags = replace(m1.config, force_new_cluster=True)
+    server = await start_server(flags)
+    addition = ConfigChange(kind=ConfigChange.ADD_VOTER, member_id=7, peer_urls=[m1.urls["m2"]])
+    await as_asyncio(server.node.service.propose_config_change(addition.SerializeToString()))
+    await server.stop(hand_over=False)
+    return flags
+
+
+async def is_forced_by(flags):
+    """Starts a member up to where it waits for its peers; returns whether it has a new lineage."""
+    root = Path(flags.data_directory)
+    before = read_identity(root).lineage
+    server = RunningServer(flags)
+    await server.prepare()
+    await server.stop(hand_over=False)
+    return read_identity(root).lineage != before
+
+
+@pytest.mark.parametrize("on_purpose", ["delete the file", "start without the flag"])
+def test_a_flag_that_was_left_in_place_is_ignored_until_it_is_meant(tmp_path, logged, on_purpose):
+    async def scenario():
+        flags = await forced_and_grown(tmp_path)
+        assert [await is_forced_by(flags) for _ in range(2)] == [False, False]
+        fix, _ = (fields["fix"] for _, message, fields in logged if "cluster is ignored" in message)
+        if on_purpose == "delete the file":
+            await asyncio.to_thread(Path(re.search(r"delete (.*), and start", fix)[1]).unlink)
+        else:
+            assert not await is_forced_by(replace(flags, force_new_cluster=False))
+        assert await is_forced_by(flags)
+
+    asyncio.run(scenario())
+
+
+def test_the_file_forces_a_self_healing_member_whose_flag_is_ignored(tmp_path):
+    async def scenario():
+        flags = await forced_and_grown(tmp_path)
+        (tmp_path / "m1" / "force-new-cluster").touch()
+        assert await is_forced_by(replace(flags, self_heal=True))
+        assert (tmp_path / "m1" / "force-new-cluster.used").exists()
+
+    asyncio.run(scenario())
+
+
+def test_the_flag_stays_ignored_when_the_members_data_is_set_aside(tmp_path):
+    flags = asyncio.run(forced_and_grown(tmp_path))
+    FormerData(tmp_path / "m1", None).set_aside()
+    assert not without_used_force_flag(flags, tmp_path / "m1").force_new_cluster
+
+
+@pytest.mark.parametrize(
+    "step", ["DataDirectory.require_bump", "write_new_cluster", "record_used_force_flag", ""]
+)
+def test_a_forced_member_bumps_its_revision_even_if_the_start_has_to_be_repeated(tmp_path, monkeypatch, step):
+    def fail(*_):
+        raise OSError("the disk has failed")
+
+    async def scenario():
+        m1 = await formed(tmp_path)
+        m1.directory.release()
+        flags = replace(m1.config, force_new_cluster=True)
+        if step:
+            module = "miniraft.datadir.directory" if "." in step else "miniraft.server.start.bootstrap"
+            monkeypatch.setattr(f"{module}.{step}", fail)
+            with pytest.raises(StartError, match="the disk has failed"):
+                await start_server(flags)
+            monkeypatch.undo()
+        server = await start_server(flags)
+        member = server.node.member
+        assert len(member.cluster.members()) == 1
+        assert member.keyspace.compact_revision == member.keyspace.revision > 10**9
+        await server.stop()
+
+    asyncio.run(scenario())
+
+
+def test_forcing_the_only_member_keeps_its_history_and_format(tmp_path):
+    async def scenario():
+        flags = single_config(tmp_path)
+        await (await start_server(flags)).stop()
+        server = await start_server(replace(flags, force_new_cluster=True))
+        assert server.node.member.keyspace.revision == 1
+        await server.stop()
+        assert format_file(Path(flags.data_directory)).read_text() == FORMAT
 
     asyncio.run(scenario())

@@ -569,12 +569,14 @@ def test_a_backup_is_restored_as_the_page_says(start, kind):
     revision = patient.client.put("kept", "1").revision
     assert patient.run("backup", "backups").code == 0
     (backup,) = Path("backups").iterdir()
-    line = recipe("recovery.md", 'etcdutl-py snapshot restore "$BACKUP"')
+    computing = recipe("recovery.md", "date +%s")
+    bump = subprocess.check_output(["/bin/sh", "-c", computing], text=True).strip()
+    line = recipe("recovery.md", 'etcdutl snapshot restore "$BACKUP"').replace("NUMBER", bump)
     if kind == "etcd":
-        line = line.replace("etcdutl-py", str(real_binary("etcdutl")), 1)
+        line = line.replace("etcdutl", str(real_binary("etcdutl")), 1)
     else:
-        line = line.replace("--bump-revision 1000000000 --mark-compacted", "")
-        line = line.replace("etcdutl-py", str(real_binary("etcdctl", old=True)), 1)
+        line = line.replace(f"--bump-revision {bump} --mark-compacted", "")
+        line = line.replace("etcdutl", str(real_binary("etcdctl", old=True)), 1)
     for member in patient.members:
         member.kill()
         member.data.rename(f"{member.data}.old")

@@ -45,7 +45,13 @@ def restore(system, snapshot, member):
     if system == "miniraft":
         restore_snapshot(
             RestoreRequest(
-                snapshot, member.data, None, member.name, cluster, initial_advertise_peer_urls=member.peer_url
+                snapshot,
+                member.data,
+                None,
+                member.name,
+                cluster,
+                initial_advertise_peer_urls=member.peer_url,
+                bump_revision=0,
             )
         )
     else:
@@ -515,3 +521,22 @@ def test_a_backup_of_etcd_and_the_logs_on_both_sides_of_an_in_place_migration(tm
     for log, last in ((member.data / "member.etcd", 3), (member.data, 4)):
         with Opened(backup, "--log", log) as opened:
             assert opened.said("Checked").endswith(f"database at revision {last}")
+
+
+def test_a_backup_is_rolled_forward_across_the_bump_of_a_forced_start(tmp_path):
+    with Processes(tmp_path) as processes:
+        member = processes.new("n1")
+        call = start(member, "miniraft")
+        before = call.put(b"before")
+        backup = save_snapshot(member.channel, tmp_path / "backup.db")
+        call.soon("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=[processes.new("lost").peer_url]))
+        stop(member)
+        after = start(member, "miniraft", "--force-new-cluster").put(b"after")
+        stop(member)
+    assert after > 10**9
+    with Opened(backup, "--log", member.data) as opened:
+        assert [sorted(opened.keys(revision)) for revision in (before, after)] == [
+            [b"before"],
+            [b"after", b"before"],
+        ]
+        assert not opened.said("In doubt")

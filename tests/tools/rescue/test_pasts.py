@@ -191,7 +191,7 @@ def test_a_restore_as_root_keeps_the_owner(tmp_path):
 @pytest.mark.parametrize(
     ("keys", "said", "unsaid"),
     [
-        ([b"/app"], "snapshot restore", "--bump-revision"),
+        ([b"/app"], "--bump-revision", "kubeadm"),
         ([b"/registry/a"], "talosctl bootstrap", "kubeadm"),
         ([KUBEADM, ETCD_POD], "/etc/kubernetes/manifests", "talosctl"),
         ([KUBEADM], "--bump-revision", "/etc/kubernetes/manifests"),  # an external etcd

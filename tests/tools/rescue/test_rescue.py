@@ -174,7 +174,7 @@ def test_the_data_of_every_release(tmp_path, number, name):
     snapshot, restored = tmp_path / "rescued.db", tmp_path / "restored"
     code, report = rescued(stored.unpack(number, tmp_path) / name, "--output", snapshot)
     assert (code, report["revision"]) == (0, expected["revision"]), report
-    restore_snapshot(RestoreRequest(snapshot, restored))
+    restore_snapshot(RestoreRequest(snapshot, restored, bump_revision=0))
     with Etcd(f"--data-dir={restored}", folder=tmp_path) as etcd:
         assert data_of(etcd.url) == expected
 

@@ -11,7 +11,8 @@ as lease grants and compactions; the second time, they fail and change nothing.
 
 A directory fresh from `etcdutl snapshot restore` has no history to keep, and its position says nothing about
 its data. It becomes what etcdutl-py would have made: members restored from one snapshot by either tool form
-a cluster, and one restored from another snapshot is told apart by its lineage.
+a cluster, and one restored from another snapshot is told apart by its lineage. So its revision is bumped
+too, unless etcdutl has done that.
 """
 
 from __future__ import annotations

@@ -94,7 +94,8 @@ class Session:
         """Returns all that is replicated, in a form that can be compared."""
         found = self.soon("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0"))
         revision = found.header.revision
-        hashed = self("Maintenance/HashKV", pb.HashKVRequest(revision=revision))
+        # Asked for a revision by its number, a member may answer with the hash from before compacting it.
+        hashed = self("Maintenance/HashKV", pb.HashKVRequest())
         earliest = pb.RangeRequest(key=b"\0", range_end=b"\0", revision=max(1, hashed.compact_revision))
         leases = [lease.ID for lease in self("Lease/LeaseLeases", pb.LeaseLeasesRequest()).leases]
         times = [

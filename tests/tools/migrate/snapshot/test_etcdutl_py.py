@@ -1,5 +1,6 @@
 """Behaviour specific to etcdutl-py. test_snapshots_and_real_etcd.py compares it with etcdutl."""
 
+import gzip
 import io
 import json
 import subprocess
@@ -7,6 +8,7 @@ import subprocess
 import pytest
 
 from miniraft.cli.console import Console
+from miniraft.datadir.directory import DataDirectory, DataDirectoryError
 from miniraft.datadir.disk import DirectoryLock, RealDisk
 from miniraft.datadir.keyspace.lmdb_store import LmdbStore
 from miniraft.pb.kv_pb2 import KeyValue
@@ -48,6 +50,30 @@ def test_restore_says_how_to_start_the_member(tmp_path):
     assert f"'--data-dir={tmp_path}/my data'" in last
     assert f"--initial-cluster={cluster}" in last
     assert "--initial-cluster-state=existing" in last, "once the data is moved, it must not start empty"
+
+
+@pytest.mark.parametrize(
+    ("file", "flag"),
+    [
+        ("missing.db", "--name=default"),
+        ("cut.db.gz", "--name=default"),
+        ("snapshot.db", "--name=not-listed"),
+        ("snapshot.db", "--bump-revision=5"),
+    ],
+)
+def test_no_member_starts_after_a_failed_restore_until_it_is_repeated(tmp_path, file, flag):
+    snapshot, data_dir = exported_snapshot(tmp_path), tmp_path / "data"
+    (tmp_path / "cut.db.gz").write_bytes(gzip.compress(snapshot.read_bytes())[:-100])
+    assert run("snapshot", "restore", tmp_path / file, "--data-dir", data_dir, flag)[0] != 0
+    with pytest.raises(DataDirectoryError, match="was interrupted, or has failed"):
+        DataDirectory(data_dir)
+    assert run("snapshot", "restore", snapshot, "--data-dir", data_dir)[0] == 0
+    DataDirectory(data_dir).release()
+
+
+def test_a_restore_that_is_refused_does_not_mark_a_directory_with_data(tmp_path, data_dir):
+    assert run("snapshot", "restore", tmp_path / "snapshot.db", "--data-dir", data_dir)[0] != 0
+    assert sorted(path.name for path in data_dir.iterdir()) == ["lock", "member"]
 
 
 def test_restore_prints_no_command_that_listens_on_a_host_name(tmp_path):

@@ -43,6 +43,12 @@ def names(directory):
     return sorted(path.name for path in directory.iterdir())
 
 
+def assert_only_marked(data_dir):
+    assert list(data_dir.rglob("*")) == [data_dir / "restoring.tmp"]
+    with pytest.raises(DataDirectoryError, match="was interrupted, or has failed"):
+        DataDirectory(data_dir)
+
+
 def write_bolt_file(path, buckets):
     path.write_bytes(bolt_file(buckets))
     return path
@@ -72,12 +78,13 @@ def test_existing_data_is_never_overwritten(tmp_path):
     (tmp_path / "data" / "precious").write_text("x")
     with pytest.raises(SnapshotError, match=r'data-dir ".*data" not empty'):
         restore(snapshot, tmp_path / "data")
-    assert names(tmp_path / "data") == ["precious"]
+    assert names(tmp_path / "data") == ["precious", "restoring.tmp"]
     (tmp_path / "wal").mkdir()
     (tmp_path / "wal" / "precious").write_text("x")
     with pytest.raises(SnapshotError, match=r'wal-dir ".*wal" not empty'):
         restore(snapshot, tmp_path / "other", wal_dir=tmp_path / "wal")
-    assert not (tmp_path / "other").exists()
+    assert names(tmp_path / "wal") == ["precious"]
+    assert_only_marked(tmp_path / "other")
 
 
 def test_restore_into_a_directory_left_by_a_failed_start(tmp_path):
@@ -97,7 +104,7 @@ def test_a_second_restore_is_refused(tmp_path):
 
 @pytest.mark.parametrize("existed", [False, True])
 @pytest.mark.parametrize("wal_dir", [None, "wal", "data/wal", "data/member/wal"])
-def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
+def test_a_failure_leaves_only_a_mark_that_prevents_a_start(tmp_path, existed, wal_dir, monkeypatch):
     snapshot = exported_snapshot(tmp_path)
     data = tmp_path / "data"
     if existed:
@@ -110,7 +117,7 @@ def test_a_failure_leaves_nothing(tmp_path, existed, wal_dir, monkeypatch):
     monkeypatch.setattr("miniraft.datadir.staging.Staging.decide", fail)
     with pytest.raises(OSError, match="no space"):
         restore(snapshot, data, wal_dir=wal)
-    assert list(data.iterdir()) == [] if existed else not data.exists()
+    assert_only_marked(data)
     assert wal is None or not wal.exists()
     monkeypatch.undo()
     restore(snapshot, data, wal_dir=wal)
@@ -147,7 +154,7 @@ def test_damage_is_refused_with_and_without_the_hash(tmp_path):
         restore(snapshot, tmp_path / "data")
     with pytest.raises(BoltError, match=r"snapshot\.db: page 3: unknown page kind"):
         restore(snapshot, tmp_path / "data", skip_hash_check=True)
-    assert not (tmp_path / "data").exists()
+    assert_only_marked(tmp_path / "data")
 
 
 def test_a_truncated_snapshot_is_refused(tmp_path):
@@ -175,7 +182,7 @@ def test_invalid_contents_are_refused(tmp_path, buckets, message):
     snapshot = write_bolt_file(tmp_path / "snapshot.db", buckets)
     with pytest.raises(SnapshotError, match=message):
         restore(snapshot, tmp_path / "data", skip_hash_check=True)
-    assert not (tmp_path / "data").exists()
+    assert_only_marked(tmp_path / "data")
 
 
 def test_a_bump_marks_all_earlier_revisions_as_compacted(tmp_path):
@@ -295,7 +302,9 @@ def test_the_lineage_depends_on_the_data_alone(tmp_path):
     # Members may be restored by different releases.
     assert original.lineage == same.lineage == 7598900623
     others = identity("value", value=b"other"), identity("bumped", bump_revision=5)
-    assert len({original.lineage, *(other.lineage for other in others)}) == 3
+    by_default = identity("default", bump_revision=None), identity("default again", bump_revision=None)
+    assert by_default[0].lineage == by_default[1].lineage
+    assert len({original.lineage, *(other.lineage for other in (*others, *by_default))}) == 4
 
 
 def test_a_member_restored_from_another_snapshot_takes_no_part(tmp_path, caplog):
@@ -329,3 +338,21 @@ def test_restoring_a_large_keyspace_is_fast(tmp_path):
     started = time.process_time()
     restore(path, tmp_path / "data", skip_hash_check=True)
     assert time.process_time() - started < 10  # about 0.3 s; catches quadratic behaviour
+
+
+def test_each_restore_of_one_backup_begins_above_the_revisions_of_the_one_before(tmp_path):
+    snapshot = exported_snapshot(tmp_path)
+
+    async def first_revision(attempt):
+        cluster = TestCluster(tmp_path / attempt)
+        restore_members(cluster, snapshot, cluster.peer_urls)
+        async with cluster:
+            keyspaces = [server.node.member.keyspace for server in cluster.servers.values()]
+            ((revision, compacted, _),) = {
+                (each.revision, each.compact_revision, each.hash_kv(0).hash) for each in keyspaces
+            }
+            assert revision == compacted
+            return revision
+
+    first, second = (asyncio.run(first_revision(attempt)) for attempt in ("first", "second"))
+    assert 10**9 < first < second - 1000 < 10**14

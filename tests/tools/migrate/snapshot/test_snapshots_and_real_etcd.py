@@ -29,9 +29,9 @@ def check_same(client, recorded):
 
 @pytest.fixture(scope="module")
 def restored(recorded, tmp_path_factory):
-    """A miniraft data directory, restored from etcd's snapshot."""
+    """A miniraft data directory, restored from etcd's snapshot with its history."""
     directory = tmp_path_factory.mktemp("restored") / "data"
-    result = etcdutl_py("snapshot", "restore", recorded.path, "--data-dir", directory)
+    result = etcdutl_py("snapshot", "restore", recorded.path, "--data-dir", directory, "--bump-revision=0")
     assert result.returncode == 0, result.stderr
     return directory
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 FILE = "cp1/opt/backup/etcd.db"
 _BUMPED = 1_000_000  # no revision gets this high in a drill by itself
+_BUMPED_BY_MINIRAFT = 10**12  # it takes the revision from the clock; learners type smaller numbers
 _KEY = b"/registry/deployments/default/web"
 _CACHING = (API_SERVER, CONTROLLER_MANAGER)
 _RESTART = "; ".join(f"miniraft drill restart {name}" for name in _CACHING)
@@ -52,8 +53,9 @@ class Deployment(Drill):
         return [
             "Restore the snapshot into a new directory, and point the hostPath in "
             "cp1/etc/kubernetes/manifests/etcd.yaml at it, as in the drill `restore`.",
-            "A restore takes etcd's revision back. The API server and the controllers keep what they have "
-            "seen in caches, and do not expect that.",
+            "On a real cluster, a plain restore takes etcd's revision back. The API server and the "
+            "controllers keep what they have seen in caches, and do not expect that. Here etcd is miniraft, "
+            "which raises the revision by itself, but practise what etcd needs.",
             "Either restore with --bump-revision 1000000000 --mark-compacted, or restart both afterwards: "
             f"`miniraft drill restart {API_SERVER}`, and the same for {CONTROLLER_MANAGER}.",
         ]
@@ -80,7 +82,16 @@ class Deployment(Drill):
             raise Unsolved(f"{symptom} {how_to_restore(self, self._has_original, FILE)}")
         self.kubernetes.expect_ready([self.cp1], [API_SERVER])
         self.judge.wait_for(self._expect_scaled, WAIT_SECONDS)
-        return "The Deployment is back, and Kubernetes has created its three pods."
+        achieved = "The Deployment is back, and Kubernetes has created its three pods."
+        if self._revision() < _BUMPED_BY_MINIRAFT:
+            return achieved
+        return (
+            f"{achieved} miniraft has raised the revision for you. etcd does not: there, restore with "
+            "--bump-revision 1000000000 --mark-compacted, or restart the API server and the controllers."
+        )
+
+    def _revision(self) -> int:
+        return self.judge.client(self.cp1).maintenance.status().revision
 
     @property
     def _image(self) -> bytes:
@@ -114,7 +125,7 @@ class Deployment(Drill):
         The API server fills its cache from etcd, and the controller manager from the API server, so they must
         have started in this order.
         """
-        if self.judge.client(self.cp1).maintenance.status().revision >= _BUMPED:
+        if self._revision() >= _BUMPED:
             return
         containers = self.judge.containers()
         # For the names without a node, see `DrillKubernetes.expect_ready`.
@@ -122,7 +133,7 @@ class Deployment(Drill):
         starts = [status.started_at for status in (containers[self.cp1.name], *components) if status.pid]
         if starts != sorted(starts):
             raise Unsolved(
-                f"{symptom}. The restore took etcd's revision back, which --bump-revision with "
+                f"{symptom}. The restore took etcd's revision back, which a large --bump-revision with "
                 f"--mark-compacted would have avoided. Restart both, in this order: {_RESTART}"
             )
 

@@ -64,8 +64,8 @@ class LostMajority(Drill):
         )
         if self.judge.pod(self.cp1).flags.get("force-new-cluster"):
             raise Unsolved(
-                "cp1 serves, but --force-new-cluster is still in its manifest. At each restart it would drop "
-                "the members that were added since. Take it out."
+                "cp1 serves, but --force-new-cluster is still in its manifest. At each restart, etcd would "
+                "drop the members that were added since; only miniraft ignores the flag. Take it out."
             )
         urls = [url for member in self.judge.members(self.cp1) for url in member.peerURLs]
         if urls != [self.cp1.peer_url]:

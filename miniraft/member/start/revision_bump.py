@@ -1,0 +1,128 @@
+"""Raises the revision of a restored or forced cluster above every revision that clients can have seen.
+
+Such a cluster lacks some writes, and would give their revisions to new ones. A client that has seen revision
+10 of a cluster that goes back to 5 resumes its watch at 11, and silently misses the new changes 6 to 10.
+
+Members are restored separately, so a restore cannot choose the new revision. It only marks the keyspace. The
+first leader then commits an entry that sets the revision and compacts all earlier ones. Until a member has
+applied that entry:
+
+- It serves no client.
+- It sends no snapshot. So a member that joins never gets the mark or the entry, and may run a release up to
+  0.11.10, which knows neither. Those releases refuse a directory that has been marked (`datadir/layout.py`).
+
+The new revision comes from the leader's clock, because nothing in a backup can tell how often it has been
+restored before. Adding a fixed amount would give two restores of one backup the same revisions.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from miniraft.member.commands import RequestKind
+from miniraft.member.position import NUMBER, load_number
+from miniraft.pb.log_pb2 import BumpRevision
+from miniraft.storage.store import Bucket
+
+if TYPE_CHECKING:
+    from miniraft.member.apply import StateMachine
+    from miniraft.member.host import Host
+    from miniraft.member.member import Member
+    from miniraft.storage.store import Store
+
+_MARK_KEY = b"bumpRevisionAfter"  # in Bucket.META
+_EPOCH_SECONDS = 1_735_689_600  # 2025-01-01
+_REVISIONS_PER_SECOND = 100_000  # more than a cluster writes, so that its revision never overtakes the clock
+# Lua prints numbers from 10**14 on with an exponent. The clock gets here in 2053, and the rest is left for
+# writes, and for bumps without a usable clock.
+_MAX_BY_CLOCK = 9 * 10**13
+_MIN_AMOUNT = 10**9
+_AMOUNT_SPREAD = 10**11  # the clock passes through this many revisions in 11 days
+
+
+class Bump(NamedTuple):
+    """The revision from which a cluster continues."""
+
+    revision: int
+    is_by_clock: bool  # False: the clock is wrong, or was wrong at an earlier bump
+
+
+def choose_bump(revision: int, unix_seconds: float) -> Bump:
+    """Returns the revision from which a cluster that is at `revision` continues.
+
+    That is the time, counted in revisions. It has no minimum distance from `revision`, because that would put
+    a cluster ahead of the clock: if a backup made just after one restore were bumped by a billion, the next
+    restore within three hours, of an older backup, would take the revision back.
+
+    If the time is of no use, at least a billion is added. The amount still varies with the clock, so that
+    two restores of one backup are unlikely to use the same revisions.
+    """
+    by_clock = int((unix_seconds - _EPOCH_SECONDS) * _REVISIONS_PER_SECOND)
+    if max(revision, _MIN_AMOUNT) < by_clock <= _MAX_BY_CLOCK:
+        return Bump(by_clock, is_by_clock=True)
+    return Bump(revision + _MIN_AMOUNT + by_clock % _AMOUNT_SPREAD, is_by_clock=False)
+
+
+def mark_for_bump(store: Store, after_index: int = 0) -> None:
+    """Records that the revision must be bumped by a log entry that comes after `after_index`.
+
+    An earlier entry does not count: the log of a forced member may still have the bump of a restore.
+    """
+    store.put(Bucket.META, _MARK_KEY, NUMBER.pack(after_index))
+
+
+def is_marked_for_bump(store: Store) -> bool:
+    """Whether the revision still has to be bumped."""
+    return store.get(Bucket.META, _MARK_KEY) is not None
+
+
+def apply_bump(state: StateMachine, request: BumpRevision) -> None:
+    """Raises the revision, compacts all earlier ones, and removes the mark.
+
+    The first two do not depend on the mark, because `miniraft open` replays logs on backups, which have none.
+    """
+    # Leases may have expired since the leader chose the revision.
+    state.keyspace.skip_to(max(request.revision, state.keyspace.revision + 1))
+    state.compaction_recorded = True
+    if state.is_bump_due and state.entry_index > load_number(state.store, Bucket.META, _MARK_KEY):
+        state.store.delete(Bucket.META, _MARK_KEY)
+        state.is_bump_due = False
+
+
+class BumpProposer:
+    """Proposes the bump on a leader, so that the log gets exactly one.
+
+    A second one could reach a member that has joined after the first.
+    """
+
+    def __init__(self, member: Member, host: Host) -> None:
+        self._member = member
+        self._host = host
+        self._proposed_in_term = 0
+
+    def tick(self) -> None:
+        """Appends the entry to the log if the bump is due, and no earlier entry can still make it."""
+        member, raft = self._member, self._member.raft
+        # Once a leader has applied an entry of its own term, it has applied all those of earlier leaders.
+        is_up_to_date = member.is_bump_due and member.applied_snapshot.term == raft.term
+        if not is_up_to_date or self._proposed_in_term == raft.term:
+            return
+        bump = choose_bump(member.keyspace.revision, self._host.unix_seconds())
+        request = BumpRevision(revision=bump.revision).SerializeToString()
+        if member.requests.writes.append_own(raft, RequestKind.BUMP_REVISION, request, raft.term):
+            self._proposed_in_term = raft.term
+            self._log(bump)
+
+    def _log(self, bump: Bump) -> None:
+        revisions = {"old_revision": self._member.keyspace.revision, "new_revision": bump.revision}
+        message = "raising the revision, so that none that clients have seen is used again"
+        self._host.log("info", message, **revisions)
+        if not bump.is_by_clock:
+            self._host.log(
+                "warn",
+                "the new revision cannot be taken from the clock, which is wrong or is behind the data",
+                cause="doubtful-setting",
+                fix="check this machine's clock. If the cluster has been restored or forced before, clients "
+                "may have seen higher revisions, so restart the programs that watch keys or hold locks",
+                **revisions,
+            )

@@ -1,0 +1,163 @@
+"""A restored or forced cluster continues from a revision that no client has seen."""
+
+from datetime import UTC, datetime
+from random import Random
+
+import pytest
+
+from miniraft.errors import Compacted
+from miniraft.member.commands import RequestKind
+from miniraft.member.proposals import encode_proposal, split_proposal
+from miniraft.member.start.bootstrap import plan_new_cluster, seed_store
+from miniraft.member.start.revision_bump import choose_bump, is_marked_for_bump, mark_for_bump
+from miniraft.pb.log_pb2 import BumpRevision
+from miniraft.pb.rpc_pb2 import PutRequest, RangeRequest
+from miniraft.raft.entry import Entry, EntryKind
+from miniraft.storage.keyspace.keyspace import Keyspace
+from miniraft.storage.memory_store import MemoryStore
+from tests.member.driven import DrivenCluster, MemoryDriver
+from tests.member.harness import entries_for
+from tests.member.start.test_force_new_cluster import TERM, THREE, log_of, start_with_plan, store_of
+
+NOW = datetime(2027, 1, 1, tzinfo=UTC).timestamp()
+YEAR = 365 * 86400
+
+
+# The number -----------------------------------------------------------------------------------
+def test_a_restore_begins_above_all_earlier_ones_whichever_backup_it_takes():
+    """Each cluster writes 50,000 revisions a second, and is backed up before the next restore."""
+    random, now, backups = Random(1), NOW, [1, 2 * 10**9]
+    for _ in range(200):
+        bump = choose_bump(random.choice(backups), now)
+        assert bump.is_by_clock
+        assert max(backups) < bump.revision < 10**14
+        seconds = random.choice((1, 60, 86400))
+        now += seconds
+        backups.append(bump.revision + 50_000 * seconds)
+
+
+@pytest.mark.parametrize("clock", [0, NOW - 5 * YEAR, NOW - YEAR, NOW + 30 * YEAR, NOW + 8000 * YEAR])
+def test_with_a_wrong_clock_at_least_a_billion_is_added_and_a_later_restore_adds_more(clock):
+    revision = choose_bump(1, NOW).revision
+    first, second = choose_bump(revision, clock), choose_bump(revision, clock + 60)
+    assert not first.is_by_clock
+    assert revision + 10**9 <= first.revision < second.revision - 10**6 < 10**14
+
+
+def test_the_latest_time_that_is_believed_leaves_room_for_many_bumps():
+    revision = choose_bump(1, NOW + 26 * YEAR).revision
+    assert revision > 8 * 10**13
+    for attempt in range(100):
+        revision = choose_bump(revision, NOW + attempt * 86400).revision
+    assert revision < 10**14
+
+
+# The keyspace ---------------------------------------------------------------------------------
+def test_a_keyspace_that_has_skipped_revisions_equals_one_that_is_loaded_afterwards():
+    store = MemoryStore()
+    keyspace = Keyspace(store)
+    for revision in (1000, 2000):
+        keyspace.put(PutRequest(key=b"k", value=b"%d" % revision))
+        keyspace.skip_to(revision)
+        while keyspace.compact_step(100):
+            pass
+        commit = store.begin_commit()
+        commit.write()
+        commit.finish()
+        loaded = Keyspace(store.copy())
+        for each in (keyspace, loaded):
+            assert (each.revision, each.compact_revision, each.key_count) == (revision, revision, 1)
+            with pytest.raises(Compacted):
+                each.range(RangeRequest(key=b"k", revision=revision - 1))
+            each.put(PutRequest(key=b"k"))
+        assert keyspace.hash_kv(0) == loaded.hash_kv(0)
+
+
+# The cluster ----------------------------------------------------------------------------------
+@pytest.fixture
+def cluster(monkeypatch):
+    """Three restored members. The first is elected, but has had no tick since. Their clocks differ."""
+
+    def seed_restored(store, first):
+        seed_store(store, first)
+        mark_for_bump(store)
+
+    monkeypatch.setattr("tests.member.harness.seed_store", seed_restored)
+    with monkeypatch.context() as patch:
+        patch.setattr(DrivenCluster, "tick", lambda *_: None)
+        made = DrivenCluster()
+    clocks = {node.driver: NOW + 3600 * number for number, node in enumerate(made.nodes)}
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda driver: clocks[driver])
+    return made
+
+
+def bumps_in_log(node):
+    log = node.member.raft.log
+    entries = log.slice(log.first_index, log.last_index)
+    return sum(split_proposal(entry.data)[1] == RequestKind.BUMP_REVISION for entry in entries if entry.data)
+
+
+def test_no_member_serves_before_it_has_applied_the_leaders_bump(cluster):
+    leader, follower, lagging = cluster.nodes
+    assert all(node.member.requests.catch_up.is_done for node in cluster.nodes)
+    cluster.lose = entries_for(lagging)
+    assert [node.member.is_caught_up for node in cluster.nodes] == [False] * 3
+    cluster.tick(3)
+    assert [node.member.is_caught_up for node in cluster.nodes] == [True, True, False]
+    cluster.lose = lambda _message: False
+    cluster.tick(5)
+    assert {node.member.keyspace.revision for node in cluster.nodes} == {choose_bump(1, NOW).revision}
+    assert lagging.member.is_caught_up
+    assert not is_marked_for_bump(follower.store)
+    assert leader.driver.warnings == []
+
+
+@pytest.mark.parametrize("is_replicated", [False, True])
+def test_the_log_gets_one_bump_if_the_first_leader_fails_before_it_is_committed(cluster, is_replicated):
+    first, second, third = cluster.nodes
+    cluster.lose = entries_for(third) if is_replicated else entries_for(second, third)
+    second.hold_log = True
+    cluster.tick(3)
+    assert (bumps_in_log(first), first.member.is_bump_due) == (1, True)
+    cluster.down.add(first)
+    second.hold_log = False
+    cluster.lose = entries_for(second, third)
+    for _ in range(100):  # the next leader has ticks before it can commit anything
+        cluster.tick()
+    cluster.lose = lambda _message: False
+    cluster.down.clear()
+    cluster.tick(50)
+    assert [bumps_in_log(node) for node in cluster.nodes] == [1] * 3
+    (revision,) = {node.member.keyspace.revision for node in cluster.nodes}
+    assert revision > 10**9
+
+
+def test_no_snapshot_is_offered_until_the_bump_is_stored(cluster):
+    leader = cluster.nodes[0]
+    replication, before = leader.member.raft.replication, leader.member.applied_snapshot.index
+    leader.commit_store()
+    cluster.tick()
+    assert not leader.member.is_bump_due
+    leader.member.store_committed(before)
+    assert replication.available_snapshot is None
+    leader.commit_store()
+    assert replication.available_snapshot.index > before
+
+
+def test_a_leader_warns_of_a_clock_that_is_wrong(cluster, monkeypatch):
+    monkeypatch.setattr(MemoryDriver, "unix_seconds", lambda _driver: 0)
+    cluster.tick(3)
+    assert cluster.nodes[0].driver.warnings == ["doubtful-setting"]
+    assert cluster.nodes[0].member.keyspace.revision > 10**9
+
+
+def test_a_bump_from_before_a_forced_start_does_not_count_for_it():
+    request = BumpRevision(revision=10**12).SerializeToString()
+    recovered = log_of(
+        Entry(TERM, 14, EntryKind.NORMAL, encode_proposal(14, RequestKind.BUMP_REVISION, request))
+    )
+    store = store_of(THREE)
+    plan = plan_new_cluster(recovered, store, 1)
+    mark_for_bump(store, plan.hard_state.commit)
+    member = start_with_plan(recovered, plan, store)
+    assert (member.keyspace.revision, member.is_bump_due) == (10**12 + 2, True)
