@@ -11,7 +11,12 @@ from tests.gate.needs import Need
 from tests.support.requirements import LONG
 
 # Chromium drops its requests whenever a container's network comes or goes, so these run apart from Docker's.
-_WITH_BROWSER = ("tests/learn/cluster", "tests/learn/playground", "tests/view/test_keys.py")
+_WITH_BROWSER = (
+    "tests/learn/cluster",
+    "tests/learn/playground",
+    "tests/view/test_keys.py",
+    "tests/api/web/test_in_a_browser.py",
+)
 _KUBERNETES, _CHART = "tests/kubernetes", "tests/chart"
 _SIMULATED = ("tests/sim", "tests/search", "tests/testing")
 PYTEST = str(Path(sys.executable).with_name("pytest"))

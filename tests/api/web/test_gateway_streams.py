@@ -119,7 +119,7 @@ def test_created_then_one_line_for_each_message(api, prefix):
         status, headers = stream.head()
         assert (status, headers["content-type"]) == (200, "application/json")
         assert headers["transfer-encoding"] == "chunked"
-        assert headers["access-control-allow-origin"] == "*"
+        assert "access-control-allow-origin" not in headers
         assert stream.message() == {"result": {"header": header_of(api, 1), "created": True}}
         api.put(b"a", b"1", count=20)
         lines = [stream.message()["result"]["events"] for _ in range(20)]
@@ -421,8 +421,10 @@ def test_a_page_of_a_foreign_origin_is_refused():
 
 
 @pytest.mark.parametrize("path", ["/v3/observer/observe", "/v3beta/observer/cut"])
-def test_the_observers_operations_refuse_a_foreign_origin_although_cors_allows_all(api, path):
-    assert refusal(api, path, origin="https://other.example") == 403
+def test_the_observers_operations_refuse_a_foreign_origin_although_cors_allows_all(path):
+    with served(MemoryService(), api=ApiOptions(cors=frozenset("*"))) as api:
+        assert refusal(api, path, origin="https://other.example") == 403
+        talk(api, "/v3/watch", lambda socket: socket.close(), origin="https://other.example")
 
 
 def test_a_foreign_host_is_refused():

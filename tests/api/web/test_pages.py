@@ -199,7 +199,37 @@ def test_the_log_level_path_is_absent_without_a_setter():
 
 
 # CORS and host whitelist --------------------------------------------------------------------------
-def test_cors_for_all_origins(api):
+@pytest.fixture
+def open_api():
+    with served(MemoryService(), api=ApiOptions(cors=frozenset("*"))) as api:
+        yield api
+
+
+@pytest.mark.parametrize(
+    ("origin", "host", "is_refused"),
+    [
+        ("http://other.example", "127.0.0.1:2379", True),
+        ("null", "127.0.0.1:2379", True),
+        ("http://localhost:3000", "localhost:2379", True),
+        ("http://rebound.example:2379", "rebound.example:2379", True),
+        ("https://etcd.example", "etcd.example", True),  # port 443 of the same host
+        ("http://127.0.0.1:2379", "127.0.0.1:2379", False),
+        ("http://[::1]:2379", "[::1]:2379", False),
+        ("http://etcd.example", "etcd.example", False),
+        ("http://Etcd.example:2379", "Etcd.example:2379", False),
+        ("https://etcd.example:2379", "etcd.example:2379", False),  # through a proxy that ends TLS
+    ],
+)
+def test_by_default_a_request_with_the_origin_of_another_site_is_not_carried_out(origin, host, is_refused):
+    with served(MemoryService(), api=ApiOptions(own_hosts=frozenset(["etcd.example"]))) as api:
+        answer = api.post("/v3/kv/put", {"key": "YQ=="}, {"Origin": origin, "Host": host})
+        assert (answer.status, "--cors" in answer.text) == ((403, True) if is_refused else (200, False))
+        assert "access-control-allow-origin" not in answer.headers
+        assert ("YQ==" in api.post("/v3/kv/range", {"key": "YQ=="}).text) != is_refused
+
+
+def test_cors_for_all_origins(open_api):
+    api = open_api
     answer = api.get("/version", Origin="http://ui.example")
     assert answer.headers["access-control-allow-origin"] == "*"
     assert answer.headers["access-control-allow-methods"] == "POST, GET, OPTIONS, PUT, DELETE"
@@ -215,8 +245,9 @@ def test_cors_for_listed_origins():
     with served(MemoryService(), api=ApiOptions(cors=frozenset(["http://ui.example"]))) as api:
         allowed = api.get("/version", Origin="http://ui.example")
         assert allowed.headers["access-control-allow-origin"] == "http://ui.example"
-        for headers in ({"Origin": "http://evil.example"}, {}):
-            assert "access-control-allow-origin" not in api.get("/version", **headers).headers
+        for headers, status in (({"Origin": "http://evil.example"}, 403), ({}, 200)):
+            answer = api.get("/version", **headers)
+            assert (answer.status, "access-control-allow-origin" in answer.headers) == (status, False)
 
 
 @pytest.mark.parametrize(

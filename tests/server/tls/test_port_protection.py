@@ -203,3 +203,9 @@ def test_the_flags_against_web_pages_apply_to_the_client_port(member, has_http_p
     for origin, allowed in ((site, site), ("http://b.example:80", None)):
         answer = member.ask("client", "/version", Origin=origin)
         assert answer.headers["Access-Control-Allow-Origin"] == allowed
+
+
+def test_an_advertised_host_name_is_the_members_own_origin(member):
+    member.start("--advertise-client-urls=http://etcd.example:2379", scheme="http")
+    for host, status in (("etcd.example:2379", 200), ("rebound.example:2379", 403)):
+        assert member.ask("client", "/version", Host=host, Origin=f"http://{host}").status == status
