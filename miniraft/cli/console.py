@@ -87,6 +87,10 @@ class Console:
         self.stdout.flush()
         return self.stdin.readline()
 
+    def read_text_line(self) -> str:
+        """Reads one line of standard input, and removes only its line ending."""
+        return to_text(self.read_line().removesuffix(b"\n").removesuffix(b"\r"))
+
     @property
     def uses_process_streams(self) -> bool:
         """Whether these are the process's own streams, which a child inherits."""
@@ -135,20 +139,16 @@ class Console:
         The end of the input is an empty password, as in etcdctl. Raises CommandError.
         """
         if self.stdin.isatty() and self.uses_process_streams:
-            from getpass import getpass
+            from miniraft.cli.hidden_input import read_hidden
 
             try:
-                return getpass(prompt)
-            except EOFError:
-                self.error_line("")  # ends the line of the prompt
-                return ""
+                return read_hidden(prompt)
             except UnicodeDecodeError as error:
-                self.error_line("")
                 raise CommandError(f"a password must be {error.encoding.upper()}") from None
         self.write(to_bytes(prompt))
-        answer = self.read_line()
+        password = self.read_text_line()
         self.write(b"\n")
-        return to_text(answer.removesuffix(b"\n").removesuffix(b"\r"))
+        return password
 
     def run(self, words: list[str], variables: dict[str, bytes]) -> int:
         """Runs another program with the same output and additional variables; returns its exit code.

@@ -66,7 +66,6 @@ def test_users_and_roles_in_every_format(accounts, output):
         "user delete",
         "user delete nobody",
         "user passwd",
-        "user passwd nobody --interactive=false",
         "user grant-role",
         "user grant-role nobody nothing",
         "user revoke-role a",
@@ -89,6 +88,10 @@ def test_users_and_roles_in_every_format(accounts, output):
 )
 def test_errors_are_equal(accounts, words):
     assert accounts.compare(*words.split()).code != 0
+
+
+def test_the_password_of_a_missing_user_is_not_changed(accounts):
+    assert accounts.compare("user", "passwd", "nobody", "--interactive=false", stdin=b"new\n").code != 0
 
 
 def test_under_authentication(accounts):
