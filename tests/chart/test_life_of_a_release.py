@@ -119,7 +119,8 @@ def log_in_as_an_application(release):
     for command in re.findall(
         r"^ *kubectl exec store-0 -- (etcdctl-py (?:user|role) .*)", manual, re.MULTILINE
     ):
-        done = release.exec("etcd-0", *shlex.split(command), "--dial-timeout=60s", "--command-timeout=60s")
+        words = shlex.split(command.replace("$SHOP_PASSWORD", "SHOP_PASSWORD"))
+        done = release.exec("etcd-0", *words, "--dial-timeout=60s", "--command-timeout=60s")
         assert done.returncode == 0, done.stderr
     done = release.log_in("https://etcd:2379", "shop", "SHOP_PASSWORD")
     assert done.stdout == "200 403 400\n", done.stderr

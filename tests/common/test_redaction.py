@@ -8,11 +8,12 @@ import sys
 import pytest
 
 from miniraft.client import Client
-from miniraft.common.redaction import without_secrets, without_url_passwords
+from miniraft.common.redaction import without_logins, without_secrets, without_url_passwords
 from miniraft.server.config.checks import ConfigError
 from miniraft.server.config.load import load
 from miniraft.server.config.settings import FLAGS
 from miniraft.server.reporting.log import ConsoleLines, JsonLines, LogEvent
+from miniraft.testing import Etcd
 from tests.support.etcdctl import run_ours
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
@@ -139,3 +140,50 @@ def test_the_errors_of_a_command_lack_the_password_of_a_url(command, scheme):
 def test_a_client_refuses_an_endpoint_without_quoting_its_password():
     with pytest.raises(ValueError, match="ann:<redacted>@"):
         Client(f"{URL}0000")
+
+
+@pytest.mark.parametrize(
+    "addresses",
+    ["root:{0}@host", "a:1, root:{0}@[::1],https://ann@b:{0}@c", "a=root:{0}@a,b@c=http://:{0}@b:1"],
+)
+@pytest.mark.parametrize(
+    "password", ["plain", "12345", "with@sign", "with/slash:colon", "with=sign and space"]
+)
+def test_in_a_list_of_addresses_a_login_needs_no_scheme_and_no_port(addresses, password):
+    assert without_logins(addresses.format(password)) == addresses.format("<redacted>")
+
+
+@pytest.mark.parametrize(
+    "addresses", ["a:1,etcd@b:2", "etcd@a=http://a:1,etcd@b=unix://b:2@c", "unix:a@b", "http://[::1]:1/@ann"]
+)
+def test_a_list_of_addresses_without_a_login_is_unchanged(addresses):
+    assert without_logins(addresses) == addresses
+
+
+@pytest.mark.parametrize("name", ["listen-client-urls", "initial-cluster", "cors", "discovery-endpoints"])
+def test_no_source_of_a_flag_passes_on_a_password_without_scheme_and_port(tmp_path, name):
+    value = f"ann:{PASSWORD}@127.0.0.1"
+    file = tmp_path / "config.yml"
+    file.write_text(f"{name}: {value}")
+    variable = "ETCD_" + name.upper().replace("-", "_")
+    assert PASSWORD not in " ".join(without_secrets([f"--{name}={value}", f"--{name}", value]))
+    for words, environment in (
+        ([f"--{name}={value}"], {}),
+        ([], {variable: value}),
+        ([f"--config-file={file}"], {}),
+    ):
+        assert PASSWORD not in said_by_load(words, environment)
+
+
+@pytest.mark.parametrize(
+    "command", ["get a", "endpoint health", "endpoint status -w json", "make-mirror {0}"]
+)
+def test_no_command_prints_the_password_of_an_endpoint(command):
+    with Etcd() as etcd:
+        endpoints = [f"ann:{PASSWORD}@127.0.0.1", etcd.url.replace("//", f"//ann:{PASSWORD}@")]
+        for endpoint in endpoints:
+            ours = run_ours(*command.format(endpoints[0]).split(), "--debug", f"--endpoints={endpoint}")
+            assert "ann:<redacted>@" in ours.error_text
+            assert PASSWORD not in ours.error_text + ours.out.decode()
+    with pytest.raises(ValueError, match="ann:<redacted>@127"):
+        Client(endpoints[0])

@@ -1,10 +1,12 @@
 """`ls` and `put --ttl`, which etcdctl does not have."""
 
 import json
+import sys
 
 import pytest
 
 from tests.support.etcdctl import run_ours
+from tests.support.terminal import Terminal
 
 
 @pytest.fixture
@@ -26,6 +28,14 @@ def test_ls_lists_one_level(ctl):
     assert ctl("ls", "--separator=:", "x").out == b"x:y\n"
     assert ctl("ls", "--rev=1").out == b""
     assert "future revision" in ctl("ls", "--rev=999999").error_text
+
+
+def test_ls_escapes_control_characters_only_on_a_terminal(ctl, server):
+    ctl("put", "/\x1b[2Jnäme", "1")
+    assert ctl("ls", "/").out == "/\x1b[2Jnäme\n".encode()
+    with Terminal(sys.executable, "-m", "miniraft", "ls", "/", f"--endpoints={server}") as terminal:
+        assert terminal.finish() == 0
+        assert terminal.text.endswith("/\\x1b[2Jnäme\n")
 
 
 def test_put_with_a_ttl(ctl):
