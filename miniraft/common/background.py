@@ -1,4 +1,4 @@
-"""Starts long-lived tasks and threads, so that none of them ends unnoticed.
+"""Decides what follows an unexpected error in a task, a thread or a callback, so that none goes unnoticed.
 
 By itself, asyncio reports the error of a task only when the task is freed, which never happens while its
 owner keeps it in order to cancel it. So all background work is started here, and follows one rule: an
@@ -11,6 +11,12 @@ unexpected error is logged with its traceback, and then one of two things happen
 
 `tests/test_architecture.py` lists the tasks and threads that are started in other ways. Each of those serves
 a single request or attempt.
+
+A timer or another callback of the event loop cannot begin again: it continues from the state that the last
+call has left, and it often schedules its own next call. For example, a step of a replay may have moved a
+watcher past some events without sending them. So an error that leaves a callback stops the member
+(`stop_after_callback_errors`), and its clients resume at another member or after the restart. Code that
+serves a single call or connection catches its errors, and ends only that call or connection.
 """
 
 from __future__ import annotations
@@ -32,12 +38,15 @@ _FIRST_PAUSE_SECONDS = 0.1  # doubled after each failure
 _MAX_PAUSE_SECONDS = 5.0
 _RECOVERED_SECONDS = 60.0  # after this long without a failure, the next one counts as the first
 _QUIET_SECONDS = 300.0  # until the same error is logged again
+_EVENT_LOOP_PACKAGES = ("asyncio", "uvloop")
 
 _log = logging.getLogger("miniraft.background")
 
 
 class Failures:
     """The recent failures of one piece of work. Decides which are logged, and how long the work pauses."""
+
+    restart_count = 0  # of all work in this process
 
     def __init__(self, name: str) -> None:
         """`name` is the subject of a sentence in the log, such as "the link to n2"."""
@@ -48,6 +57,7 @@ class Failures:
 
     def note(self, error: BaseException) -> float:
         """Logs an error, unless it has been logged lately. Returns the seconds to pause for."""
+        Failures.restart_count += 1
         now = time.monotonic()
         if now - self._failed_at > _RECOVERED_SECONDS:
             self._pause_seconds = 0.0
@@ -70,6 +80,35 @@ def log_error(message: str, error: BaseException) -> None:
         _log.error("%s", message, exc_info=error)
     else:  # unlike our loggers, this also prints in a program that has not configured a log, such as a viewer
         loop.call_exception_handler({"message": message, "exception": error})
+
+
+def describe_failure(name: str, error: BaseException) -> str:
+    """Returns the reason for which a member stops after an unexpected error in the work called `name`."""
+    return f"{name} has failed: {type(error).__name__}: {error}"
+
+
+# Callbacks ------------------------------------------------------------------------------------
+def stop_after_callback_errors(stop: Callable[[str], None]) -> None:
+    """From now on, calls `stop` with a reason whenever a callback of the running event loop raises an error.
+
+    The error is logged first. This replaces the loop's exception handler, so the loop must not be a user's.
+    """
+
+    def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        loop.default_exception_handler(context)
+        error = context.get("exception")
+        # Only the error of a callback comes with a handle. After an error in a protocol's `data_received`,
+        # for instance, the loop has closed that connection.
+        if error is not None and "handle" in context and _has_interrupted_our_code(error):
+            stop(describe_failure("a callback of the event loop", error))
+
+    asyncio.get_running_loop().set_exception_handler(handle)
+
+
+def _has_interrupted_our_code(error: BaseException) -> bool:
+    """False for an error within the event loop's own callbacks, such as those for a client's TLS."""
+    modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return any(module.partition(".")[0] not in _EVENT_LOOP_PACKAGES for module in modules)
 
 
 # Tasks ----------------------------------------------------------------------------------------
@@ -96,9 +135,19 @@ def run_once(
         if (error := await _error_of(name, work)) is not None:
             log_error(f"{name} has failed unexpectedly", error)
             if stop is not None:
-                stop(f"{name} has failed: {type(error).__name__}: {error}")
+                stop(describe_failure(name, error))
 
     return asyncio.get_running_loop().create_task(run(), name=name)
+
+
+def is_being_cancelled() -> bool:
+    """Whether the owner of the calling task has cancelled it.
+
+    The type of an error does not tell. CancelledError also comes from awaiting something else that was
+    cancelled, and a `finally` may replace it.
+    """
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
 
 
 async def _error_of(name: str, work: Callable[[], Awaitable[Any]]) -> BaseException | None:
@@ -106,10 +155,7 @@ async def _error_of(name: str, work: Callable[[], Awaitable[Any]]) -> BaseExcept
     try:
         await work()
     except (Exception, asyncio.CancelledError) as error:
-        # The type of the error does not tell whether the owner has cancelled this task. CancelledError also
-        # comes from awaiting something else that was cancelled, and a `finally` may replace it.
-        task = asyncio.current_task()
-        if task is None or not task.cancelling():
+        if not is_being_cancelled():
             return error
         if isinstance(error, asyncio.CancelledError):
             raise

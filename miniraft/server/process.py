@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 from miniraft.api.metrics.families import counter, gauge
 from miniraft.common import system
 from miniraft.common.advice import Advice, Fix, Setting
+from miniraft.common.background import Failures
 from miniraft.common.redaction import without_secrets
 
 if TYPE_CHECKING:
@@ -26,12 +27,17 @@ _OWN_PROCESS = Path("/proc/self")
 
 
 def process_metrics(started_unix_seconds: float) -> Iterable[Metric]:
-    """Yields CPU time, memory, file descriptors and traffic, with the metric names of Go programs."""
+    """Yields CPU time, memory, file descriptors and traffic under the names of Go programs, and restarts."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     file_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     space, _ = resource.getrlimit(resource.RLIMIT_AS)
     yield counter("process_cpu_seconds_total", "CPU time used.", usage.ru_utime + usage.ru_stime)
     yield gauge("process_start_time_seconds", "Unix time of the start.", started_unix_seconds)
+    yield counter(
+        "miniraft_task_restarts_total",
+        "Background tasks that were started again after an unexpected error.",
+        Failures.restart_count,
+    )
     yield gauge("process_max_fds", "File descriptors allowed.", file_limit)
     yield gauge("os_fd_limit", "File descriptors allowed.", file_limit)
     yield gauge(

@@ -5,8 +5,6 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from miniraft.common.background import Failures
-
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
@@ -76,7 +74,6 @@ class WatchReplayer:
         self._is_stopped = False
         self._is_scheduled = False
         self._cpu_seconds = 0.0  # of this thread, after the last step
-        self._failures = Failures("the replay of history to watchers")
         hub.on_replay_due = self._begin
 
     def stop(self) -> None:
@@ -93,11 +90,7 @@ class WatchReplayer:
             return
         longest_pause_seconds = _PAUSE_PER_OTHER_WORK * (time.thread_time() - self._cpu_seconds)
         began = time.perf_counter()  # uvloop updates its own clock only once per turn
-        try:
-            self._is_scheduled = self._hub.replay_step()
-        except Exception as bug:  # noqa: BLE001 (the hub asks only once for a replay)
-            self._loop.call_later(self._failures.note(bug), self._step)
-            return
+        self._is_scheduled = self._hub.replay_step()
         self._cpu_seconds = time.thread_time()
         if self._is_scheduled:
             self._loop.call_later(min(time.perf_counter() - began, longest_pause_seconds), self._step)

@@ -7,10 +7,17 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+import uvloop
 
 from miniraft.common import background
-from miniraft.common.background import Failures, keep_running, restarting_thread, run_once
-from tests.support.waiting import run_with_timeout
+from miniraft.common.background import (
+    Failures,
+    keep_running,
+    restarting_thread,
+    run_once,
+    stop_after_callback_errors,
+)
+from tests.support.waiting import eventually, run_with_timeout
 
 
 @pytest.fixture
@@ -112,3 +119,27 @@ def test_a_thread_that_keeps_failing_can_be_ended():
     thread.start()
     thread.join()
     assert work.call_count == 1
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_only_an_error_that_interrupts_one_of_our_callbacks_stops_the_member(run, caplog):
+    def broken(*_):
+        raise KeyError("a bug")
+
+    async def scenario():
+        loop, reasons = asyncio.get_running_loop(), []
+        stop_after_callback_errors(reasons.append)
+        done = loop.create_future()
+        done.set_result(None)
+        loop.call_soon(done.set_result, None)  # fails without entering our code
+        await run_once("a task", AsyncMock(side_effect=ValueError("its owner decides")))
+        assert reasons == []
+        loop.call_soon(broken)
+        loop.call_later(0.001, broken)
+        done.add_done_callback(broken)
+        await eventually(lambda: len(reasons) == 3)
+        return set(reasons)
+
+    assert run(scenario()) == {"a callback of the event loop has failed: KeyError: 'a bug'"}
+    logged = [type(record.exc_info[1]) for record in caplog.records if record.exc_info]
+    assert logged == [asyncio.InvalidStateError, ValueError, KeyError, KeyError, KeyError]

@@ -2,16 +2,22 @@
 
 import asyncio
 import re
+import urllib.request
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 
 from miniraft.common import background
+from miniraft.common.background import Failures
 from miniraft.server.peers import link
 from miniraft.server.start.root_password import PASSWORD_VARIABLE
+from miniraft.storage.watch.hub import WatchHub
+from miniraft.storage.watch.stream import WatchStream
+from miniraft.testing import Etcd
 from tests.support.certificates import CertificateAuthority
 from tests.support.servers import TestCluster, get, put
-from tests.support.waiting import eventually, run_with_timeout
+from tests.support.waiting import eventually, run_with_timeout, until
 
 RESTARTED = {
     "--auto-defragment",
@@ -58,9 +64,9 @@ def long_lived_tasks():
     return [task for task in asyncio.all_tasks() if not task.get_name().startswith("Task-")]
 
 
-async def fail(task, caplog):
+async def fail(task, caplog, kind=Injected):
     """Raises an error where the task waits, and waits until it has been logged."""
-    error = Injected()
+    error = kind()
     await eventually(lambda: task._fut_waiter is not None and not task._fut_waiter.done())
     task._fut_waiter.set_exception(error)
     await eventually(
@@ -139,12 +145,13 @@ def test_writes_are_replicated_after_all_connections_have_failed(tmp_path, caplo
     run_with_timeout(scenario())
 
 
-def test_a_link_is_not_reported_as_connected_while_it_pauses(tmp_path, monkeypatch, caplog):
+@pytest.mark.parametrize("error", [Injected, asyncio.CancelledError])
+def test_a_link_is_not_reported_as_connected_while_it_pauses(tmp_path, monkeypatch, caplog, error):
     async def scenario():
         async with TestCluster(tmp_path, unsafe_no_fsync=True) as cluster:
             await eventually(lambda: connected_links(cluster) == 6)
             failing = next(iter(cluster.servers["m1"].node.transport._links.values()))
-            await fail(failing._task, caplog)
+            await fail(failing._task, caplog, error)
             assert is_pausing(failing._task)
             assert (failing.statistics.is_connected, failing.connected_at) == (False, 0)
 
@@ -162,6 +169,26 @@ def test_entries_are_replicated_although_their_own_connection_keeps_failing(tmp_
 
     monkeypatch.setattr(link.PeerLink, "_run_bulk_stream", broken)
     run_with_timeout(scenario())
+
+
+def test_the_metrics_count_each_restart_even_if_it_is_not_logged(monkeypatch):
+    monkeypatch.setattr(Failures, "restart_count", 0)
+    failures = Failures("a task")
+    for _ in range(3):
+        failures.note(Injected())
+    with Etcd() as etcd, urllib.request.urlopen(f"{etcd.url}/metrics") as page:
+        assert "miniraft_task_restarts_total 3" in page.read().decode().splitlines()
+
+
+@pytest.mark.parametrize(("owner", "method"), [(WatchHub, "message"), (WatchStream, "queue_events")])
+def test_a_member_stops_instead_of_skipping_events_after_an_error_in_a_replay(monkeypatch, owner, method):
+    with Etcd() as etcd:
+        etcd.client.put("key", "missed")
+        monkeypatch.setattr(owner, method, Mock(side_effect=MemoryError))
+        stopped = etcd._server.node.stopped
+        with etcd.client.watch("key", revision=2):
+            until(stopped.done, "the end of the member")
+        assert stopped.result() == "a callback of the event loop has failed: MemoryError: "
 
 
 @pytest.mark.slow

@@ -22,6 +22,7 @@ class Run:
         self.placement = Mock(goes_on_after=lambda _: rejoins)
         self.prepare = AsyncMock()
         self.how_to_add = str
+        self.fail = Mock()
         self.hand_overs = []
 
     async def serve(self):
@@ -61,6 +62,17 @@ def test_after_a_signal_a_member_hands_over_and_does_not_start_again(exit_code_o
     run = Run(rejoins=True)
     assert (exit_code_of(run), run.hand_overs) == (0, [True])
     assert [call.args for call in server_module.notify_systemd.mock_calls] == [("READY=1",), ("STOPPING=1",)]
+
+
+def test_an_error_in_a_callback_stops_the_current_run(exit_code_of):
+    async def prepare():
+        asyncio.get_running_loop().call_soon(Mock(side_effect=KeyError("a bug")))
+
+    first, second = Run(StopCause.REMOVED, rejoins=True), Run()
+    second.prepare = prepare
+    exit_code_of(first, second)
+    assert not first.fail.called
+    second.fail.assert_called_once_with("a callback of the event loop has failed: KeyError: 'a bug'")
 
 
 @pytest.mark.parametrize("step", ["prepare", "serve"])

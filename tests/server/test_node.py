@@ -197,6 +197,35 @@ def test_a_stopped_member_leaves_no_timer_and_starts_no_work(start_member, on_lo
 
 
 # Failures -------------------------------------------------------------------------------------
+@pytest.mark.parametrize(
+    ("event", "handler", "arguments"),
+    [
+        ("messages", "receive", [[Heartbeat(PEER, 1, 1, 0)]]),
+        ("connected", "report_connected", [PEER]),
+        ("unreachable", "report_unreachable", [PEER]),
+        ("disconnected", "report_disconnected", [PEER]),
+        ("snapshot_received", "receive", [Mock(), Mock()]),
+        ("snapshot_sent", "report_snapshot_sent", [PEER, True]),
+    ],
+)
+def test_an_unexpected_error_in_an_event_of_a_peer_stops_the_member(
+    start_member, monkeypatch, caplog, event, handler, arguments
+):
+    node = start_member().node
+    monkeypatch.setattr(node.member, handler, Mock(side_effect=KeyError("a bug")))
+    getattr(node, f"on_{event}")(*arguments)
+    assert node.stopped.result() == "handling an event of a peer has failed: KeyError: 'a bug'"
+    assert "Traceback" in caplog.text
+
+
+def test_an_unexpected_error_in_a_reply_stops_the_member_but_not_the_other_replies(start_member, on_loop):
+    node = start_member(**NO_TICKS).node
+    broken, reply = Mock(deliver=Mock(side_effect=KeyError("a bug"))), Mock()
+    carry_out(on_loop, node, replies=[broken, reply])
+    assert node.stopped.result() == "answering a request has failed: KeyError: 'a bug'"
+    assert reply.deliver.called
+
+
 def test_a_failed_member_answers_its_requests_but_sends_and_commits_nothing(start_member, on_loop, tmp_path):
     server = start_member(backend_batch_interval_seconds=1000)
     node = server.node

@@ -2,7 +2,6 @@
 
 import asyncio
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
@@ -141,18 +140,6 @@ def test_a_replay_runs_once_at_a_time_until_it_is_done_or_stopped():
     replayer.stop()
     due.pop()()
     assert has_more == [True]
-
-
-def test_a_replay_goes_on_after_an_unexpected_error(caplog):
-    due = []
-    loop = SimpleNamespace(call_soon=due.append, call_later=lambda _delay, step: due.append(step))
-    hub = SimpleNamespace(replay_step=Mock(side_effect=[KeyError("a bug"), True, False]))
-    WatchReplayer(loop, hub)
-    hub.on_replay_due()
-    while due:
-        due.pop()()
-    assert hub.replay_step.call_count == 3
-    assert "KeyError: 'a bug'" in caplog.text
 
 
 def test_a_compaction_gets_one_batch_for_each_pause_and_more_only_after_writes():

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from miniraft.api.application import ApiOptions, ClientApi
 from miniraft.api.metrics.counters import Metrics
 from miniraft.api.operations import COMMANDS, OPERATIONS
+from miniraft.common.background import stop_after_callback_errors
 from miniraft.common.tasks import InlineFuture
 from miniraft.common.version import CLUSTER_VERSION
 from miniraft.datadir.keyspace.store_committer import CommitPolicy, StoreCommitter
@@ -130,6 +131,13 @@ async def serve(
     stop = asyncio.Event()
     for number in stop_signals():
         loop.add_signal_handler(number, stop.set)
+    failures: list[str] = []
+
+    def fail(reason: str) -> None:
+        failures.append(reason)
+        stop.set()
+
+    stop_after_callback_errors(fail)
     ARRIVALS.may_collect = True
     metrics = Metrics()
     committer = StoreCommitter(
@@ -165,6 +173,8 @@ async def serve(
         await committer.close()
     if store.failure is not None:
         raise store.failure
+    if failures:
+        raise OSError(failures[0])
 
 
 class _ReadOnlyService(Service):

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from unittest.mock import Mock
 
 import pytest
 import uvloop
@@ -35,6 +36,32 @@ def test_output_for_a_closed_socket_is_dropped():
         return errors
 
     assert uvloop.run(scenario()) == []
+
+
+@pytest.mark.parametrize(
+    ("broken", "callback"),
+    [
+        ("receive", lambda connection: connection.process(b"bytes that had to wait")),
+        ("take_output", ClientConnection.write_output),
+        ("writing_resumed", ClientConnection.resume_writing),
+        ("advance", ClientConnection.check_timeouts),
+    ],
+)
+def test_an_unexpected_error_in_a_connection_ends_it_without_reaching_the_loop(
+    monkeypatch, caplog, broken, callback
+):
+    async def scenario():
+        ours, theirs = socket.socketpair()
+        with theirs:
+            transport, connection = await asyncio.get_running_loop().create_connection(
+                lambda: ClientConnection("localhost", Http2Settings(), 1000), sock=ours
+            )
+            monkeypatch.setattr(type(connection.http), broken, Mock(side_effect=KeyError("a bug")))
+            callback(connection)
+            assert transport.is_closing()
+
+    uvloop.run(scenario())
+    assert "KeyError: 'a bug'" in caplog.text
 
 
 def cancel_when_made(monkeypatch, protocol, task_of):

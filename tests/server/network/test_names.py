@@ -146,3 +146,12 @@ def test_a_lookup_is_repeated_after_an_unexpected_error():
     with pytest.raises(MemoryError):
         names._start(ask, "a.test").result(PATIENCE_SECONDS)
     assert names._start(ask, "a.test").result(PATIENCE_SECONDS) == "an answer"
+
+
+def test_a_lookup_without_a_thread_fails_like_one_without_an_answer(resolver, monkeypatch):
+    resolver.hosts["peer.test"] = ["127.0.0.1"]
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+        with pytest.raises(socket.gaierror, match="can't start new thread"):
+            run_with_timeout(names.look_up("peer.test"))
+    assert run_with_timeout(names.addresses_of("peer.test")) == [("127.0.0.1", 0)]
