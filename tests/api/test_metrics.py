@@ -272,7 +272,7 @@ def test_a_malformed_request_is_a_stream_failure_and_a_cancellation_is_none(api)
 
 
 def test_feature_gates_and_known_peers():
-    with Etcd("--feature-gates=CompactHashCheck=true") as etcd:
+    with Etcd("--feature-gates=InitialCorruptCheck=false") as etcd:
         cluster = etcd.client.cluster
         (own,) = cluster.members()
         learner = cluster.add([f"http://127.0.0.1:{free_port()}"], learner=True)

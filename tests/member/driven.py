@@ -144,6 +144,8 @@ class DrivenCluster(MemoryCluster):
 
     def __init__(self, count=3, service_settings=None, **settings):
         super().__init__(count, **settings)
+        # Held, or an unfinished task could be freed while the garbage collector is closing its coroutine.
+        self._tasks = []
         self.connected_ms = 5000  # the age of all connections
         self.do_calls_fail = False  # between members; Raft's messages still arrive
         for node in self.nodes:
@@ -178,7 +180,7 @@ class DrivenCluster(MemoryCluster):
             return await awaitable
 
         outcome = InlineFuture()
-        InlineTask(wait(), complete(outcome))
+        self._tasks.append(InlineTask(wait(), complete(outcome)))
         self.settle()
         return outcome
 

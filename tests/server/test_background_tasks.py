@@ -101,7 +101,6 @@ def with_everything_on(directory):
         peer_trusted_ca_file=issued.cert_file,
         auto_defragment=True,
         corrupt_check_time_seconds=3600,
-        feature_gates="CompactHashCheck=true",
         bcrypt_cost=4,
         unsafe_no_fsync=True,
     )
@@ -186,7 +185,7 @@ def test_a_member_stops_instead_of_skipping_events_after_an_error_in_a_replay(mo
         etcd.client.put("key", "missed")
         monkeypatch.setattr(owner, method, Mock(side_effect=MemoryError))
         stopped = etcd._server.node.stopped
-        with etcd.client.watch("key", revision=2):
+        with etcd.client.watch("key", start=2):
             until(stopped.done, "the end of the member")
         assert stopped.result() == "a callback of the event loop has failed: MemoryError: "
 

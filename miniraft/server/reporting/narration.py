@@ -13,6 +13,7 @@ from miniraft.common.procedures import FORCE_THIS
 from miniraft.member.effects import AlarmChanged, CompactionDue, CompactionFinished, MembersChanged
 from miniraft.member.identity.ids import format_id
 from miniraft.member.maintenance.alarms import CORRUPT, NOSPACE, alarm_name
+from miniraft.member.maintenance.corruption_checks import UNKNOWN_MEMBER
 from miniraft.member.membership.member_list import voters_of
 from miniraft.raft.narration import Narrator
 from miniraft.raft.observation import (
@@ -248,6 +249,14 @@ def _alarm_changed(note: AlarmChanged, member: str, revision: int, is_uncompress
             "enough, delete keys and repeat these steps with the newest revision",
             Setting(flag, ", or restart the members with a larger {}"),
             Setting("--auto-defragment", ". Members with {} do steps 2 and 3 by themselves"),
+        )
+    elif note.alarm == (UNKNOWN_MEMBER, CORRUPT):
+        message = Advice(
+            Cause("data-differs"),
+            "alarm CORRUPT: the members' data differ and no majority agrees, so all writes are rejected",
+            Fix(". "),
+            "Start the members that are down: once a majority agrees, the others copy its data, and the "
+            "alarm ends. If all members are running, see docs/operating/monitoring.md#if-no-majority-agrees",
         )
     elif note.alarm.type == CORRUPT:
         message = Advice(

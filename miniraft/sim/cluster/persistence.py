@@ -85,6 +85,7 @@ class Persistence:
         self.disk = SimDisk(random)
         self.store = MemoryStore(self.disk.check_space)
         self.has_flipped_value = False  # from `flip_bit` until the member has been compared with the others
+        self.has_ever_flipped_value = False
         self._hanging: dict[
             bool, list[Callable[[], None]]
         ] = {}  # by whether it is the WAL: what waits for it
@@ -217,7 +218,7 @@ class Persistence:
         flipped[self._random.randrange(len(pair))] ^= 1 << self._random.randrange(8)
         self.store.put(Bucket.KEY, place, bytes(flipped))
         self._commit_now()
-        self.has_flipped_value = True
+        self.has_flipped_value = self.has_ever_flipped_value = True
         return f"the store at revision {int.from_bytes(place[:8])}"
 
     # The log ----------------------------------------------------------------------------------

@@ -6,7 +6,6 @@ simulated clocks, threads and disk. Its scheduled actions are dropped once it ha
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
@@ -15,11 +14,11 @@ from miniraft.api.call import ClientGone
 from miniraft.api.context import Context
 from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import Cancelled, InlineFuture, InlineTask
-from miniraft.errors import Code, EtcdError, KnownError
+from miniraft.errors import Code, KnownError
 from miniraft.member.backpressure import Backpressure
 from miniraft.member.driver import Driver
 from miniraft.member.host import ASK_SPACE
-from miniraft.member.maintenance.corruption_checks import check_before_serving
+from miniraft.member.maintenance.corruption_checks import DataCheck, DataDiffers, check_periodically
 from miniraft.member.service import Service, ServiceSettings
 from miniraft.raft.narration import Narrator
 from miniraft.raft.state import HardState
@@ -52,6 +51,7 @@ _REPLAY_DELAY_US = (50, 1_000)  # between two steps of replaying history to watc
 _MAX_WATCH_MESSAGES = (1, 2, 16, None)  # queue limit of a stream; low limits produce slow watchers
 _THREAD_US = (1_000, 100_000)  # duration of a job in a thread
 _PROGRESS_INTERVAL_MS = 300
+_COMPACTION_CHECK_MS = 2000
 _FIRST_UNIX_SECONDS = 1_700_000_000
 
 
@@ -82,6 +82,7 @@ class Process(Driver):
         self._tick_us = int(TICK_MS * 1000 * (1 + server.clock_drift))
         self._has_ended = False
         self._defragmenting: InlineTask | None = None
+        self._checking: InlineTask | None = None
         self._deferred: list[Callable[[], None]] = []  # actions that wait for the end of a pause
         self._is_drain_scheduled = False
         self._narrator = Narrator(server.member_id, TICK_MS, world.names.__getitem__)
@@ -115,30 +116,41 @@ class Process(Driver):
         self.member.stop()
         self._drain()
 
-    def compare_before_serving(self) -> None:
-        """Starts comparing the keyspace with the peers' (InitialCorruptCheck); refuses clients until then."""
-        self.is_serving = False
-        InlineTask(self._compare(), self._compared)
+    def start_corruption_checks(self) -> None:
+        """Starts the checks that a server runs by default. A damaged server refuses clients until the first.
 
-    async def _compare(self) -> None:
-        compared = 0
-        while not compared:
+        The others serve meanwhile, as a server does if its peers are slow, so that writes and compactions
+        happen during the comparisons.
+        """
+        self.is_serving = not self._server.is_damaged
+        self._checking = InlineTask(self._check_data(), self._check_ended)
+
+    async def _check_data(self) -> None:
+        server, check = self._server, DataCheck(self.service)
+        while not self.member.is_caught_up:
             await self.sleep(TICK_MS)
-            with suppress(EtcdError):
-                await self.api.service.read_index()
-                compared = await check_before_serving(self.api.service)
+        while not await check.compare_data() and server.persistence.has_flipped_value:
+            await self.sleep(TICK_MS)
+        if not self.is_serving:
+            self.is_serving = True
+            server.is_damaged = server.persistence.has_flipped_value = False
+        await check_periodically(self.service, _COMPACTION_CHECK_MS, check.compare_compaction)
 
-    def _compared(self, _result: None, error: BaseException | None) -> None:
-        if error is not None:
-            self._world.scheduler.after(0, partial(self._server.destroy, str(error)))
-        self.is_serving = True
-        self._server.is_damaged = self._server.persistence.has_flipped_value = False
+    def _check_ended(self, _result: None, error: BaseException | None) -> None:
+        server = self._server
+        if not isinstance(error, DataDiffers):
+            _raise_error(None, error)
+        elif server.is_damaged:
+            self._world.scheduler.after(0, partial(server.destroy, str(error)))
+        elif not server.persistence.has_ever_flipped_value:  # a compaction also hashes superseded values
+            raise Violation(f"{server.name} gives up an intact keyspace: {error.reason}")
 
     def end(self) -> None:
         """Ends the process and all its client calls."""
         self._has_ended = True
-        if self._defragmenting is not None:
-            self._defragmenting.cancel()
+        for task in (self._defragmenting, self._checking):
+            if task is not None:
+                task.cancel()
         for call in list(self.api.waiting):
             call.end(ClientGone())
 
@@ -333,6 +345,10 @@ class Process(Driver):
         return future
 
     def log(self, level: str, message: str, **fields: Any) -> None:
+        if fields.get("cause") == "data-differs":
+            servers = self._world.all_servers.values()
+            if not any(server.persistence.has_ever_flipped_value for server in servers):
+                raise Violation(f"{self._server.name} finds a difference in intact data: {fields}")
         if level in ("warn", "error"):
             self._server.trace(f"{message}: {fields}")
 

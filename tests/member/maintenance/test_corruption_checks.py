@@ -10,19 +10,13 @@ import pytest
 from miniraft.common.tasks import InlineFuture, InlineTask
 from miniraft.errors import Compacted
 from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.corruption_checks import (
-    CompactionCheck,
-    answer_hash,
-    check_before_serving,
-    check_once,
-)
+from miniraft.member.maintenance.corruption_checks import DataCheck, answer_hash
 from miniraft.member.service import Service
 from tests.storage.keyspace.helpers import compact, delete, new_keyspace, put
 
 CHECKS = {
-    "at the start": check_before_serving,
-    "periodic": check_once,
-    "at compactions": lambda service: CompactionCheck(service).check(),
+    "all data": lambda service: DataCheck(service).compare_data(),
+    "at compactions": lambda service: DataCheck(service).compare_compaction(),
 }
 
 
@@ -55,14 +49,28 @@ class Follower:
             applied_snapshot=self.position,
             raft=SimpleNamespace(committed=0),
             cluster=SimpleNamespace(
-                members=lambda: [SimpleNamespace(id=member_id) for member_id in range(1, 4)]
+                members=lambda: [SimpleNamespace(id=member_id, is_learner=False) for member_id in range(1, 4)]
             ),
             alarms=SimpleNamespace(is_raised=lambda *_: False),
             metrics=SimpleNamespace(clock=int, hash_seconds=SimpleNamespace(observe=int)),
         )
         self.turns = SimpleNamespace(next=cluster.later)
-        self.host = SimpleNamespace(call_peer=cluster.call, sleep=cluster.later, log=lambda *_, **__: None)
-        self.read_index = cluster.later
+        self.host = SimpleNamespace(
+            call_peer=cluster.call,
+            sleep=cluster.sleep,
+            now_ms=lambda: cluster.now_ms,
+            call_later=lambda *_: None,
+            connected_since_ms=lambda _: 0,
+            log=self.log,
+        )
+
+    async def read_index(self):
+        committed = max(node.position.index for node in self.cluster.members.values())
+        while self.position.index < committed:
+            await self.cluster.later()
+
+    def log(self, level, message, **fields):
+        assert level != "error", (message, fields)
 
     @property
     def revision(self):
@@ -80,12 +88,17 @@ class Follower:
 class Cluster:
     def __init__(self, seed):
         self.random, self.waiting = Random(seed), deque()
+        self.now_ms = 0
         self.log = drawn_log(self.random)
         self.members = {member_id: Follower(self, member_id) for member_id in range(1, 4)}
 
     def later(self, *_):
         self.waiting.append(InlineFuture())
         return self.waiting[-1]
+
+    def sleep(self, delay_ms):
+        self.now_ms += delay_ms
+        return self.later()
 
     async def call(self, member_id, _method, question, _timeout_ms):
         await self.later()
@@ -113,14 +126,14 @@ class Cluster:
 def test_intact_members_pass_while_the_cluster_compacts(monkeypatch, name):
     monkeypatch.setattr(corruption_checks, "_STEP_REVISIONS", 2)
     compared = 0
-    for seed in range(4):
+    for seed in range(20):
         cluster = Cluster(seed)
         while any(node.position.index < len(cluster.log) for node in cluster.members.values()):
             cluster.advance()
             result, error = cluster.run(CHECKS[name](cluster.random.choice([*cluster.members.values()])))
             assert error is None, f"seed {seed}"
-            compared += result == 2
-    assert compared or name != "at the start"
+            compared += result is True
+    assert compared or name != "all data"
 
 
 @pytest.mark.parametrize("name", CHECKS)
@@ -142,9 +155,10 @@ def test_a_compaction_at_the_delete_that_emptied_the_keyspace(name, ahead):
 def test_a_member_starts_although_a_compacted_snapshot_replaces_what_it_hashes():
     cluster = Cluster(0)
     cluster.log, member, newer = [], cluster.members[1].member, new_keyspace()
-    put(newer, b"k")
-    compact(newer, 2)
+    for keyspace in (newer, cluster.members[2].member.keyspace, cluster.members[3].member.keyspace):
+        put(keyspace, b"k")
+        compact(keyspace, 2)
     with pytest.raises(Compacted):
         newer.hash_kv(1)
     cluster.later().when_done(lambda: setattr(member, "keyspace", newer))
-    assert cluster.run(check_before_serving(cluster.members[1])) == (0, None)
+    assert cluster.run(DataCheck(cluster.members[1]).compare_data()) == (True, None)

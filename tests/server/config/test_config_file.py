@@ -47,7 +47,7 @@ grpc-keepalive-interval: 5000000000
 warning-apply-duration: 250ms
 log-outputs: [stderr]
 auto-compaction-retention: 5
-feature-gates: InitialCorruptCheck=true
+feature-gates: InitialCorruptCheck=false
 experimental-snapshot-catchup-entries: 9
 host-whitelist: a,b
 socket-options:
@@ -69,7 +69,7 @@ discovery-config:
     assert found.warning_apply_duration_seconds == 0.25
     assert found.log_outputs == ("stderr",)
     assert found.auto_compaction_retention == "5"
-    assert found.feature("InitialCorruptCheck")
+    assert not found.feature("InitialCorruptCheck")
     assert found.snapshot_catchup_entries == 9
     assert found.host_whitelist == ("a", "b")
     assert found.socket_reuse_port is True

@@ -212,12 +212,8 @@ def test_deprecated_names_have_the_same_effect():
     for name in ("snapshot-catchup-entries", "compaction-batch-limit"):
         assert config(f"--experimental-{name}=77") == config(f"--{name}=77") != ServerConfig()
     assert config("--experimental-enable-lease-checkpoint=false").feature("LeaseCheckpoint") is False
-    assert config("--experimental-compact-hash-check-enabled").feature("CompactHashCheck") is True
-    assert set(GATE_ALIASES.values()) <= set(ServerConfig().feature_gates) | {
-        "InitialCorruptCheck",
-        "CompactHashCheck",
-        "StopGRPCServiceOnDefrag",
-    }
+    assert config("--experimental-compact-hash-check-enabled=false").feature("CompactHashCheck") is False
+    assert set(GATE_ALIASES.values()) <= set(ServerConfig().feature_gates) | {"StopGRPCServiceOnDefrag"}
 
 
 def test_flags_that_etcd_ignores_are_ignored_here():
@@ -232,7 +228,7 @@ def test_zero_means_the_default_where_etcd_says_so():
 def test_feature_gates_by_group_and_by_name():
     found = config("--feature-gates=LeaseCheckpoint=false,AllAlpha=true")
     assert not found.feature("LeaseCheckpoint")
-    assert found.feature("InitialCorruptCheck")
+    assert found.feature("StopGRPCServiceOnDefrag")
     assert not config("--feature-gates=AllBeta=false").feature("FastLeaseKeepAlive")
     with pytest.raises(KeyError):
         ServerConfig().feature("Foo")
@@ -252,7 +248,7 @@ def test_environment_variables_set_flags_unless_empty():
         "n7.etcd",
         50,
     )
-    assert config(ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK="true").feature("InitialCorruptCheck")
+    assert not config(ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK="false").feature("InitialCorruptCheck")
 
 
 def test_a_flag_set_together_with_its_variable_is_refused():

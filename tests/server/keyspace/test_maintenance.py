@@ -1,29 +1,19 @@
-"""Defragmentation, hashes, snapshots and the corruption check of running members."""
+"""Defragmentation, hashes and snapshots of running members."""
 
 import asyncio
 import hashlib
 from types import SimpleNamespace
 
-import pytest
-
 from miniraft.common.tasks import InlineFuture
-from miniraft.errors import EtcdError
 from miniraft.member.commands import RequestKind
 from miniraft.member.maintenance import corruption_checks
-from miniraft.member.maintenance.alarms import CORRUPT, Alarm
 from miniraft.member.maintenance.corruption_checks import (
-    CorruptDataError,
     answer_hash,
     ask_hash,
-    check_before_serving,
-    check_once,
-    find_corrupt,
     hash_keyspace,
 )
 from miniraft.pb.peer_pb2 import HashAnswer, HashQuestion
 from miniraft.pb.rpc_pb2 import CompactionRequest, PutRequest
-from miniraft.storage.keyspace.hashes import RevisionHash
-from tests.support.damage import corrupt_revision
 from tests.support.servers import TestCluster, as_asyncio, get, put, single_config, start_server
 from tests.support.values import incompressible
 from tests.support.waiting import eventually, run_with_timeout
@@ -161,93 +151,16 @@ def test_a_snapshot_holds_what_was_acknowledged_just_before(tmp_path):
     run_with_timeout(scenario())
 
 
-def test_a_corrupt_member_is_identified(tmp_path):
+def test_a_peer_answers_with_its_hash_unless_it_lacks_the_revision(tmp_path):
     async def scenario():
-        async with TestCluster(tmp_path, 3) as cluster:
-            leader_name = await cluster.wait_for_leader()
-            leader = cluster.servers[leader_name]
-            corrupt = cluster.servers[cluster.followers()[0]]
-            for number in range(5):
-                await put(leader, f"k{number}", "v")
-            await eventually(lambda: corrupt.node.service.revision == leader.node.service.revision)
-            assert await as_asyncio(check_once(leader.node.service)) == frozenset()
-            theirs = await as_asyncio(ask_hash(leader.node.service, corrupt.node.member.member_id, 0))
-            assert theirs == await as_asyncio(hash_keyspace(leader.node.service, 0))
+        async with TestCluster(tmp_path, 2) as cluster:
+            asker, peer = (server.node.service for server in cluster.servers.values())
+            await put(cluster.servers["m1"], "k", "v")
+            await eventually(lambda: peer.revision == asker.revision)
+            theirs = await as_asyncio(ask_hash(asker, peer.member.member_id, 0))
+            assert theirs == await as_asyncio(hash_keyspace(asker, 0))
             too_new = HashQuestion(revision=999, committed_index=999).SerializeToString()
-            refusal = HashAnswer.FromString(await as_asyncio(answer_hash(corrupt.node.service, too_new)))
+            refusal = HashAnswer.FromString(await as_asyncio(answer_hash(peer, too_new)))
             assert "future revision" in refusal.error
-            corrupt_revision(corrupt, 2)
-            assert await as_asyncio(check_once(leader.node.service)) == {corrupt.node.member.member_id}
-            assert leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),)
-            with pytest.raises(EtcdError, match="corrupt cluster"):
-                await put(leader, "k", "v")
-            with pytest.raises(CorruptDataError, match="remove member/snap/db"):
-                await as_asyncio(check_before_serving(corrupt.node.service))
-            name = next(name for name, server in cluster.servers.items() if server is corrupt)
-            await cluster.stop(name)
-            (tmp_path / name / "member" / "snap" / "db").unlink()
-            restarted = await cluster.start(name)
-            assert await as_asyncio(check_before_serving(restarted.node.service)) == 2
 
     run_with_timeout(scenario())
-
-
-def test_a_member_with_extra_revisions_at_the_same_index_is_identified(tmp_path):
-    async def scenario():
-        async with TestCluster(tmp_path, 3) as cluster:
-            leader = cluster.servers[await cluster.wait_for_leader()]
-            await put(leader, "k", "v")
-            committed = leader.node.member.raft.committed
-            for server in cluster.servers.values():
-                await eventually(
-                    lambda server=server: server.node.member.applied_snapshot.index >= committed,
-                )
-            leader.node.member.keyspace.put(PutRequest(key=b"nobody's"))
-            with pytest.raises(CorruptDataError, match="differs from that of"):
-                await as_asyncio(check_before_serving(leader.node.service))
-            assert await as_asyncio(check_once(leader.node.service)) == {leader.node.member.member_id}
-
-    run_with_timeout(scenario())
-
-
-def test_the_check_runs_periodically_when_enabled(tmp_path):
-    async def scenario():
-        async with TestCluster(tmp_path, 3, corrupt_check_time_seconds=0.1) as cluster:
-            leader = cluster.servers[await cluster.wait_for_leader()]
-            corrupt = cluster.servers[cluster.followers()[0]]
-            await put(leader, "k", "v")
-            await eventually(lambda: corrupt.node.service.revision == 2)
-            corrupt_revision(corrupt, 2)
-            await eventually(
-                lambda: leader.node.member.alarms.all() == (Alarm(corrupt.node.member.member_id, CORRUPT),),
-            )
-
-    run_with_timeout(scenario())
-
-
-def test_a_corrupt_member_fails_the_initial_check(tmp_path):
-    async def scenario():
-        async with TestCluster(tmp_path, 3) as cluster:
-            await cluster.wait_for_leader()
-            follower = cluster.followers()[0]
-            await put(cluster.servers[follower], "k", "v")
-            corrupt_revision(cluster.servers[follower], 2)
-            await cluster.stop(follower)
-            gates = cluster.config(follower).feature_gates | {"InitialCorruptCheck"}
-            with pytest.raises(Exception, match="the data of this member differs from that of"):
-                await cluster.start(follower, feature_gates=gates)
-            cluster.servers.pop(follower, None)
-
-    run_with_timeout(scenario())
-
-
-def hashed(value, compact_revision=-1):
-    return RevisionHash(value, compact_revision, 5)
-
-
-def test_the_majority_decides_which_member_is_corrupt():
-    assert find_corrupt(1, {1: hashed(7), 2: hashed(7), 3: hashed(8)}) == {3}
-    assert find_corrupt(1, {1: hashed(8), 2: hashed(7), 3: hashed(7)}) == {1}
-    assert find_corrupt(1, {1: hashed(7), 2: hashed(8)}) == {2}, "the leader wins a tie"
-    assert find_corrupt(1, {1: hashed(7), 2: hashed(8, 3), 3: hashed(7)}) == frozenset()
-    assert find_corrupt(1, {1: hashed(7)}) == frozenset()

@@ -83,6 +83,9 @@ def test_an_alarm_is_logged_with_the_steps_to_clear_it():
     level, message = log_line(AlarmChanged(Alarm(0xBEEF, CORRUPT), is_raised=True))
     assert level == "error"
     assert f"Stop n{0xBEEF}, remove member/snap/db" in message
+    _, message = log_line(AlarmChanged(Alarm(0, CORRUPT), is_raised=True))
+    assert "no majority agrees" in message
+    assert "remove" not in message, "it is not known which member is right"
     assert log_line(AlarmChanged(Alarm(2, NOSPACE), is_raised=False)) == (
         "info",
         "alarm NOSPACE of n2 disarmed",

@@ -1,0 +1,73 @@
+"""Runs the corruption checks that the flags ask for, and gives up a keyspace that differs.
+
+`member/maintenance/corruption_checks.py` makes the decisions. The member then starts again with a copy of the
+majority's keyspace, as after any other damage (`start/replacement.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from miniraft.common.background import keep_running
+from miniraft.member.maintenance.corruption_checks import DataCheck, DataDiffers, check_periodically
+from miniraft.server.bridge import run
+from miniraft.server.reporting.slow_start import start_step
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from miniraft.server.config.settings import ServerConfig
+    from miniraft.server.node import Node
+
+_EMPTY_REVISION = 1
+
+
+class Comparisons:
+    """The background tasks in which one member compares its data with that of the others."""
+
+    def __init__(
+        self, node: Node, config: ServerConfig, own: Callable[[asyncio.Task[None]], None], *, is_new: bool
+    ) -> None:
+        """`own` lets a task run until the member stops. `is_new`: this start has created the directory."""
+        self._node = node
+        self._config = config
+        self._own = own
+        self._is_new = is_new
+        self._check = DataCheck(node.service)
+
+    def start_periodic(self) -> None:
+        """Starts the check of compactions, and that of --corrupt-check-time."""
+        config, check = self._config, self._check
+        if config.corrupt_check_time_seconds:
+            self._repeat("the check for corruption", config.corrupt_check_time_seconds, check.compare_data)
+        if config.feature("CompactHashCheck"):
+            period_seconds = config.compact_hash_check_time_seconds
+            self._repeat("the check of compactions", period_seconds, check.compare_compaction)
+
+    async def wait_before_serving(self) -> bool:
+        """Compares the data of a member that has caught up; returns False if the member stops instead.
+
+        If no majority has answered in time, it returns True, and the comparison goes on in the background.
+        """
+        node = self._node
+        has_nothing_to_compare = self._is_new and node.service.revision == _EMPTY_REVISION
+        if self._config.feature("InitialCorruptCheck") and not has_nothing_to_compare:
+            self._start("the check of the data at the start", self._check.compare_data)
+            either: list[asyncio.Future[Any]] = [run(self._check.may_serve), node.stopped]
+            with start_step("comparing its data with that of the other members"):
+                await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+        return not node.stopped.done()
+
+    def _repeat(self, name: str, period_seconds: float, check: Callable[[], Awaitable[object]]) -> None:
+        self._start(name, partial(check_periodically, self._node.service, int(period_seconds * 1000), check))
+
+    def _start(self, name: str, check: Callable[[], Awaitable[object]]) -> None:
+        async def work() -> None:
+            try:
+                await run(check())
+            except DataDiffers as difference:
+                self._node.give_up_keyspace(difference)
+
+        self._own(keep_running(name, work))
