@@ -330,6 +330,7 @@ def change_stored_value(member, old, new):
         assert old in path.read_bytes()
         path.write_bytes(path.read_bytes().replace(old, new))
         return
+    member.flags.append("--feature-gates=InitialCorruptCheck=false")  # or it would repair itself at its start
     with contextlib.closing(LmdbStore(path)) as store:
         ((key, value),) = [(key, value) for key, value in store.scan(Bucket.KEY) if old in value]
         store.put(Bucket.KEY, key, bytes(value).replace(old, new))

@@ -9,5 +9,6 @@ presence.py        finds out which other members run, before a new cluster is fo
 replacement.py     replaces a damaged keyspace by another member's
 readiness.py       waits until the member may serve clients
 root_password.py   turns authentication on before it does
+comparisons.py     compares its data with that of the others before it does, and from then on
 early_warnings.py  warns of what will stop the member later
 """

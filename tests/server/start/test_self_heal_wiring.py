@@ -3,6 +3,7 @@
 import asyncio
 import http.client
 from contextlib import asynccontextmanager, closing
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -19,7 +20,7 @@ from miniraft.server.start.self_heal import FORCE_FILE, SelfHeal
 from miniraft.server.tls.context import TlsOptions
 from tests.support.free_ports import free_port
 from tests.support.patience import PATIENCE_SECONDS
-from tests.support.servers import TestCluster, get, put, single_config
+from tests.support.servers import TestCluster, as_asyncio, get, put, single_config
 from tests.support.waiting import eventually, run_with_timeout
 
 
@@ -172,3 +173,23 @@ def test_a_cluster_of_one_that_has_served_goes_on_while_it_grows(start_member, o
     on_loop(alone.stop())
     growing = start_member(initial_cluster=f"m1={url},m2=http://127.0.0.1:{free_port()}", **flags)
     assert get(growing, "key") == "value"
+
+
+@pytest.mark.parametrize(
+    ("probe", "broken", "arguments"),
+    [
+        ("look_at", "_look_at", ("m2", ["http://localhost:1"])),
+        ("read_desired", "_read_desired", ()),
+        ("read_kept_claims", "_read_kept_claims", ()),
+    ],
+)
+def test_a_probe_that_finds_no_thread_counts_as_unanswered_and_is_logged_once(
+    tmp_path, monkeypatch, caplog, probe, broken, arguments
+):
+    async def scenario():
+        placement = SelfHeal(single_config(tmp_path, self_heal=True))
+        return [await as_asyncio(getattr(placement, probe)(*arguments)) for _ in range(2)]
+
+    monkeypatch.setattr(SelfHeal, broken, AsyncMock(side_effect=RuntimeError("can't start new thread")))
+    assert run_with_timeout(scenario()) == [None, None]
+    assert len([record for record in caplog.records if record.exc_info]) == 1

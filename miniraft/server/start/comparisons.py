@@ -1,7 +1,7 @@
 """Runs the corruption checks that the flags ask for, and gives up a keyspace that differs.
 
 `member/maintenance/corruption_checks.py` makes the decisions. The member then starts again with a copy of the
-majority's keyspace, as after any other damage (`start/replacement.py`).
+majority's keyspace, as after any other damage (`replacement.py`).
 """
 
 from __future__ import annotations
