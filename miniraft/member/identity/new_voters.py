@@ -59,17 +59,17 @@ def _has_begun_without(own: Introduction, peer: Introduction) -> bool:
 
 
 def _may_forget(own: Introduction, peer: Introduction, voters: set[int]) -> bool:
-    """Whether this member is the only new one of an even number of voters.
+    """Whether two majorities share a second voter, which has forgotten nothing, so that this one may count.
 
-    Two majorities then share a second voter, which has forgotten nothing: any two sets of three out of four
-    voters have two in common. Waiting could also take for ever, as the first of two voters is no majority.
+    That is so if the number of voters is even: any two sets of three out of four have two in common. Four
+    voters tolerate the loss of one disk only, but of six or more, a second new voter may be wiped too.
+    Waiting without need would also do harm, because the old voters alone may be no majority.
     """
     if len(voters) % 2 == 1 or own.member_id not in voters:
         return False
     if len(voters) == 2:
         return True
-    is_same_list = {record.member_id for record in peer.records} == {
-        record.member_id for record in own.records
-    }
+    if {record.member_id for record in peer.records} != {record.member_id for record in own.records}:
+        return False  # the peer may count with other voters
     have_run = {record.member_id for record in peer.records if record.has_run}
-    return is_same_list and voters - have_run == {own.member_id}
+    return len(voters) == 4 or voters - have_run == {own.member_id}

@@ -62,12 +62,16 @@ def test_neither_a_learner_nor_an_established_directory_catches_up():
         (2, 2, (1,), False),
         (2, 2, (1, 2), False),
         (4, 4, (1,), False),
-        (4, 4, (1, 4), True),
+        (4, 4, (1, 4), False),
+        (6, 6, (1,), False),
+        (6, 6, (1, 6), True),
         (4, 5, (1,), True),  # the peer may count with other voters
         (5, 5, (1,), True),
     ],
 )
-def test_the_only_new_one_of_an_even_number_counts_at_once(size, peers_size, unstarted, catches_up):
+def test_one_of_an_even_number_counts_at_once_if_no_other_may_be_wiped_too(
+    size, peers_size, unstarted, catches_up
+):
     peer = member(2, HAS_COMMITTED, peers_size, unstarted=unstarted)
     assert must_catch_up(member(1, JOINING, size), peer, ()) == catches_up
 
