@@ -154,14 +154,14 @@ def replicated(
     and the function's result; None: the response is only the header. `serve` replaces these steps for
     operations that need other ones.
     `json` is the gateway path after /v3/. `cost` returns the request's bytes for the quota. `authorize`
-    checks the caller when the entry is applied; None: no check then.
+    checks the caller before the entry is proposed, and again when it is applied; None: no such checks.
     """
 
     async def propose(call: Call, message: Request) -> bytes:
-        if cost is not None:
-            await call.require_space(cost, message)
         if check is not None:
             check(message)
+        if cost is not None:
+            await call.require_space(kind, message)
         if authorize is root_only:  # which ignores the auth revision: the token must be valid now
             await call.service.read_index()
         result = await call.propose(kind, call.raw)

@@ -6,7 +6,6 @@ from miniraft.api.direct import DirectStreamCall, DirectUnaryCall
 from miniraft.errors import Code, EtcdError
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.pb.auth_pb2 import Permission
-from miniraft.raft.raft import Raft
 from miniraft.storage.steps import STEP_KEYS
 from tests.api.services.test_observer import Cluster, Viewer
 
@@ -71,11 +70,15 @@ class Users(Cluster):
 
 
 class Watch:
-    def __init__(self, server, metadata):
+    def __init__(self, server, metadata, start_revision=0):
         self.responses, self.error = [], None
         path = "/etcdserverpb.Watch/Watch"
         self.call = call = DirectStreamCall(server.process.api, path, self._add, self._end, metadata)
-        call.add_request(rpc.WatchRequest(create_request={"key": KEY}).SerializeToString())
+        call.add_request(
+            rpc.WatchRequest(
+                create_request={"key": KEY, "start_revision": start_revision}
+            ).SerializeToString()
+        )
 
     def _add(self, response):
         self.responses.append(rpc.WatchResponse.FromString(response))
@@ -108,7 +111,6 @@ def test_a_watch_that_an_old_rule_admitted_gets_nothing_from_after_the_change(cl
     cluster.write(b"after")
     watch = Watch(cluster.late, ada)
     assert watch.is_created
-    cluster.run(20)  # its first read index times out
     cluster.heal()
     assert b"after" not in watch.values
     assert watch.error.code == Code.UNAVAILABLE
@@ -140,70 +142,38 @@ def test_nor_does_a_watch_without_a_user_if_authentication_was_enabled(cluster):
 
 
 def test_a_watch_that_is_still_allowed_misses_nothing(cluster):
+    cluster.enable()
+    ada = cluster.log_in("ada")
     cluster.partition()
     cluster.write(b"1")
-    cluster.enable()
+    cluster.administer("RoleAdd", rpc.AuthRoleAddRequest(name="other"))
     cluster.write(b"2")
-    watch = Watch(cluster.late, cluster.log_in("ada"))  # with a token that this member does not know yet
+    watch = Watch(cluster.late, ada)
     cluster.heal()
     cluster.write(b"3")
     assert (watch.values, watch.error) == ([b"1", b"2", b"3"], None)
 
 
-def test_a_member_remembers_only_so_many_watches_that_it_cannot_confirm(cluster):
-    def create_and_cancel(number):
-        key = {"key": b"k" * 500_000, "range_end": b"l" * 500_000, "watch_id": number}
-        for request in ({"create_request": key}, {"cancel_request": {"watch_id": number}}):
-            watch.call.add_request(rpc.WatchRequest(**request).SerializeToString())
-        cluster.run(0.2)
-
+def test_a_watch_from_before_authentication_resumes_with_a_login(cluster):
     watch = Watch(cluster.late, None)
-    for number in range(1, 21):
-        create_and_cancel(number)
-    cluster.partition()
-    for number in range(21, 37):
-        create_and_cancel(number)
-    assert watch.error is None
-    create_and_cancel(37)
-    assert watch.error.message == "etcdserver: no leader"
-
-
-def watch_one_by_one(cluster, watch, count):
-    for _ in range(count):
-        cluster.run(0.002)
-        watch.call.read()
-        watch.call.add_request(rpc.WatchRequest(create_request={"key": b"other"}).SerializeToString())
-
-
-def test_watches_that_arrive_one_by_one_share_a_read_index(cluster, monkeypatch):
-    watch, asked = Watch(cluster.late, None), []
-    watch_one_by_one(cluster, watch, 200)
-    read_index = Raft.read_index
-    monkeypatch.setattr(Raft, "read_index", lambda *request: asked.append(1) or read_index(*request))
-    watch_one_by_one(cluster, watch, 100)
-    assert len(watch.responses) == 301
-    assert 0 < len(asked) <= 11
-
-
-def test_a_watch_that_arrives_between_two_read_indexes_is_checked_too(cluster):
-    watch = Watch(cluster.late, None)
-    watch_one_by_one(cluster, watch, 200)
-    cluster.partition()
+    cluster.write(b"1")
     cluster.enable()
-    cluster.write(b"after", key=b"other")
-    cluster.heal()
-    assert (watch.values, watch.error.code) == ([], Code.UNAVAILABLE)
+    cluster.write(b"2")
+    assert (watch.values, watch.error.code) == ([b"1"], Code.UNAVAILABLE)
+    resumed = Watch(cluster.late, cluster.log_in("ada"), watch.responses[-1].header.revision + 1)
+    cluster.write(b"3")
+    assert (resumed.values, resumed.error) == ([b"2", b"3"], None)
 
 
-def test_running_watches_outlive_their_permission_as_in_etcd(cluster):
-    watches = [Watch(cluster.late, None)]
-    cluster.run(1)
+@pytest.mark.parametrize("method", REVOCATIONS)
+def test_a_running_watch_ends_with_its_permission(cluster, method):
     cluster.enable()
-    watches.append(Watch(cluster.late, cluster.log_in("ada")))
-    cluster.run(1)
-    cluster.administer("UserDelete", REVOCATIONS["UserDelete"])
+    watch, roots = Watch(cluster.late, cluster.log_in("ada")), Watch(cluster.late, cluster.root)
+    cluster.write(b"before")
+    cluster.administer(method, REVOCATIONS[method])
+    assert watch.error.code == Code.UNAVAILABLE
     cluster.write(b"after")
-    assert [(watch.values, watch.error) for watch in watches] == [([b"after"], None)] * 2
+    assert (watch.values, roots.values) == ([b"before"], [b"before", b"after"])
 
 
 # Reads ----------------------------------------------------------------------------------------

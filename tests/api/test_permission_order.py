@@ -7,11 +7,20 @@ import pytest
 
 from miniraft.api.operations import OPERATIONS
 from miniraft.common.tasks import InlineFuture
-from miniraft.errors import AuthFailed, Code, InvalidAuthToken, PermissionDenied, TimedOut, UserNameEmpty
+from miniraft.errors import (
+    AuthFailed,
+    Code,
+    InvalidAuthToken,
+    PermissionDenied,
+    TimedOut,
+    TooManyOperations,
+    UserNameEmpty,
+)
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.pb import rpc_pb2 as rpc
-from miniraft.pb.auth_pb2 import Permission
+from miniraft.pb.auth_pb2 import Permission, Role
 from miniraft.storage.steps import STEP_KEYS
+from miniraft.storage.store import Bucket
 from tests.api.test_direct import Client
 from tests.storage.keyspace.helpers import delete_keys, put
 from tests.support.memory_service import resolved
@@ -142,20 +151,108 @@ def member():
 
 
 # Before any work ------------------------------------------------------------------------------
-@pytest.mark.parametrize(("name", "fields"), CHANGES + LOCAL_FOR_ROOT)
-def test_administration_is_refused_before_it_costs_a_read_index_or_a_hash(member, name, fields):
-    member.host.in_thread = lambda *_: InlineFuture()
+@pytest.mark.parametrize(("name", "fields"), LOCAL_FOR_ROOT)
+def test_local_administration_is_refused_without_a_read_index(member, name, fields):
     member.fall_behind()
     member.ask(name, fields, "ada")
     assert member.refusals == [PermissionDenied.message]
 
 
-@pytest.mark.parametrize(("name", "fields"), [*LOCAL_FOR_USERS, ("Maintenance/Alarm", {}), ("Lock/Lock", {})])
+@pytest.mark.parametrize(("name", "fields"), [*LOCAL_FOR_USERS, ("Maintenance/Alarm", {})])
 def test_a_client_without_a_user_is_refused_at_once(member, name, fields):
     member.fall_behind()
-    member.service.hold_writes = True
     member.ask(name, fields, None)
     assert member.refusals == [UserNameEmpty.message]
+
+
+OTHERS_KEY = {"key": b"y/1"}
+WRITES = [
+    ("KV/Put", OTHERS_KEY),
+    ("KV/Put", OTHERS_KEY | {"prev_kv": True}),
+    ("KV/DeleteRange", OTHERS_KEY),
+    ("KV/DeleteRange", {"key": b"z", "range_end": b"a"}),
+    ("KV/Txn", {"success": [{"request_put": OTHERS_KEY}]}),
+    ("Lease/LeaseRevoke", {"ID": 7}),
+    ("Lock/Lock", {"name": b"z"}),
+    ("Lock/Lock", {"name": b"z", "lease": 7}),
+    ("Lock/Unlock", OTHERS_KEY),
+    ("Election/Campaign", {"name": b"z"}),
+    ("Election/Proclaim", {"leader": OTHERS_KEY | {"rev": 3}}),
+    ("Election/Resign", {"leader": OTHERS_KEY}),
+]
+
+
+def give_others_a_lease(member):
+    member.keyspace.leases.grant(7, 60)
+    member.keyspace.put(rpc.PutRequest(**OTHERS_KEY, lease=7))
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+@pytest.mark.parametrize(("user", "refusal"), [("ada", PermissionDenied), (None, UserNameEmpty)])
+@pytest.mark.parametrize(("name", "fields"), WRITES + CHANGES + CHANGES_CHECKED_AT_APPLY)
+def test_a_forbidden_change_costs_no_entry_no_alarm_and_no_hash(
+    member, name, fields, user, refusal, has_space
+):
+    give_others_a_lease(member)
+    member.host.in_thread = lambda *_: InlineFuture()
+    member.service.hold_writes = True
+    member.service.has_space = has_space
+    member.ask(name, fields, user)
+    assert (member.service.held, member.refusals) == ([], [refusal.message])
+
+
+@pytest.mark.parametrize(("name", "fields"), [*WRITES, *CHANGES[:4], ("Auth/UserAdd", {"name": "eve"})])
+def test_a_member_that_has_missed_a_grant_does_not_refuse_the_change(member, name, fields):
+    give_others_a_lease(member)
+    catch_up = member.fall_behind()
+    _, responses = member.ask(name, fields, "ada")
+    member.authorization.users.grant_role("ada", "root")
+    catch_up()
+    assert (len(responses), member.refusals) == (1, [])
+
+
+def test_an_allowed_write_needs_no_read_index(member):
+    _, responses = member.ask("KV/Put", KEY, "ada")
+    assert (len(responses), member.service.read_index_rounds) == (1, 0)
+
+
+def test_an_invalid_write_raises_no_alarm(member):
+    member.service.has_space = False
+    member.ask("KV/Txn", {"success": [{"request_put": KEY}] * 200}, "root")
+    assert member.refusals == [TooManyOperations.message]
+    assert not member.service.member.alarms.any
+
+
+@pytest.mark.parametrize("has_space", [True, False])
+@pytest.mark.parametrize("name", ["Lease/LeaseGrant", "Lease/LeaseRevoke"])
+def test_the_certificate_of_a_deleted_user_changes_no_lease(member, monkeypatch, name, has_space):
+    monkeypatch.setattr("miniraft.api.call.base.Call.client_certificate", lambda _: b"ada")
+    monkeypatch.setattr("miniraft.api.call.base.common_name", bytes.decode)
+    member.service.credentials.accepts_certificates = True
+    member.authorization.delete_user("ada")
+    member.service.hold_writes = True
+    member.service.has_space = has_space
+    member.ask(name, {"ID": 7}, None)
+    assert (member.service.held, member.refusals) == ([], [PermissionDenied.message])
+
+
+def test_a_grant_replaces_every_copy_of_a_permission_from_etcd(member):
+    keys = {"key": b"a", "range_end": b"x"}
+    role = Role(name=b"r", keyPermission=[Permission(permType="READWRITE", **keys)] * 2)
+    store = member.service.member.store
+    store.put(Bucket.AUTH_ROLES, b"r", role.SerializeToString())
+    member.authorization.load(store)
+    member.ask("Auth/RoleGrantPermission", {"name": "r", "perm": Permission(permType="READ", **keys)}, "root")
+    member.ask("KV/Range", KEY, "ada")
+    assert member.refusals == []
+    member.ask("KV/Put", KEY, "ada")
+    assert member.refusals == [PermissionDenied.message]
+
+
+def test_a_user_who_is_added_with_an_empty_password_gets_no_hash(member):
+    """Members of 0.11.10 would accept the hash of an empty password."""
+    member.ask("Auth/UserAdd", {"name": "eve"}, "root")
+    assert member.authorization.users.user("eve").password == b""
 
 
 FORBIDDEN = {"key": b"a", "range_end": b"z", "revision": 99}  # reading it would fail with another error
@@ -355,7 +452,7 @@ def test_a_waiter_that_has_lost_its_permission_does_not_get_the_lock(member):
     assert member.refusals == [PermissionDenied.message]
 
 
-def test_an_observation_outlives_its_permission_until_the_leader_changes(member):
+def test_an_observation_ends_with_its_permission(member):
     member.ask("Election/Observe", {"name": b"e"}, "root")  # observers share the search for the next leader
     _, seen = member.ask("Election/Observe", {"name": b"e"}, "ada")
     member.revoke_role()
@@ -363,8 +460,18 @@ def test_an_observation_outlives_its_permission_until_the_leader_changes(member)
     put(member.keyspace, b"e/2", b"successor")
     delete_keys(member.keyspace, [b"e/1"])
     member.host.pass_time(0)
-    assert [response.kv.value for response in seen] == [b"", b"proclaimed"]
+    assert [response.kv.value for response in seen] == [b""]
     assert member.refusals == [PermissionDenied.message]
+
+
+def test_observers_and_waiters_outlive_their_token(member):
+    _, seen = member.ask("Election/Observe", {"name": b"e"}, "ada")
+    _, locks = member.ask("Lock/Lock", {"name": b"e"}, "ada")
+    member.authorization.tokens.clear()
+    member.authorization.users.add_role("other")
+    delete_keys(member.keyspace, [b"e/1"])
+    member.host.pass_time(0)
+    assert (len(seen), len(locks), member.refusals) == (2, 1, [])
 
 
 def test_a_slow_observer_is_checked_before_it_follows_the_leaders_values(member):
@@ -376,7 +483,7 @@ def test_a_slow_observer_is_checked_before_it_follows_the_leaders_values(member)
     assert (len(seen), member.refusals) == (1, [PermissionDenied.message])
 
 
-# New watches ----------------------------------------------------------------------------------
+# Watches --------------------------------------------------------------------------------------
 def watch(member, **creation):
     return member.ask("Watch/Watch", {"create_request": creation}, "ada")
 
@@ -394,105 +501,82 @@ def allow_only(member, key):
     member.authorization.users.grant_permission("r", Permission(key=key))
 
 
-def test_the_whole_range_of_a_new_watch_is_checked_again(member):
-    catch_up = member.fall_behind()
-    _, responses = watch(member, key=b"a", range_end=b"c")
-    allow_only(member, b"a")
+def assert_ended_without_the_secret(member, responses):
     put(member.keyspace, b"b", b"secret")
-    catch_up()
+    member.host.pass_time(0)
     assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+
+
+def narrow_to_a(member):
+    """Takes away all keys but `a`, which is allowed throughout."""
+    member.authorization.users.grant_permission("r", Permission(key=b"a"))
+    member.authorization.users.revoke_permission("r", b"a", b"x")
+
+
+def test_the_whole_range_of_a_watch_is_checked_again(member):
+    _, responses = watch(member, key=b"a", range_end=b"c")
+    narrow_to_a(member)
+    assert_ended_without_the_secret(member, responses)
 
 
 @pytest.mark.parametrize("keys", [b"b a a", b"a b a", b"a a b"])
-def test_each_new_watch_of_a_stream_is_checked_again(member, keys):
-    catch_up = member.fall_behind()
+def test_each_watch_of_a_stream_is_checked_again(member, keys):
     stream, responses = member.ask("Watch/Watch", {}, "ada")
     for key in keys.split():
         add_watch(stream, key=key)
-    allow_only(member, b"a")
-    put(member.keyspace, b"b", b"secret")
-    catch_up()
-    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+    narrow_to_a(member)
+    assert_ended_without_the_secret(member, responses)
 
 
 @pytest.mark.parametrize("option", ["start_revision", "watch_id", "prev_kv", "progress_notify", "fragment"])
 def test_no_option_exempts_a_watch_from_either_check(member, option):
     options = {option: 3 if option in ("start_revision", "watch_id") else True}
-    catch_up = member.fall_behind()
     stream, responses = watch(member, key=b"b", **options)
     add_watch(stream, key=b"y", **options)
     assert PermissionDenied.message in responses[1].cancel_reason
     member.revoke_role()
-    put(member.keyspace, b"b", b"secret")
-    catch_up()
-    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+    assert_ended_without_the_secret(member, responses)
 
 
-def test_a_later_watch_does_not_vouch_for_an_earlier_one(member):
-    catch_up = member.fall_behind()
-    stream, responses = watch(member, key=b"b")
-    allow_only(member, b"a")
-    add_watch(stream, key=b"a")
-    put(member.keyspace, b"b", b"secret")
-    catch_up()
-    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
-
-
-@pytest.mark.parametrize("is_overlapping", [True, False])
-def test_a_read_index_confirms_only_the_watches_from_before_it(member, is_overlapping):
-    first_round, second_round = InlineFuture(), InlineFuture()
-    member.service.read_index = iter([first_round, second_round]).__next__
+def test_a_watch_from_while_authentication_was_off_is_checked_although_its_user_is_unchanged(member):
+    narrow_to_a(member)
     stream, responses = watch(member, key=b"a")
-    if is_overlapping:
-        add_watch(stream, key=b"b")
-    first_round.resolve(None)
-    if not is_overlapping:
-        add_watch(stream, key=b"b")
-    allow_only(member, b"a")
-    put(member.keyspace, b"b", b"secret")
-    second_round.resolve(None)
-    assert (values(responses), member.errors[0].code) == ([], Code.UNAVAILABLE)
+    member.authorization.users.add_role("other")
+    member.authorization.disable()
+    add_watch(stream, key=b"b")
+    member.authorization.enable()
+    assert_ended_without_the_secret(member, responses)
 
 
-def test_events_flow_again_once_all_new_watches_have_passed_the_new_rules(member):
-    first_round = InlineFuture()
-    member.service.read_index = iter([first_round, InlineFuture()]).__next__
-    stream, responses = watch(member, key=b"a")
-    add_watch(stream, key=b"a")
-    allow_only(member, b"a")
+def test_a_watch_is_checked_when_a_snapshot_brings_other_rules(member):
+    _, responses = watch(member, key=b"b")
+    store = member.service.member.store
+    store.delete(Bucket.AUTH_USERS, b"ada")
+    member.authorization.load(store)
+    assert_ended_without_the_secret(member, responses)
+
+
+def test_a_watch_that_is_still_allowed_outlives_its_token_and_other_changes(member):
+    _, responses = watch(member, key=b"a")
+    member.authorization.tokens.clear()
+    narrow_to_a(member)
+    member.authorization.change_password("root", b"other")
     put(member.keyspace, b"a", b"v")
-    assert values(responses) == []
-    first_round.resolve(None)
-    assert values(responses) == [b"v", b"v"]
+    assert (values(responses), member.errors) == ([b"v"], [])
 
 
-@pytest.mark.parametrize(("has_authentication", "rounds"), [(True, 30), (False, 2)])
-def test_new_watches_wait_to_share_a_read_index_only_without_authentication(
-    member, has_authentication, rounds
+def test_a_certificate_keeps_its_watch_when_authentication_is_enabled_or_a_password_changes(
+    member, monkeypatch
 ):
-    if not has_authentication:
-        member.authorization.disable()
-    stream, _ = member.ask("Watch/Watch", {}, "ada" if has_authentication else None)
-    for _ in range(30):
-        add_watch(stream, key=b"a")
-    assert member.service.read_index_rounds == rounds
-
-
-def test_a_confirmation_is_retried_with_pauses_until_the_stream_ends(member):
-    member.service.read_error = TimedOut()
-    stream, _ = watch(member, key=b"a")
-    member.host.pass_time(1000)
-    stream.cancel()
-    rounds = member.service.read_index_rounds
-    member.host.pass_time(1000)
-    assert 1 < member.service.read_index_rounds == rounds < 20
-
-
-def test_a_watch_can_be_cancelled_after_its_permission_was_revoked(member):
-    stream, responses = watch(member, key=b"a", watch_id=7)
-    member.revoke_role()
-    stream.add_request(rpc.WatchRequest(cancel_request={"watch_id": 7}).SerializeToString())
-    assert (responses[-1].watch_id, responses[-1].canceled) == (7, True)
+    monkeypatch.setattr("miniraft.api.call.base.Call.client_certificate", lambda _: b"ada")
+    monkeypatch.setattr("miniraft.api.callers.common_name", bytes.decode)
+    member.service.credentials.accepts_certificates = True
+    member.authorization.disable()
+    _, responses = member.ask("Watch/Watch", {"create_request": {"key": b"a"}}, None)
+    member.authorization.enable()
+    member.authorization.change_password("ada", b"other")
+    put(member.keyspace, b"a", b"v")
+    assert (values(responses), member.errors) == ([b"v"], [])
 
 
 def test_a_refused_watch_gets_no_events(member):

@@ -74,6 +74,11 @@ KNOWN_DIFFERENCES = (
         "ours refuses the first, and hashes the current revision; test_true_answers.py checks that",
     ),
     Difference(
+        "a user who was added with an empty password logs in with it",
+        "etcd stores the hash of an empty password",
+        "ours refuses the login; test_request_fields.py checks that",
+    ),
+    Difference(
         "a JSON write with a misspelt field is carried out without that field",
         "etcd's gateway ignores all unknown fields",
         "ours refuses it; test_true_answers.py checks that",

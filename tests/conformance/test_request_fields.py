@@ -24,6 +24,7 @@ NOT_SENT_HERE = {
     "grpc.reflection.": "etcd has no such service",
     "miniraft.observer.": "etcd has no such service",
 }
+WITH_EMPTY_PASSWORD = rpc.AuthenticateRequest(name="added")  # both ignore the hash that it was added with
 ALL = {"key": b"a", "range_end": b"z"}
 
 
@@ -119,7 +120,9 @@ def passwords():
     yield rpc.AuthEnableRequest()
     for name in (*changes, "added", "none"):
         for password in ("old", "text", "hash", ""):
-            yield rpc.AuthenticateRequest(name=name, password=password)
+            login = rpc.AuthenticateRequest(name=name, password=password)
+            if login != WITH_EMPTY_PASSWORD:
+                yield login
 
 
 def requests():
@@ -164,6 +167,7 @@ def test_etcd_answers_alike(tmp_path):
     with both_running(tmp_path, "--bcrypt-cost=4") as servers:
         for request in requests():
             same(servers, request, comparable=comparable)
+        assert [isinstance(server.call(WITH_EMPTY_PASSWORD), Failure) for server in servers] == [False, True]
         assert not isinstance(
             servers[1].call(rpc.AuthenticateRequest(name="by hash", password="hash")), Failure
         )

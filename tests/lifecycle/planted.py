@@ -19,10 +19,10 @@ def _serve_before_catching_up():
 
 def _watch_by_old_rules():
     """A watch that a partitioned member has admitted is never checked again."""
-    from miniraft.api.current_rules import NewWatches
+    from miniraft.api.current_rules import LastingAccess
 
-    assert isinstance(NewWatches.are_in_doubt, property)
-    NewWatches.are_in_doubt = False
+    assert callable(LastingAccess.check)
+    LastingAccess.check = lambda *_: None
 
 
 def _use_a_failed_migration():

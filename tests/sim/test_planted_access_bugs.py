@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from miniraft.api.call import Call
+from miniraft.api.current_rules import LastingAccess
 from miniraft.api.services import watch
 from miniraft.member.member import Member
 from miniraft.sim.options import CALM, USERS
@@ -43,3 +44,13 @@ def test_a_watch_that_is_not_authorized(monkeypatch):
 def test_administration_by_any_user(monkeypatch):
     monkeypatch.setattr(Call, "require_root", Call.require_user)
     expect_violation(["(Compaction", "(Defragment"], COMING_AND_GOING)
+
+
+def test_a_watch_that_outlives_its_permission(monkeypatch):
+    monkeypatch.setattr(LastingAccess, "check", lambda *_: None)
+    expect_violation("access: revision", replace(COMING_AND_GOING, think_us=(5_000, 20_000)))
+
+
+def test_a_forbidden_write_that_is_proposed(monkeypatch):
+    monkeypatch.setattr(Call, "permit_write", lambda call, *_: call.caller())
+    expect_violation("was forbidden, yet it is in the log", COMING_AND_GOING)

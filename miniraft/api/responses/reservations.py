@@ -108,16 +108,12 @@ async def reserve_for_write(
     """Reserves memory for the pairs that a write may return, in either branch.
 
     Raises RESOURCE_EXHAUSTED if they are too large, ResponseMemoryExhausted.
-    `returning` are the request's operations that return pairs. Nothing is reserved for a caller whom
-    `authorize` refuses.
+    `returning` are the request's operations that return pairs. A caller whom `authorize` refuses gets that
+    error, and learns nothing about their size.
     """
     service = call.route.context.service
     if service.authorization.enabled:
-        caller = await call.caller()
-        try:
-            authorize(service.authorization, caller, request)
-        except EtcdError:
-            return  # nothing is read for this caller; the verdict that counts is that of the entry's apply
+        await call.permit_write(authorize, request)
     ranges = [*map(_range_of, returning)]
     size = service.member.keyspace.preview(ranges, SMALL_RESPONSE_BYTES // 2)
     size_bytes = _PAIRS_AND_RESPONSE * call.memory_for(*(size or await _measure(call, ranges)))

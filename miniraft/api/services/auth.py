@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import replicated, unary
 from miniraft.errors import AuthFailed, AuthNotEnabled, AuthRevisionOld, NoPasswordUser
+from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.member.commands import Command, RequestKind
 from miniraft.pb import rpc_pb2 as rpc
@@ -119,9 +120,9 @@ def _decode_hash(text: str) -> bytes:
 
 
 async def _serve_user_add(call: Call, request: rpc.AuthUserAddRequest) -> bytes:
-    await call.require_root()  # before hashing, so that other users cannot occupy the threads
+    await call.permit_write(Authorization.check_root)  # so that other users cannot occupy the threads
     request.hashedPassword = ""
-    if not request.options.no_password:
+    if request.password and not request.options.no_password:  # without a hash, no password is accepted
         request.hashedPassword = await _hash(call, request.password)
     request.password = ""
     await confirm_root(call)
@@ -138,7 +139,7 @@ def user_add(state: StateMachine, request: rpc.AuthUserAddRequest) -> None:
 
 
 async def _serve_change_password(call: Call, request: rpc.AuthUserChangePasswordRequest) -> bytes:
-    await call.require_root()
+    await call.permit_write(Authorization.check_root)
     if request.password:
         request.hashedPassword = await _hash(call, request.password)
     # Go's decoder skips line breaks, which `base64` adds to a hash.
@@ -209,7 +210,30 @@ def role_delete(state: StateMachine, request: rpc.AuthRoleDeleteRequest) -> None
     state.authorization.users.delete_role(request.role)
 
 
-@replicated(_AUTH + "RoleGrantPermission", RequestKind.ROLE_GRANT_PERMISSION, json="auth/role/grant")
+async def _serve_grant_permission(call: Call, request: rpc.AuthRoleGrantPermissionRequest) -> bytes:
+    """Grants a permission, after revoking copies that would keep an earlier one in force.
+
+    etcd may store a range twice in a role, and a grant replaces only the first. So a role with
+    two copies of `readwrite /app` could still write after a grant of `read /app`. A revocation removes all.
+    """
+    await confirm_root(call)
+    granted = request.perm
+    types = call.service.authorization.users.granted_types(request.name, granted.key, granted.range_end)
+    if any(kind != granted.permType for kind in types[1:]):
+        revocation = rpc.AuthRoleRevokePermissionRequest(
+            role=request.name, key=granted.key, range_end=granted.range_end
+        )
+        await call.propose(RequestKind.ROLE_REVOKE_PERMISSION, revocation.SerializeToString())
+    await call.propose(RequestKind.ROLE_GRANT_PERMISSION, call.raw)
+    return call.header_field()
+
+
+@replicated(
+    _AUTH + "RoleGrantPermission",
+    RequestKind.ROLE_GRANT_PERMISSION,
+    json="auth/role/grant",
+    serve=_serve_grant_permission,
+)
 def role_grant_permission(state: StateMachine, request: rpc.AuthRoleGrantPermissionRequest) -> None:
     """Grants a role permission to read or write keys."""
     permission = request.perm if request.HasField("perm") else None

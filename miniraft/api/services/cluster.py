@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from miniraft.api.current_rules import confirm_root
 from miniraft.api.operation import unary
+from miniraft.member.auth.authorization import Authorization
 from miniraft.member.identity.ids import parse_peer_urls, valid_peer_urls
 from miniraft.pb import rpc_pb2 as rpc
 
@@ -26,7 +27,7 @@ _CLUSTER = "/etcdserverpb.Cluster/"
 async def add(call: Call, request: rpc.MemberAddRequest) -> rpc.MemberAddResponse:
     """Adds a member, which has to be started afterwards."""
     urls = parse_peer_urls(request.peerURLs)
-    await call.require_root()
+    await call.permit_write(Authorization.check_root)
     added, members = await call.service.changes.add(
         urls, partial(confirm_root, call), is_learner=request.isLearner
     )
@@ -38,7 +39,7 @@ async def add(call: Call, request: rpc.MemberAddRequest) -> rpc.MemberAddRespons
 @unary(_CLUSTER + "MemberRemove", json="cluster/member/remove")
 async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemoveResponse:
     """Removes a member. If it is running, it stops."""
-    await call.require_root()
+    await call.permit_write(Authorization.check_root)
     members = await call.service.changes.remove(request.ID, partial(confirm_root, call))
     return rpc.MemberRemoveResponse(header=call.header(revision=0), members=_members(members))
 
@@ -46,7 +47,6 @@ async def remove(call: Call, request: rpc.MemberRemoveRequest) -> rpc.MemberRemo
 @unary(_CLUSTER + "MemberUpdate", json="cluster/member/update")
 async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpdateResponse:
     """Changes a member's peer URLs."""
-    await call.require_root()
     await confirm_root(call)
     members = await call.service.changes.update(request.ID, valid_peer_urls(request.peerURLs))
     return rpc.MemberUpdateResponse(header=call.header(revision=0), members=_members(members))
@@ -55,7 +55,7 @@ async def update(call: Call, request: rpc.MemberUpdateRequest) -> rpc.MemberUpda
 @unary(_CLUSTER + "MemberPromote", json="cluster/member/promote")
 async def promote(call: Call, request: rpc.MemberPromoteRequest) -> rpc.MemberPromoteResponse:
     """Promotes a learner to a voter."""
-    await call.require_root()
+    await call.permit_write(Authorization.check_root)
     members = await call.service.changes.promote(request.ID, partial(confirm_root, call))
     return rpc.MemberPromoteResponse(header=call.header(revision=0), members=_members(members))
 

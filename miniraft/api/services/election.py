@@ -55,7 +55,7 @@ async def proclaim(call: Call, request: ProclaimRequest) -> ProclaimResponse:
     leader = request.leader
     queue = KeyQueue(call, leader.name)
     with errors_as_unknown():
-        lease_id = await queue.lease_or_new(leader.lease)
+        lease_id = await queue.lease_or_new(leader.lease, leader.key)
         revision = await queue.set_value(leader.key, leader.rev, lease_id, request.value)
     return ProclaimResponse(header=call.header(revision))
 

@@ -40,8 +40,7 @@ def _cost(_request: rpc.LeaseGrantRequest) -> int:
 
 
 async def _serve_grant(call: Call, request: rpc.LeaseGrantRequest) -> rpc.LeaseGrantResponse:
-    await call.require_space(_cost, request)
-    await call.require_user()
+    await call.require_space(RequestKind.LEASE_GRANT, request)
     granted = await call.grant_lease(request.ID, request.TTL)
     return rpc.LeaseGrantResponse(header=call.header(), ID=granted.lease_id, TTL=granted.ttl_seconds)
 
@@ -69,7 +68,7 @@ def _may_revoke(
 
 
 async def _serve_revoke(call: Call, _request: rpc.LeaseRevokeRequest) -> bytes:
-    await call.require_user()
+    await call.require_existing_user()
     permissions = call.service.authorization.users.permissions((await call.caller()).username)
     if permissions is not None and permissions.is_root:
         await call.service.read_index()  # apply ignores root's auth revision: the token must be valid now

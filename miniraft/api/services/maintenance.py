@@ -94,7 +94,6 @@ async def _serve_alarm(call: Call, request: rpc.AlarmRequest) -> rpc.AlarmRespon
         await call.require_user()
         found = service.member.alarms.all(request.alarm)
     elif request.action in (rpc.AlarmRequest.ACTIVATE, rpc.AlarmRequest.DEACTIVATE):
-        await call.require_root()
         await confirm_root(call)
         found = await call.propose(RequestKind.ALARM, call.raw, header=b"")
     else:  # an empty list would read as "there are no alarms"

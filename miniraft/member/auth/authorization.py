@@ -1,8 +1,9 @@
 """Authorization: checks requests against the permissions of their users.
 
 A write is checked when it is applied, with the same result on every member, since the proposal's header
-contains the user and the auth revision. A read is checked immediately before it is answered. While
-authentication is off, nothing is checked; the hot path only tests `enabled`.
+contains the user and the auth revision. It is also checked before it is proposed, to keep it out of the log.
+A read is checked immediately before it is answered. While authentication is off, nothing is checked; the hot
+path only tests `enabled`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from miniraft.member.auth.simple_tokens import SimpleTokens
 from miniraft.member.auth.users import AuthenticatedUser, AuthStore
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from sortedcontainers import SortedList
 
@@ -37,6 +38,14 @@ class Authorization:
         self.enabled = self.users.enabled
         self.tokens = SimpleTokens(token_ttl_ms)
         self.leases: Lessor | None = None  # set by StateMachine; replaced when a snapshot is installed
+        # Called when users, roles or `enabled` have changed, before the next entry is applied
+        self.after_each_change: list[Callable[[], None]] = []
+        self.users.on_change = self._changed
+
+    def _changed(self) -> None:
+        self.enabled = self.users.enabled
+        for callback in self.after_each_change:
+            callback()
 
     def load(self, store: Store) -> None:
         """Reads everything again after a snapshot has replaced the store. Raises what the constructor does.
@@ -46,9 +55,9 @@ class Authorization:
         """
         before = self.users.revision
         self.users.load(store)
-        self.enabled = self.users.enabled
-        if not self.enabled or self.users.revision != before:
+        if not self.users.enabled or self.users.revision != before:
             self.tokens.clear()
+        self._changed()
 
     @property
     def version(self) -> tuple[int, bool]:
@@ -61,10 +70,17 @@ class Authorization:
         if self.enabled and not caller.auth_revision:
             raise UserNameEmpty
 
+    def check_existing_user(self, caller: AuthenticatedUser) -> None:
+        """Like `check_user`, but refuses a certificate that names no user. Also raises PermissionDenied."""
+        self.check_user(caller)
+        if self.enabled and self.users.user(caller.username) is None:
+            raise PermissionDenied
+
     def check_root(self, caller: AuthenticatedUser) -> None:
         """Allows only users with the role root. Raises UserNameEmpty, UserNotFound, PermissionDenied.
 
         As in etcd, the caller's auth revision may be outdated, because the current role is checked.
+        A token of an earlier password does not get this far: see `Credentials.identify`.
         """
         if not self.enabled:
             return
@@ -187,12 +203,10 @@ class Authorization:
     def enable(self) -> None:
         """Enables authentication."""
         self.users.enable()
-        self.enabled = True
 
     def disable(self) -> None:
         """Disables authentication and drops all tokens."""
         self.users.disable()
-        self.enabled = False
         self.tokens.clear()
 
     def delete_user(self, name: str) -> None:

@@ -47,6 +47,10 @@ class UserPermissions:
         """Whether every key of the range may be read."""
         return self.is_root or self._read.covers(key, upper_bound(key, range_end))
 
+    def reads_the_same_as(self, other: UserPermissions) -> bool:
+        """Whether both allow reading exactly the same keys."""
+        return self.is_root == other.is_root and self._read.has_the_keys_of(other._read)
+
     def may_write(self, key: bytes, range_end: bytes) -> bool:
         """Whether every key of the range may be written."""
         return self.is_root or self._write.covers(key, upper_bound(key, range_end))

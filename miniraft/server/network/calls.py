@@ -13,6 +13,7 @@ from miniraft.http.http2.client import Http2Client
 from miniraft.http.http2.frames import ErrorCode
 from miniraft.server.network.connections import SocketConnection
 from miniraft.server.network.names import look_up, open_socket
+from miniraft.server.tls.revocations import close_if_revoked, revoked_now
 
 if TYPE_CHECKING:
     import ssl
@@ -97,6 +98,7 @@ class ClientConnection(SocketConnection):
     """A connection to a server, for any number of concurrent calls."""
 
     http: Http2Client
+    crl_file = ""  # if set, the connection is closed once this list has the server's certificate
 
     def __init__(self, authority: str, settings: Http2Settings, max_message_bytes: int) -> None:
         super().__init__()
@@ -106,6 +108,11 @@ class ClientConnection(SocketConnection):
         super().connection_made(transport)
         self.http = Http2Client(self.schedule_write, self.remote, *self._arguments)
         self.write_output()
+
+    def check_timeouts(self) -> None:
+        super().check_timeouts()
+        if self.crl_file:
+            close_if_revoked(self.transport, revoked_now(self.crl_file))
 
     async def ask(self, method: str, request: bytes, timeout_ms: int, metadata: Headers = ()) -> bytes:
         """Makes a unary call and returns the response. Raises TimeoutError, and the errors of `Call.read`."""

@@ -71,7 +71,7 @@ class TlsOptions:
     trusted_ca_file: str = ""  # empty, for outgoing connections: the system's CAs
     require_client_certificate: bool = False
     is_certificate_optional: bool = False  # the handshake passes without one, and the listener decides
-    crl_file: str = ""  # revoked client certificates
+    crl_file: str = ""  # the revoked certificates of clients, or of members
     allowed_hostnames: tuple[str, ...] = ()  # the other end's certificate must contain one of them
     allowed_common_names: tuple[str, ...] = ()
     limits: TlsLimits = field(default_factory=TlsLimits)
@@ -81,6 +81,11 @@ class TlsOptions:
     client_cert_file: str = ""  # for outgoing connections
     client_key_file: str = ""
     verifies_servers: bool = True
+
+    @property
+    def crl_file_in_force(self) -> str:
+        """The revocation list; empty if no certificates are required, because it then locks nobody out."""
+        return self.crl_file if self.require_client_certificate else ""
 
     @property
     def name_rules(self) -> CertificateRules:
@@ -127,7 +132,7 @@ def client_context(tls: TlsOptions) -> ssl.SSLContext:
         context.examine_chains()
     else:
         context.verify_mode = ssl.CERT_NONE
-    enforce_rules(context, tls.name_rules)
+    enforce_rules(context, replace(tls.name_rules, crl_file=tls.crl_file_in_force))
     return context
 
 

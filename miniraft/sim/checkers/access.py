@@ -7,15 +7,19 @@ A call that succeeds must be allowed by the model's users and roles after some e
 - for writes, linearizable reads, logins, compactions and changes of members, users and roles, also no older
   than what any client had observed (for keys, `answers.py` checks that).
 
-So, as in etcd, a member that lags or is partitioned may judge serializable reads, new watches and
-maintenance by the rules that it knows, and a watch that is running is not judged again.
+So a member that lags or is partitioned may judge serializable reads, new watches and maintenance by the rules
+that it knows. But an event must be allowed by rules that are no older than its write.
+
+A refusal of a write must be true too: `answers.py` checks that with `refusals`.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Any
 
 from miniraft.errors import EtcdError, UserNameEmpty, UserNotFound
+from miniraft.member.start.bootstrap import FIRST_INDEX
 from miniraft.pb import rpc_pb2 as rpc
 from miniraft.sim.checkers.users import Caller
 from miniraft.sim.world import Observer, Violation
@@ -67,6 +71,25 @@ class AccessChecker(Observer):
             f"access: {call} succeeds for {user or 'an anonymous client'}, but is forbidden since entry"
             f" {oldest} or earlier: {reason}"
         )
+
+    def check_event(self, call: object, user: str, request: rpc.WatchCreateRequest, revision: int) -> None:
+        """Raises Violation unless the permissions have allowed a watch since the write at `revision`."""
+        model = self._model
+        indexes = range(FIRST_INDEX, model.last_index + 1)
+        written = indexes[bisect_left(indexes, revision, key=lambda index: model.state(index).revision)]
+        self.check_allowed(f"revision {revision} in {call}", user, request, written)
+
+    def refusals(self, user: str, request: Any, first: int, last: int) -> set[str]:
+        """Returns the errors that the rules from index `first` to `last` give a request, "" for none."""
+        found = set()
+        for index in range(first, last + 1):
+            try:
+                _authorize(self._model.state(index).users, user, request)
+            except EtcdError as denial:
+                found.add(denial.message)
+            else:
+                found.add("")
+        return found
 
 
 def _authorize(users: Users, user: str, request: Any) -> None:

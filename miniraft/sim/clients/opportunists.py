@@ -95,10 +95,13 @@ class Opportunists(Observer):
         stream = self._clients.open(WATCH, server, user=user)
         stream.send(rpc.WatchRequest(create_request=request))
         self._world.scheduler.after(_TIMEOUT_US, stream.close)
-        response = await stream.read()
-        stream.close()
-        if response is not None:
-            call = f"a watch of {request.key.decode()} at {server.name}"
-            self._world.trace.add("client", f"{call}: {response.cancel_reason or 'created'}")
-            if not response.canceled:
+        call = f"a watch of {request.key.decode()} at {server.name}"
+        while (response := await stream.read()) is not None:
+            if response.created:
+                self._world.trace.add("client", f"{call}: {response.cancel_reason or 'created'}")
+            if response.canceled:
+                stream.close()
+            elif response.created:
                 self._access.check_allowed(call, known_as, request, oldest)
+            for event in response.events:
+                self._access.check_event(call, known_as, request, event.kv.mod_revision)

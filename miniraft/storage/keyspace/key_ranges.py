@@ -56,6 +56,10 @@ class RangeSet:
         for start, end in zip_longest(added[::2], added[1::2]):
             self.add(start, end)
 
+    def has_the_keys_of(self, other: RangeSet) -> bool:
+        """Returns whether both sets have exactly the same keys."""
+        return self._limits == other._limits
+
     def __contains__(self, key: bytes) -> bool:
         return bisect_right(self._limits, key) % 2 == 1
 

@@ -10,7 +10,7 @@ from miniraft.errors import EtcdError
 from miniraft.member.auth import credentials as module
 from miniraft.member.auth.authorization import Authorization
 from miniraft.member.auth.credentials import Credentials, CredentialSettings
-from miniraft.member.auth.jwt_tokens import JwtOptions
+from miniraft.member.auth.jwt_tokens import JwtOptions, JwtTokens
 from miniraft.member.auth.users import AuthenticatedUser
 from miniraft.member.commands import RequestKind
 from miniraft.pb.log_pb2 import AssignToken, ProposalHeader
@@ -178,11 +178,39 @@ def test_the_auth_token_flag_is_parsed(tmp_path):
 def test_a_signed_token_keeps_its_auth_revision_and_expires_by_the_wall_clock(monkeypatch):
     member = FakeMember(CredentialSettings(jwt=JwtOptions("HS256", 60.0, private_key=b"secret")))
     credentials = member.credentials
-    token = credentials.signed_token(AuthenticatedUser("ann", 1)).encode()
+    member.authorization.users.add_user("ann", b"hash", no_password=False)
+    token = credentials.signed_token(AuthenticatedUser("ann", 2)).encode()
     member.authorization.users.add_role("r")
-    assert run(credentials.identify(token)) == AuthenticatedUser("ann", 1)
+    assert run(credentials.identify(token)) == AuthenticatedUser("ann", 2)
     assert credentials.user_of(token) == "ann"
     expiry_seconds = LoopHost().unix_seconds() + 60
     monkeypatch.setattr(LoopHost, "unix_seconds", lambda _host: expiry_seconds)
     assert error_message(credentials.identify(token)) == "etcdserver: invalid auth token"
     assert credentials.user_of(token) == ""
+
+
+@pytest.mark.parametrize("change", ["password", "user added again", "any, for a token without the claim"])
+def test_a_signed_token_ends_with_its_password(change):
+    options = JwtOptions("HS256", 60.0, private_key=b"secret")
+    member = FakeMember(CredentialSettings(jwt=options))
+    users, caller = member.authorization.users, AuthenticatedUser("ann", 2)
+    users.add_user("ann", b"old", no_password=False)
+    token = member.credentials.signed_token(caller)
+    if change == "password":
+        users.change_password("ann", b"new")
+    elif change == "user added again":
+        users.delete_user("ann")
+        users.add_user("ann", b"new", no_password=False)
+    else:
+        token = JwtTokens(options).sign(caller, LoopHost().unix_seconds())
+        assert run(member.credentials.identify(token.encode())) == caller
+        users.add_role("r")
+    assert error_message(member.credentials.identify(token.encode())) == "etcdserver: invalid auth token"
+    assert member.credentials.user_of(token.encode()) == ""
+
+
+@pytest.mark.parametrize("password", ["", "\0", "\0" * 72 + "rest"], ids=["empty", "zero", "zeros"])
+def test_the_hash_of_an_empty_password_admits_nobody(member, password):
+    stored = bcrypt.hashpw(b"", bcrypt.gensalt(4))
+    assert bcrypt.checkpw(password.encode()[:72], stored)
+    assert not run(member.credentials.is_password(password, stored))

@@ -238,6 +238,27 @@ def test_a_member_with_a_revoked_certificate_is_refused(tmp_path, caplog):
     asyncio.run(run_two_peers(tmp_path, tls_one, tls_two, refused))
 
 
+@pytest.mark.parametrize("revoked", ["caller", "called"])
+def test_an_open_connection_ends_when_either_end_is_revoked(tmp_path, revoked):
+    ca = CertificateAuthority(tmp_path / "ca")
+    lists = {end: tmp_path / f"{end}.crl" for end in ("caller", "called")}
+    tls = {end: mutual_tls(ca, end, crl_file=ca.revoke(lists[end])) for end in lists}
+    (other,) = lists.keys() - {revoked}
+
+    async def scenario():
+        called = End(tmp_path / "2", 2, tls=tls["called"])
+        await called.start(HTTPS)
+        connection = await dial(called.url, tls["caller"])
+        await connection.ask(SERVICE + DESCRIBE, b"", 3000)
+        ca.revoke(lists[other], Issued(tls[revoked].cert_file, tls[revoked].key_file))
+        await eventually(connection.transport.is_closing)
+        with pytest.raises(PeerUnreachableError):
+            await describe_peer(called.url, tls["caller"], 3000)
+        await called.close()
+
+    asyncio.run(scenario())
+
+
 def test_the_crl_is_read_for_every_connection(tmp_path, caplog):
     caplog.set_level(logging.DEBUG, "miniraft.listener")
     ca = CertificateAuthority(tmp_path / "ca")

@@ -24,6 +24,7 @@ from miniraft.server.network import listener as listener_module
 from miniraft.server.network.listener import Listener, ListenerOptions
 from miniraft.server.network.sockets import ListenError
 from miniraft.server.tls.context import TlsLimits, TlsOptions, server_context
+from miniraft.server.tls.revocations import revoked_now
 from tests.support.certificates import CertificateAuthority
 from tests.support.client_api import served
 from tests.support.descriptors import open_sockets
@@ -190,6 +191,31 @@ def test_versions_and_cipher_suites(ca):
     for limits in (TlsLimits(min_version="TLS1.3"), TlsLimits(cipher_suites=("TLS_AES_128_GCM_SHA256",))):
         with pytest.raises(ssl.SSLError):
             negotiated(limits, highest=ssl.TLSVersion.TLSv1_2)
+
+
+def test_a_revoked_client_loses_its_open_connection(ca, tmp_path, caplog):
+    good, bad = ca.issue("good"), ca.issue("bad")
+    crl_file = tmp_path / "crl.pem"
+    with (
+        served_to_clients_of(ca, crl_file=ca.revoke(crl_file)) as api,
+        secure_channel(api.url, ca, good) as kept,
+        secure_channel(api.url, ca, bad) as lost,
+    ):
+        streams = [channel.unary_stream("/grpc.health.v1.Health/Watch")(b"") for channel in (kept, lost)]
+        for stream in streams:
+            next(stream)
+        ca.revoke(crl_file, bad)
+        with pytest.raises(grpc.RpcError):
+            next(streams[1])
+        assert put(kept).header.revision == 2
+        assert not streams[0].done()
+        streams[0].cancel()
+    assert "rejected connection on client endpoint: transport: certificate serial" in caplog.text
+
+
+def test_an_unreadable_list_closes_no_connection(tmp_path):
+    (tmp_path / "half.pem").write_text("-----BEGIN X509 CRL")
+    assert revoked_now(str(tmp_path / "half.pem")) == revoked_now(str(tmp_path / "missing")) == frozenset()
 
 
 # Files ----------------------------------------------------------------------------------------
