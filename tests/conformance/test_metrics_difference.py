@@ -27,6 +27,7 @@ _FLAGS = (
     "--experimental-enable-lease-checkpoint=false",  # or miniraft writes entries that etcd does not
 )
 _DECIDED_VERSION = re.compile(r'etcd_cluster_version{cluster_version="3\.[1-9]')  # etcd may start at 3.0
+_FAILED_PUTS = 'etcd_server_apply_duration_seconds_count{op="Put",success="false",version="v3"}'
 ROLES = ("leader", "first follower", "second follower")
 
 # Families of etcd that have no counterpart here, and why.
@@ -328,6 +329,7 @@ def deltas(cluster, role):
 
 def differences(clusters, role):
     real, ours = (deltas(cluster, role) for cluster in clusters)
+    real[_FAILED_PUTS] = real.get(_FAILED_PUTS, 0) - 1  # here, the put without a user gets no entry
     return {
         key: (real.get(key, 0), ours.get(key, 0))
         for key in {*real, *ours}

@@ -153,6 +153,7 @@ class MemoryMember:
     """The parts of a `Member` that the API uses."""
 
     is_full = False
+    is_bump_due = False
 
     def __init__(self, limits, commands, clock=time.perf_counter):
         self.cluster_id = CLUSTER_ID

@@ -284,10 +284,11 @@ def test_errors_match_etcds(shared_api, name, request_, code, text):
     assert shared_api.failure(name, request_) == (code, text)
 
 
-def test_the_quota_is_checked_first(api):
+def test_the_quota_is_checked_after_the_request(api):
     api.service.has_space = False
     no_space = ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded")
-    assert api.failure("KV/Put", PutRequest()) == no_space
+    assert api.failure("KV/Put", PutRequest())[0] == "INVALID_ARGUMENT"
+    assert api.failure("KV/Put", PutRequest(key=b"k")) == no_space
     put = RequestOp(request_put=PutRequest(key=b"k"))
     assert api.failure("KV/Txn", TxnRequest(success=[put])) == no_space
     assert api.call("KV/DeleteRange", DeleteRangeRequest(key=b"k")).deleted == 0
