@@ -2,7 +2,7 @@
 
 A member that is cut off may serve its old data by its old rules. So reads of a member's own data must be
 refused only if it has started, or caught up, since the client was forbidden. Changes, linearizable reads and
-the events of later writes must be refused everywhere. As in etcd, a watch that was allowed goes on.
+the events of later writes must be refused everywhere.
 """
 
 import re
