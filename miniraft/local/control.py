@@ -1,9 +1,9 @@
 """Controls a program that runs in a directory from another terminal, over a Unix socket.
 
 A request is one JSON line, and so is its reply. Before that, long work sends a line {"step"} for each step.
-The socket is in the directory, which only its owner can access. If the path would be too long for a socket,
-or the file system holds none, as a Windows drive in WSL, it is in a private temporary directory instead. The
-file `control` in the directory has its path.
+The socket is in the directory, and only its owner can connect to it. If the path would be too long for a
+socket, or the file system holds none, as a Windows drive in WSL, it is in a private temporary directory
+instead. The file `control` in the directory has its path.
 """
 
 from __future__ import annotations
@@ -47,6 +47,9 @@ async def serving(directory: Path, answer: Answer) -> AsyncIterator[None]:
         if len(bytes(path)) > MAX_SOCKET_PATH or not _binds(listener, path):
             path = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="miniraft-"))) / _SOCKET_FILE
             listener.bind(str(path))
+        # The directory may be one that the user has created, and the umask may be 002. Nobody can connect
+        # before this line, because the socket does not listen yet.
+        path.chmod(0o600)
         calls: set[asyncio.Task[None]] = set()
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
