@@ -64,7 +64,9 @@ def test_a_deleted_namespace_comes_back(tmp_path, program):
         shown = reader.follow("Kubernetes")
         assert "+ /registry/deployments/shop/web  Deployment shop/web [app=web]" in shown
         assert "Warning" not in shown
-        shown = reader.type("miniraft history --namespace shop --diff --from 127.0.0.1:2389")
+        shown = reader.type(
+            "miniraft history --namespace shop --diff --from unix:///tmp/miniraft-$UID/open.sock"
+        )
         assert all(
             text in shown for text in ('+ 2.colour: "blue"', "+ 2.password: (hidden)", '.nginx.2: "nginx"')
         )

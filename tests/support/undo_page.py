@@ -4,14 +4,15 @@ import contextlib
 import re
 import shlex
 import sys
+import tempfile
 from pathlib import Path
 
 from miniraft.client import Client
+from miniraft.tools.open.address import DEFAULT_URL
 from tests.documentation.pages import blocks, commands
 from tests.documentation.typist import Shell
 from tests.support.certificates import CertificateAuthority
 from tests.support.etcdctl import Running
-from tests.support.free_ports import free_port
 from tests.support.local_cluster import ENVIRONMENT, ROOT
 from tests.support.patience import PATIENCE_SECONDS
 from tests.support.requirements import require_program
@@ -42,12 +43,13 @@ class Reader:
         require_program("zsh")
         shell = Shell(directory, ENVIRONMENT | {"PATH": path}, default="zsh")
         self.shell = stack.enter_context(contextlib.closing(shell))
-        self._past, self._revision = f"127.0.0.1:{free_port()}", ""
+        short = stack.enter_context(tempfile.TemporaryDirectory())  # `directory` may be too long for a socket
+        self._past, self._revision = f"unix://{short}/open.sock", ""
         self._is_past_open = False
         self._places = {
             "/var/lib/etcd": directory / "data",
             "https://127.0.0.1:2379": url,
-            "127.0.0.1:2389": self._past,
+            DEFAULT_URL: self._past,
             "/etc/kubernetes/pki/etcd/ca.crt": tls.ca_file,
             "/etc/kubernetes/pki/etcd/server.crt": tls.cert_file,
             "/etc/kubernetes/pki/etcd/server.key": tls.key_file,
@@ -71,13 +73,13 @@ class Reader:
     def type(self, line):
         reads_history = line.startswith(("miniraft history", "miniraft revert"))
         if self._is_past_open and reads_history and "--from" not in line:
-            line += " --from 127.0.0.1:2389"  # as the page says for a history that is compacted
+            line += f" --from {DEFAULT_URL}"  # as the page says for a history that is compacted
         for place, here in self._places.items():
             line = line.replace(place, shlex.quote(str(here)))
         if line.startswith("miniraft open"):
             line = f"cd {shlex.quote(str(self._directory))}; exec {shlex.quote(sys.executable)} -m {line}"
             opened = Running(
-                self._directory, ["bash", "-c", f"{line} --listen-client-urls http://{self._past}"]
+                self._directory, ["bash", "-c", f"{line} --listen-client-urls {shlex.quote(self._past)}"]
             )
             self._stack.callback(opened.interrupt)
             opened.wait_for(b"Serving read-only")

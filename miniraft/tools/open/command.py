@@ -17,6 +17,7 @@ from miniraft.common.program import run_command
 from miniraft.common.terminal import printable
 from miniraft.common.urls import parse_url, reach_of
 from miniraft.etcd_files import FilesError
+from miniraft.tools.open.address import DEFAULT_URL, prepare_default_url
 from miniraft.tools.replay import WORDS
 from miniraft.tools.replay.command_line import explain, release_of, scratch_option
 
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
     from miniraft.member.member import Member
     from miniraft.tools.open.opening import OpenRequest
 
-DEFAULT_URL = "http://127.0.0.1:2389"
 _EXPOSE = "--expose-without-login"
 
 
@@ -49,9 +49,8 @@ _EXPOSE = "--expose-without-login"
 @click.option(
     "--listen-client-urls",
     metavar="URLS",
-    default=DEFAULT_URL,
-    show_default=True,
-    help="Where to serve: http:// on loopback, or unix:///PATH, which only you can use.",
+    help="Where to serve: unix:///PATH, which only you can use, or http:// on loopback, which every user of "
+    f"this machine can.  [default: {DEFAULT_URL}]",
 )
 @scratch_option
 @click.option(
@@ -72,7 +71,7 @@ def command(
     path: Path | None,
     log: Path | None,
     to_rev: int | None,
-    listen_client_urls: str,
+    listen_client_urls: str | None,
     scratch_dir: Path | None,
     etcd_version: str | None,
     skip_check: bool,
@@ -84,11 +83,13 @@ def command(
 
     PATH is a snapshot, a db file or a data directory, of miniraft or of etcd 3.4 or 3.5. Files of 3.6 and
     3.7 are accepted, but not covered by the tests. PATH may be packed with zip, gzip, bzip2, xz or tar.
-    Nothing in it is changed. No login is asked for: whoever has the files can read all of them anyway.
+    Nothing in it is changed. No login is asked for, so by default it serves on a Unix socket to which only
+    you can connect.
     """
     if path is None and log is None:
         raise click.UsageError("name a snapshot, a db file or a data directory, or a log with --log")
-    urls = [_address(url.strip(), may_expose=expose_without_login) for url in listen_client_urls.split(",")]
+    texts = [prepare_default_url()] if listen_client_urls is None else listen_client_urls.split(",")
+    urls = [_address(text.strip(), may_expose=expose_without_login) for text in texts]
     hosts = [
         "localhost",
         "127.0.0.1",

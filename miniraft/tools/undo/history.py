@@ -57,7 +57,7 @@ def history(call: Invocation) -> None:
     It ends at the current revision. After a deletion, it prints the command that brings the keys back.
       history /app/ --prefix
       history /app/settings --diff
-      history --namespace shop --from 127.0.0.1:2389
+      history --namespace shop --from unix:///tmp/miniraft-$UID/open.sock
     The global flags and ETCDCTL_* variables do not apply to --from.
     With --namespace, <key> is optional: the API server's --etcd-prefix, if the keys do not show it.
     """

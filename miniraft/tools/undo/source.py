@@ -39,7 +39,7 @@ def where_to_look(call: Invocation) -> tuple[str, ...]:
         "Earlier revisions are in backups and in the members' logs. Logs are purged as they grow, so:",
         "  1. Now, make a COPY of member/wal in one member's data directory. It can keep running.",
         "  2. Open the backup: miniraft open BACKUP --log COPY",
-        "  3. Run this command again, with --from 127.0.0.1:2389",
+        "  3. Run this command again, with --from unix:///tmp/miniraft-$UID/open.sock",
         'More, also on what to do without a backup, is in "I deleted something" (docs/operating/undo.md).',
     )
 

@@ -51,8 +51,8 @@ class Undo(Drill):
             "with the endpoint and certificates from the manifest.",
             "The member's log has every write since the snapshot. Serve both in the background: "
             f"`miniraft open {FILE} --log cp1/var/lib/etcd &`. When you are done, `kill %%` ends it.",
-            "Repeat the history with `--from 127.0.0.1:2389`. It prints a `revert` command, whose "
-            "--only-deleted spares the keys that were created since.",
+            "Repeat the history with `--from unix:///tmp/miniraft-$UID/open.sock`. It prints a `revert` "
+            "command, whose --only-deleted spares the keys that were created since.",
         ]
 
     def solution(self) -> str:
